@@ -33,7 +33,7 @@ from bench.scenarios import (
     webhooks,
 )
 from bench.support import host
-from bench.support.jobs import Size
+from bench.support.jobs import Workload
 from bench.support.processes import Failed
 from bench.support.table import print_line
 
@@ -65,9 +65,9 @@ def parse_arguments() -> Namespace:
     """Parse the command line; exit with a usage error for an unknown scenario."""
     parser = ArgumentParser(prog="python -m bench", description=__doc__, formatter_class=ArgumentDefaultsHelpFormatter)
     parser.add_argument(
-        "parts",
+        "scenarios",
         nargs="*",
-        metavar="PART",
+        metavar="SCENARIO",
         help=f"any of {', '.join(DEFAULT_SCENARIOS)}, {', '.join(OPTIONAL_SCENARIOS)}; by default, the first {len(DEFAULT_SCENARIOS)}",
     )
     parser.add_argument("--repeats", type=int, default=5, help="throughput, retained: rounds")
@@ -104,99 +104,105 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--peers", nargs="+", choices=comparison.NAMES, default=comparison.NAMES, help="path: peers")
     parser.add_argument("--runs", type=int, nargs="+", default=[200_000], help="cold-start: numbers of retained runs")
     parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
-    found = parser.parse_args()
-    if not set(found.parts) <= {*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS}:
+    options = parser.parse_args()
+    if not set(options.scenarios) <= {*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS}:
         parser.error(f"unknown scenario; choose from {', '.join((*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS))}")
-    return found
+    return options
 
 
-def measure(wanted: Namespace, folder: Path) -> None:
+def measure(options: Namespace, folder: Path) -> None:
     """Print the environment, then run the requested or default scenarios and print their results."""
-    parts = wanted.parts or DEFAULT_SCENARIOS
-    with_etcd = not wanted.no_etcd and etcd.version() is not None
+    scenarios = options.scenarios or DEFAULT_SCENARIOS
+    with_etcd = not options.no_etcd and etcd.version() is not None
     print_line("# Bench\n")
     host.print_environment(folder, shlex.join(["python", "-m", "bench", *sys.argv[1:]]))
-    if not with_etcd and {"throughput", "failover"} & set(parts):
-        print_line(f"\nSkipping etcd: {'--no-etcd' if wanted.no_etcd else etcd.MISSING}.")
-    if "throughput" in parts:
-        print_line(f"\n## Throughput: median (min-max) of {wanted.repeats} rounds of {wanted.seconds:g} s, alternating")
-        throughput.run(folder, wanted.repeats, wanted.warm, wanted.seconds, with_etcd=with_etcd)
-    if "failover" in parts:
-        print_line(f"\n## Failover: median (min-max) of {wanted.faults}")
-        failover.run(folder, wanted.faults, with_etcd=with_etcd)
-    if "restart" in parts:
-        print_line("\n## Restart with a large state")
-        restart.run(folder, wanted.rows, wanted.restarts, wanted.warm, wanted.seconds)
-    if "calendar" in parts:
-        print_line("\n## Computing the next occurrence")
-        next_run.run(wanted.questions)
-    _measure_path(wanted, folder)
-    _measure_long(wanted, folder)
-
-
-def _measure_path(wanted: Namespace, folder: Path) -> None:
-    """Run the requested end-to-end scenarios that use no-op jobs."""
-    parts = wanted.parts
-    if "path" in parts:
-        print_line("\n## End to end: median (min-max) of alternating rounds")
-        size = Size(burst=wanted.burst, many=wanted.many, late_s=wanted.late, slots=wanted.slots or SLOTS)
-        path.run(folder, wanted.rounds, size, () if wanted.no_peers else wanted.peers, with_tasks=wanted.tasks)
-    if "overload" in parts:
-        print_line(f"\n## Overload: {wanted.duration} s per load\n")
-        overload.run(folder, wanted.loads, wanted.duration, wanted.slots or TASK_SLOTS)
-    if "listing" in parts:
-        print_line(f"\n## Listing {wanted.listed:,} schedules: median (min-max) of {wanted.rounds}\n")
-        listing.run(folder, wanted.listed, wanted.rounds)
-    if "submissions" in parts:
-        print_line(f"\n## One-off jobs from {submissions.CLIENTS} clients")
-        submissions.run(folder, wanted.pending)
-    if "cold-start" in parts:
-        print_line("\n## Cold start and voter replacement\n")
-        cold_start.run(folder, wanted.runs)
-    if "tls" in parts:
-        print_line("\n## TLS overhead: median (min-max) of alternating rounds")
-        size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots or SLOTS)
-        tls.run(folder, wanted.rounds, size)
-    if "run-cost" in parts:
-        print_line("\n## Checkpoint cost per run\n")
-        run_cost.run(folder, wanted.rounds)
-    if "consoles" in parts:
-        print_line("\n## Console overhead: median (min-max) of alternating rounds")
-        consoles.run(folder, wanted.rounds, wanted.load)
-
-
-def _measure_long(wanted: Namespace, folder: Path) -> None:
-    """Run the other optional scenarios that were requested."""
-    parts = wanted.parts
-    if "commands" in parts:
-        print_line(f"\n## Commands: median (min-max) of {wanted.rounds} rounds, alternating\n")
-        commands.run(folder, wanted.rounds, wanted.commands, wanted.slots or SLOTS)
-    if "webhooks" in parts:
-        print_line(f"\n## Webhooks: median (min-max) of {wanted.rounds} rounds, alternating\n")
-        webhooks.run(folder, wanted.rounds, wanted.deliveries, wanted.slots or SLOTS, wanted.late)
-    if "idle" in parts:
-        print_line("\n## Idle cluster")
-        idle.run(folder, wanted.idle)
-    if "each-second" in parts:
-        print_line(f"\n## {wanted.load:,} one-second schedules for {wanted.minutes:g} minutes\n")
-        each_second.run(folder, wanted.load, wanted.minutes)
-    if "waiting" in parts:
-        print_line("\n## Waiting attempts")
-        waiting.run(folder / "waiting", wanted.waiting, wanted.idle)
-    if "task-starts" in parts:
-        print_line(f"\n## Starting a task: median of {wanted.rounds} rounds")
-        task_starts.run(folder / "task-starts", wanted.rounds)
-    if "schedules" in parts:
-        print_line("\n## Many schedules: one pulse, and a takeover")
-        schedules.run(folder, wanted.pulses)
-    if "retained" in parts:
+    if not with_etcd and {"throughput", "failover"} & set(scenarios):
+        print_line(f"\nSkipping etcd: {'--no-etcd' if options.no_etcd else etcd.MISSING}.")
+    if "throughput" in scenarios:
         print_line(
-            f"\n## Retained runs: median (min-max) of {wanted.repeats} rounds of {wanted.admissions}, alternating"
+            f"\n## Throughput: median (min-max) of {options.repeats} rounds of {options.seconds:g} s, alternating"
         )
-        retained.run(folder, wanted.retained, wanted.repeats, wanted.admissions)
-    if "soak" in parts:
+        throughput.run(folder, options.repeats, options.warm, options.seconds, with_etcd=with_etcd)
+    if "failover" in scenarios:
+        print_line(f"\n## Failover: median (min-max) of {options.faults}")
+        failover.run(folder, options.faults, with_etcd=with_etcd)
+    if "restart" in scenarios:
+        print_line("\n## Restart with a large state")
+        restart.run(folder, options.rows, options.restarts, options.warm, options.seconds)
+    if "calendar" in scenarios:
+        print_line("\n## Computing the next occurrence")
+        next_run.run(options.questions)
+    _measure_end_to_end(options, folder)
+    _measure_components(options, folder)
+
+
+def _measure_end_to_end(options: Namespace, folder: Path) -> None:
+    """Run the requested end-to-end scenarios that use no-op jobs."""
+    scenarios = options.scenarios
+    if "path" in scenarios:
+        print_line("\n## End to end: median (min-max) of alternating rounds")
+        workload = Workload(
+            burst=options.burst, large_burst=options.many, latency_window_s=options.late, slots=options.slots or SLOTS
+        )
+        path.run(folder, options.rounds, workload, () if options.no_peers else options.peers, with_tasks=options.tasks)
+    if "overload" in scenarios:
+        print_line(f"\n## Overload: {options.duration} s per load\n")
+        overload.run(folder, options.loads, options.duration, options.slots or TASK_SLOTS)
+    if "listing" in scenarios:
+        print_line(f"\n## Listing {options.listed:,} schedules: median (min-max) of {options.rounds}\n")
+        listing.run(folder, options.listed, options.rounds)
+    if "submissions" in scenarios:
+        print_line(f"\n## One-off jobs from {submissions.CLIENTS} clients")
+        submissions.run(folder, options.pending)
+    if "cold-start" in scenarios:
+        print_line("\n## Cold start and voter replacement\n")
+        cold_start.run(folder, options.runs)
+    if "tls" in scenarios:
+        print_line("\n## TLS overhead: median (min-max) of alternating rounds")
+        workload = Workload(
+            burst=options.burst, large_burst=0, latency_window_s=options.late, slots=options.slots or SLOTS
+        )
+        tls.run(folder, options.rounds, workload)
+    if "run-cost" in scenarios:
+        print_line("\n## Checkpoint cost per run\n")
+        run_cost.run(folder, options.rounds)
+    if "consoles" in scenarios:
+        print_line("\n## Console overhead: median (min-max) of alternating rounds")
+        consoles.run(folder, options.rounds, options.load)
+
+
+def _measure_components(options: Namespace, folder: Path) -> None:
+    """Run the other optional scenarios that were requested."""
+    scenarios = options.scenarios
+    if "commands" in scenarios:
+        print_line(f"\n## Commands: median (min-max) of {options.rounds} rounds, alternating\n")
+        commands.run(folder, options.rounds, options.commands, options.slots or SLOTS)
+    if "webhooks" in scenarios:
+        print_line(f"\n## Webhooks: median (min-max) of {options.rounds} rounds, alternating\n")
+        webhooks.run(folder, options.rounds, options.deliveries, options.slots or SLOTS, options.late)
+    if "idle" in scenarios:
+        print_line("\n## Idle cluster")
+        idle.run(folder, options.idle)
+    if "each-second" in scenarios:
+        print_line(f"\n## {options.load:,} one-second schedules for {options.minutes:g} minutes\n")
+        each_second.run(folder, options.load, options.minutes)
+    if "waiting" in scenarios:
+        print_line("\n## Waiting attempts")
+        waiting.run(folder / "waiting", options.waiting, options.idle)
+    if "task-starts" in scenarios:
+        print_line(f"\n## Starting a task: median of {options.rounds} rounds")
+        task_starts.run(folder / "task-starts", options.rounds)
+    if "schedules" in scenarios:
+        print_line("\n## Many schedules: turn and takeover time")
+        schedules.run(folder, options.pulses)
+    if "retained" in scenarios:
+        print_line(
+            f"\n## Retained runs: median (min-max) of {options.repeats} rounds of {options.admissions}, alternating"
+        )
+        retained.run(folder, options.retained, options.repeats, options.admissions)
+    if "soak" in scenarios:
         print_line("\n## Leadership under full load")
-        soak.run(folder, wanted.minutes)
+        soak.run(folder, options.minutes)
 
 
 def main() -> int:
@@ -205,17 +211,17 @@ def main() -> int:
     Installs signal handlers and a `--budget` alarm that abort the run. Returns 1 on failure or timeout, and 130 on
     SIGINT, SIGTERM or SIGHUP.
     """
-    wanted = parse_arguments()
+    options = parse_arguments()
     for signum in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.default_int_handler)
-    signal.signal(signal.SIGALRM, _out_of_time)
-    signal.alarm(wanted.budget)
+    signal.signal(signal.SIGALRM, _raise_timeout)
+    signal.alarm(options.budget)
     try:
-        in_dir = host.disk_folder(wanted.folder)
-        with tempfile.TemporaryDirectory(prefix="fencepost-bench-", dir=in_dir) as folder, host.reporting_steal():
-            measure(wanted, Path(folder))
-    except Failed as failed:
-        print(f"bench: {failed}", file=sys.stderr)
+        parent = host.disk_folder(options.folder)
+        with tempfile.TemporaryDirectory(prefix="fencepost-bench-", dir=parent) as folder, host.reporting_steal():
+            measure(options, Path(folder))
+    except Failed as error:
+        print(f"bench: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
         print("\nbench: interrupted", file=sys.stderr)
@@ -223,7 +229,7 @@ def main() -> int:
     return 0
 
 
-def _out_of_time(_signum: int, _frame: FrameType | None) -> None:
+def _raise_timeout(_signum: int, _frame: FrameType | None) -> None:
     """Abort the benchmark by raising Failed; the signal handler for `--budget`."""
     raise Failed("timed out; raise --budget, or request fewer rounds, rows or scenarios")
 

@@ -38,11 +38,11 @@ def drain_s(socket_folder: str, jobs: int) -> float:
     launch(socket_folder, [QUEUE])
     while len(started_s) < jobs or DBOS.list_workflows(status="PENDING", limit=1):
         time.sleep(POLL_S)
-    took_s = time.time() - started_s[0]
+    elapsed_s = time.time() - started_s[0]
     succeeded = len(DBOS.list_workflows(status="SUCCESS"))
     DBOS.destroy()
     assert succeeded == jobs, f"{succeeded} of {jobs} workflows succeeded"
-    return took_s
+    return elapsed_s
 
 
 if __name__ == "__main__":

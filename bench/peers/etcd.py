@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.support import ops, wire
-from bench.support.dialects import Etcd
+from bench.support.codecs import Etcd
 from bench.support.member import leader_of, request_json
 from bench.support.processes import Processes, free_ports
 
@@ -18,7 +18,7 @@ MISSING = "no `etcd` on PATH: apt-get install etcd-server"
 
 
 def version() -> str | None:
-    """Return the installed version, or None where there is none."""
+    """Return the installed version, or None if etcd is not installed."""
     path = shutil.which("etcd")
     if path is None:
         return None
@@ -27,15 +27,15 @@ def version() -> str | None:
 
 
 class Members:
-    """A cluster of etcd."""
+    """An etcd cluster."""
 
     title = "etcd"
 
     def __init__(self, folder: Path) -> None:
-        """Choose ports; each member's data lies in `folder`."""
+        """Choose ports; each member's data is stored in `folder`."""
         ports = free_ports(2 * len(NAMES))
-        self._dialect = Etcd()
-        self._fresh = ops.fresh()
+        self._codec = Etcd()
+        self._creations = ops.creations()
         self.ports = dict(zip(NAMES, ports, strict=False))
         self._peer_urls = {name: f"http://127.0.0.1:{port}" for name, port in zip(NAMES, ports[3:], strict=True)}
         self.processes = Processes(folder)
@@ -59,22 +59,22 @@ class Members:
 
     def settled(self) -> str | None:
         """Return the leader if all members are up and agree on it and on the applied index; otherwise None."""
-        views: list[Any] = [
+        statuses: list[Any] = [
             request_json(port, wire.request("/v3/maintenance/status", b"{}", {})) for port in self.ports.values()
         ]
-        if not all(views):
+        if not all(statuses):
             return None
-        ids = {view["header"]["member_id"]: name for name, view in zip(self.ports, views, strict=True)}
-        same = {(view.get("leader"), view["raftTerm"], view["raftAppliedIndex"]) for view in views}
-        return ids.get(views[0].get("leader")) if len(same) == 1 else None
+        ids = {status["header"]["member_id"]: name for name, status in zip(self.ports, statuses, strict=True)}
+        states = {(status.get("leader"), status["raftTerm"], status["raftAppliedIndex"]) for status in statuses}
+        return ids.get(statuses[0].get("leader")) if len(states) == 1 else None
 
     def change(self) -> bytes:
         """Return a raw HTTP request that creates one new key."""
-        return self._dialect.request(list(islice(self._fresh, 1)))
+        return self._codec.request(list(islice(self._creations, 1)))
 
-    def accepted(self, answer: wire.Answer) -> bool:
+    def accepted(self, response: wire.Response) -> bool:
         """Whether the response reports a successful transaction."""
-        return self._dialect.accepted(answer, 1)
+        return self._codec.accepted(response, 1)
 
 
 @contextmanager

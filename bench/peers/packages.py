@@ -11,7 +11,7 @@ PINS: Final = Path(__file__).with_name("requirements.txt")
 INSTALL_S: Final = 300
 
 
-class Missing(Exception):
+class MissingPrerequisite(Exception):
     """A prerequisite of the peers is missing."""
 
 
@@ -19,19 +19,19 @@ def python() -> str:
     """Return the peers' interpreter, creating its environment in the user's cache on first use.
 
     Raises:
-        Missing: installation failed or exceeded `INSTALL_S`.
+        MissingPrerequisite: installation failed or exceeded `INSTALL_S`.
     """
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
     key = sha256(PINS.read_bytes() + sys.version.encode()).hexdigest()[:12]
     folder = cache / "fencepost-bench" / key
-    found, ready = folder / "bin" / "python", folder / ".ready"
-    if not (ready.exists() and found.exists()):  # its base interpreter may have been removed
+    interpreter, ready = folder / "bin" / "python", folder / ".ready"
+    if not (ready.exists() and interpreter.exists()):  # its base interpreter may have been removed
         _run_install_step([sys.executable, "-m", "venv", "--clear", str(folder)])
         _run_install_step(
-            [str(found), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", str(PINS)]
+            [str(interpreter), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", str(PINS)]
         )
         ready.touch()
-    return str(found)
+    return str(interpreter)
 
 
 def versions() -> dict[str, str]:
@@ -43,9 +43,9 @@ def versions() -> dict[str, str]:
 def _run_install_step(argv: list[str]) -> None:
     """Run a command; raise Missing if it fails or exceeds INSTALL_S."""
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=INSTALL_S, check=False)
+        process = subprocess.run(argv, capture_output=True, text=True, timeout=INSTALL_S, check=False)
     except subprocess.TimeoutExpired:
-        raise Missing(f"an environment for {PINS.name} was not ready after {INSTALL_S} s") from None
-    if done.returncode != 0:
-        last = (done.stderr or done.stdout).strip().rpartition("\n")[2]
-        raise Missing(f"no environment for {PINS.name}: {last}")
+        raise MissingPrerequisite(f"an environment for {PINS.name} was not ready after {INSTALL_S} s") from None
+    if process.returncode != 0:
+        last_line = (process.stderr or process.stdout).strip().rpartition("\n")[2]
+        raise MissingPrerequisite(f"no environment for {PINS.name}: {last_line}")

@@ -15,10 +15,10 @@ SETTINGS: Final = {"listen_addresses": "", "shared_buffers": "1GB", "max_wal_siz
 USER: Final = "postgres"
 
 
-def programs() -> Path | None:
+def find_bin_directory() -> Path | None:
     """Return the newest installed version's bin directory, or None."""
-    found = Path("/usr/lib/postgresql").glob("*/bin/postgres")
-    return max((path.parent for path in found), key=lambda path: float(path.parent.name), default=None)
+    binaries = Path("/usr/lib/postgresql").glob("*/bin/postgres")
+    return max((path.parent for path in binaries), key=lambda path: float(path.parent.name), default=None)
 
 
 class Postgres:
@@ -26,15 +26,15 @@ class Postgres:
 
     def __init__(self, folder: Path) -> None:
         """Run initdb in an empty directory. PostgreSQL refuses root, so root chowns it to `USER` and runs as that."""
-        found = programs()
-        assert found is not None  # callers check first
-        self._programs = found
+        binaries = find_bin_directory()
+        assert binaries is not None  # callers check first
+        self._bin_directory = binaries
         self._user = USER if os.geteuid() == 0 else None
         if self._user is not None:
-            _call(["chown", USER, str(folder)], None)
+            _run_command(["chown", USER, str(folder)], None)
         self.folder = folder
         self.processes = Processes(folder)
-        words = [
+        options = [
             "--pgdata",
             str(folder / "data"),
             "--username",
@@ -45,19 +45,26 @@ class Postgres:
             "--encoding",
             "UTF8",
         ]
-        _call([str(found / "initdb"), *words], self._user)
+        _run_command([str(binaries / "initdb"), *options], self._user)
 
     def start(self) -> None:
         """Start the server and wait until it accepts connections."""
         settings = [f"--{name}={value}" for name, value in SETTINGS.items()]
-        argv = [str(self._programs / "postgres"), "-D", str(self.folder / "data"), "-k", str(self.folder), *settings]
+        argv = [
+            str(self._bin_directory / "postgres"),
+            "-D",
+            str(self.folder / "data"),
+            "-k",
+            str(self.folder),
+            *settings,
+        ]
         self.processes.start("postgres", argv, self._user)
-        ready = [str(self._programs / "pg_isready"), "--quiet", "--host", str(self.folder)]
+        ready = [str(self._bin_directory / "pg_isready"), "--quiet", "--host", str(self.folder)]
         self.processes.wait_for("PostgreSQL", lambda: subprocess.run(ready, check=False).returncode == 0)
 
-    def client(self) -> list[str]:
+    def client_argv(self) -> list[str]:
         """Return the command line of a client that reads SQL from its standard input and prints bare rows."""
-        words = [
+        options = [
             "--host",
             str(self.folder),
             "--username",
@@ -67,18 +74,18 @@ class Postgres:
             "--tuples-only",
             "--no-align",
         ]
-        return [str(self._programs / "psql"), *words, "--set", "ON_ERROR_STOP=1"]
+        return [str(self._bin_directory / "psql"), *options, "--set", "ON_ERROR_STOP=1"]
 
-    def ask(self, sql: str) -> str:
+    def query(self, sql: str) -> str:
         """Run SQL and return one line per row, with `|` between columns. Raises `Failed` on error."""
-        return _call([*self.client(), "--command", sql], None)
+        return _run_command([*self.client_argv(), "--command", sql], None)
 
-    def about(self) -> str:
+    def describe(self) -> str:
         """Query the server's version and relevant settings."""
         names = ", ".join(f"'{name}'" for name in (*SETTINGS, "fsync", "synchronous_commit", "full_page_writes"))
-        shown = f"SELECT name || '=' || current_setting(name) FROM pg_settings WHERE name IN ({names})"  # noqa: S608 -- our names
-        settings = self.ask(shown)
-        return f"{self.ask('SHOW server_version')}: {', '.join(settings.splitlines())}"
+        sql = f"SELECT name || '=' || current_setting(name) FROM pg_settings WHERE name IN ({names})"  # noqa: S608 -- our names
+        settings = self.query(sql)
+        return f"{self.query('SHOW server_version')}: {', '.join(settings.splitlines())}"
 
 
 @contextmanager
@@ -93,9 +100,9 @@ def running(folder: Path) -> Iterator[Postgres]:
         database.processes.stop()
 
 
-def _call(argv: list[str], user: str | None) -> str:
+def _run_command(argv: list[str], user: str | None) -> str:
     """Run a command, as `user` if given, and return its stripped output; raise Failed if it fails."""
-    done = subprocess.run(
+    process = subprocess.run(
         argv,
         capture_output=True,
         text=True,
@@ -104,6 +111,6 @@ def _call(argv: list[str], user: str | None) -> str:
         group=user,
         extra_groups=None if user is None else [],
     )
-    if done.returncode != 0:
-        raise Failed(f"{Path(argv[0]).name}: {done.stderr[-800:]}")
-    return done.stdout.strip()
+    if process.returncode != 0:
+        raise Failed(f"{Path(argv[0]).name}: {process.stderr[-800:]}")
+    return process.stdout.strip()

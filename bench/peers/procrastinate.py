@@ -13,18 +13,18 @@ from bench.support.figures import MS
 from bench.support.jobs import Reading, Steady
 from bench.support.processes import Processes
 
-TRIAL: Final = 1_000
+TRIAL_JOBS: Final = 1_000
 SETTLE_S: Final = 2.0
-LONGEST_S: Final = 1_800.0
+TIMEOUT_S: Final = 1_800.0
 POLL_S: Final = 0.25
-DONE: Final = (
+COUNT_SUCCEEDED: Final = (
     "SELECT extract(epoch FROM clock_timestamp()), count(*) FROM procrastinate_jobs WHERE status = 'succeeded'"
 )
 INSERT: Final = (
-    "SELECT cardinality(procrastinate_defer_jobs_v1(array_agg(ROW('default', 'nothing', 0, NULL, NULL, '{}',"
+    "SELECT cardinality(procrastinate_defer_jobs_v1(array_agg(ROW('default', 'noop', 0, NULL, NULL, '{}',"
     " to_timestamp(due))::procrastinate_job_to_defer_v1 ORDER BY due)))"
 )
-LATE: Final = (
+START_DELAYS: Final = (
     "SELECT extract(epoch FROM at - scheduled_at) FROM procrastinate_events e JOIN procrastinate_jobs j"
     " ON j.id = job_id WHERE type = 'started' AND scheduled_at"
 )
@@ -61,7 +61,7 @@ class Procrastinate:
     """Procrastinate as a `jobs.System`.
 
     Attributes:
-        crew: the worker configuration for throughput; may change between measurements.
+        config: the worker configuration for throughput; may change between measurements.
     """
 
     def __init__(self, database: Postgres, python: str) -> None:
@@ -70,21 +70,21 @@ class Procrastinate:
         self._python = python
         script = "from procrastinate.schema import SchemaManager; print(SchemaManager.get_schema())"
         schema = subprocess.run([python, "-c", script], capture_output=True, text=True, check=True).stdout
-        database.ask(schema)
+        database.query(schema)
         self._processes = Processes(database.folder)
         self._running_config: WorkerConfig | None = None
-        self.crew = WORKER_CONFIGS[0]
+        self.config = WORKER_CONFIGS[0]
 
     def try_configs(self) -> Mapping[WorkerConfig, float]:
-        """Run a trial burst with each worker configuration and return the rates; `crew` is left at the last one."""
-        seen = {}
-        for crew in WORKER_CONFIGS:
-            self.crew = crew
-            seen[crew] = TRIAL / self.burst_s(TRIAL)
-        return seen
+        """Run a trial burst with each worker configuration and return the rates; `config` is left at the last one."""
+        rates = {}
+        for config in WORKER_CONFIGS:
+            self.config = config
+            rates[config] = TRIAL_JOBS / self.burst_s(TRIAL_JOBS)
+        return rates
 
-    def late_ms(self, at_once: int, seconds: int) -> list[float]:
-        """Insert `at_once` jobs each second, when due; return each one's delay until a worker takes it.
+    def start_delays_ms(self, jobs_per_s: int, seconds: int) -> list[float]:
+        """Insert `jobs_per_s` jobs each second, when due; return each one's delay until a worker takes it.
 
         Its own periodic tasks are inserted half a second late, by design.
         First switches the workers to the `LOW_LATENCY` configuration.
@@ -92,35 +92,38 @@ class Procrastinate:
         self._start_workers(LOW_LATENCY)
         first_s = math.ceil(time.time() + 1)
         with subprocess.Popen(
-            self._database.client(), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True
+            self._database.client_argv(), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True
         ) as client:
             assert client.stdin is not None
             for due_s in range(first_s, first_s + seconds):
                 time.sleep(max(0.0, due_s - time.time()))
-                client.stdin.write(f"{_insert(at_once, due_s, 1)};\n")
+                client.stdin.write(f"{_insert_sql(jobs_per_s, due_s, 1)};\n")
                 client.stdin.flush()
         self._wait_for_idle()
-        return [float(late) * MS for late in self._database.ask(f"{LATE} >= to_timestamp({first_s})").splitlines()]
+        return [
+            float(delay_s) * MS
+            for delay_s in self._database.query(f"{START_DELAYS} >= to_timestamp({first_s})").splitlines()
+        ]
 
     def burst_s(self, jobs: int) -> float:
-        """Start the `crew` and insert jobs due at once; return the seconds until the last success is recorded."""
-        self._start_workers(self.crew)
+        """Start the `config` and insert jobs due at once; return the seconds until the last success is recorded."""
+        self._start_workers(self.config)
         due_s = math.ceil(time.time() + 1 + jobs / 2_000)
-        self._database.ask(_insert(jobs, due_s, 1))
-        began_s = max(due_s, time.time())  # slow insertion does not count against it
-        time.sleep(max(0.0, began_s - time.time()))
+        self._database.query(_insert_sql(jobs, due_s, 1))
+        start_s = max(due_s, time.time())  # slow insertion does not count against it
+        time.sleep(max(0.0, start_s - time.time()))
         self._wait_for_idle()
         last = "SELECT extract(epoch FROM max(at)) FROM procrastinate_events WHERE type = 'succeeded'"
-        return float(self._database.ask(last)) - began_s
+        return float(self._database.query(last)) - start_s
 
-    def steady(self, each_second: int, counted_s: float) -> Steady:
-        """Start the `crew`, insert `each_second` jobs per second ahead, and measure rate and CPU for `counted_s`."""
-        self._start_workers(self.crew)
-        first_s = math.ceil(time.time() + each_second / 500)
-        self._database.ask(_insert(each_second, first_s, math.ceil(SETTLE_S + counted_s) + 1))
+    def steady(self, offered_per_s: int, window_s: float) -> Steady:
+        """Start the `config`, insert `offered_per_s` jobs per second ahead, and measure rate and CPU for `window_s`."""
+        self._start_workers(self.config)
+        first_s = math.ceil(time.time() + offered_per_s / 500)
+        self._database.query(_insert_sql(offered_per_s, first_s, math.ceil(SETTLE_S + window_s) + 1))
         time.sleep(max(0.0, first_s - time.time()) + SETTLE_S)
         before = self._reading()
-        time.sleep(counted_s)
+        time.sleep(window_s)
         return before.until(self._reading())
 
     def stop(self) -> None:
@@ -128,38 +131,40 @@ class Procrastinate:
         self._processes.stop()
         self._running_config = None
 
-    def _start_workers(self, crew: WorkerConfig) -> None:
+    def _start_workers(self, config: WorkerConfig) -> None:
         """Replace the running workers, unless they already match, and wait until the new ones register."""
-        if crew == self._running_config:
+        if config == self._running_config:
             return
         self.stop()
-        self._database.ask("DELETE FROM procrastinate_workers")  # killed workers leave their rows
-        way = "LISTEN" if crew.listens else "POLL"
+        self._database.query("DELETE FROM procrastinate_workers")  # killed workers leave their rows
+        mode = "LISTEN" if config.listens else "POLL"
         conninfo = f"host={self._database.folder} user=postgres"
-        argv = [self._python, "-m", "bench.peers.procrastinate_worker", conninfo, str(crew.concurrency), way]
-        for n in range(crew.workers):
+        argv = [self._python, "-m", "bench.peers.procrastinate_worker", conninfo, str(config.concurrency), mode]
+        for n in range(config.workers):
             self._processes.start(f"worker{n}", argv)
         self._processes.wait_for(
-            f"{crew.workers} workers of procrastinate",
-            lambda: int(self._database.ask("SELECT count(*) FROM procrastinate_workers")) == crew.workers,
+            f"{config.workers} Procrastinate workers",
+            lambda: int(self._database.query("SELECT count(*) FROM procrastinate_workers")) == config.workers,
         )
-        self._running_config = crew
+        self._running_config = config
 
     def _reading(self) -> Reading:
         """Sample the finished job count and CPU times."""
-        at, done = self._database.ask(DONE).split("|")
-        workers = sum(self._processes.cpu_s(f"worker{n}") for n in range(self.crew.workers))
+        at, done = self._database.query(COUNT_SUCCEEDED).split("|")
+        workers = sum(self._processes.cpu_s(f"worker{n}") for n in range(self.config.workers))
         return Reading(
             float(at), int(done), {"PostgreSQL": self._database.processes.cpu_s("postgres"), "workers": workers}
         )
 
     def _wait_for_idle(self) -> None:
-        """Poll until no job is queued or running; raise `Failed` after `LONGEST_S`."""
-        left = "SELECT count(*) FROM procrastinate_jobs WHERE status IN ('todo', 'doing')"
-        self._processes.wait_for("all jobs to end", lambda: self._database.ask(left) == "0", LONGEST_S, POLL_S)
+        """Poll until no job is queued or running; raise `Failed` after `TIMEOUT_S`."""
+        unfinished = "SELECT count(*) FROM procrastinate_jobs WHERE status IN ('todo', 'doing')"
+        self._processes.wait_for(
+            "all jobs to finish", lambda: self._database.query(unfinished) == "0", TIMEOUT_S, POLL_S
+        )
 
 
-def _insert(jobs: int, first_s: int, seconds: int) -> str:
+def _insert_sql(jobs: int, first_s: int, seconds: int) -> str:
     """Return SQL that schedules `jobs` in each of `seconds` seconds from `first_s`."""
-    instants = f"generate_series({first_s}, {first_s + seconds - 1}) due"
-    return f"{INSERT} FROM {instants}, generate_series(1, {jobs})"
+    due_times = f"generate_series({first_s}, {first_s + seconds - 1}) due"
+    return f"{INSERT} FROM {due_times}, generate_series(1, {jobs})"

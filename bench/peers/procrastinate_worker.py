@@ -1,4 +1,4 @@
-"""A worker of procrastinate whose one task does nothing; runs in the peers' environment.
+"""A Procrastinate worker with one no-op task. Runs in the peers' environment.
 
 Usage: python -m bench.peers.procrastinate_worker CONNINFO CONCURRENCY LISTEN|POLL
 """
@@ -11,21 +11,21 @@ from procrastinate import App, PsycopgConnector
 POLL_S = 0.1
 
 
-async def nothing() -> None:
-    """Do nothing, at once."""
+async def noop() -> None:
+    """Return immediately."""
 
 
-async def work(conninfo: str, concurrency: int, *, listen: bool) -> None:
+async def run_worker(conninfo: str, concurrency: int, *, listen: bool) -> None:
     """Run jobs until asked to stop.
 
     The pool is as large as its documentation advises for short jobs: a connection for each of them, and one more.
     """
     connector = PsycopgConnector(conninfo=conninfo, min_size=concurrency + 1, max_size=concurrency + 1)
     app = App(connector=connector)
-    app.task(name="nothing")(nothing)
+    app.task(name="noop")(noop)
     async with app.open_async():
         await app.run_worker_async(concurrency=concurrency, listen_notify=listen, fetch_job_polling_interval=POLL_S)
 
 
 if __name__ == "__main__":
-    asyncio.run(work(sys.argv[1], int(sys.argv[2]), listen=sys.argv[3] == "LISTEN"))
+    asyncio.run(run_worker(sys.argv[1], int(sys.argv[2]), listen=sys.argv[3] == "LISTEN"))

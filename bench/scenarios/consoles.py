@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
 
-from bench.scenarios.path import left_s, repeat
+from bench.scenarios.path import remaining_s, repeat
 from bench.support import product, runners
 from bench.support.figures import ratio, spread
 from bench.support.jobs import STEP_S, Steady
@@ -19,35 +19,35 @@ from fencepost.config.console_file import load_console
 
 VIEWERS: Final = 10
 TARGET: Final = "at least 0.95 x"
-FORM: Final = {"Content-Type": "application/x-www-form-urlencoded", "Sec-Fetch-Site": "same-origin"}
+FORM_HEADERS: Final = {"Content-Type": "application/x-www-form-urlencoded", "Sec-Fetch-Site": "same-origin"}
 
 
-def run(folder: Path, rounds: int, each_second: int) -> None:
+def run(folder: Path, rounds: int, jobs_per_s: int) -> None:
     """Measure one steady load alternately without and with viewers, and print the table."""
     by_viewers: dict[bool, list[Steady]] = {False: [], True: []}
     with runners.running(folder / "consoles") as voters:
-        cluster = product.Product(voters, slots=1_000, worker=product.NOOP)
+        cluster = product.Product(voters, slots=1_000, worker=product.STUB_WORKER)
         voters.processes.start(
             "console", [sys.executable, "-m", "fencepost", "console", "--config", str(voters.cluster / "console.toml")]
         )
-        cluster.steady(each_second, STEP_S)  # warm-up
+        cluster.steady(jobs_per_s, STEP_S)  # warm-up
 
-        def once() -> None:
+        def run_round() -> None:
             """Record one steady-load measurement without console pages open and one with them."""
-            by_viewers[False].append(cluster.steady(each_second, STEP_S))
+            by_viewers[False].append(cluster.steady(jobs_per_s, STEP_S))
             with _open_pages(voters):
-                by_viewers[True].append(cluster.steady(each_second, STEP_S))
+                by_viewers[True].append(cluster.steady(jobs_per_s, STEP_S))
 
-        repeat(once, rounds, left_s)
-    alone, watched = by_viewers[False], by_viewers[True]
+        repeat(run_round, rounds, remaining_s)
+    baseline, with_viewers = by_viewers[False], by_viewers[True]
 
-    def row(what: str, name: str) -> list[str]:
+    def row(label: str, name: str) -> list[str]:
         """Return a table row of process `name`'s CPU time per job without and with open pages."""
-        pair = [[seen.cpu_ms[name] for seen in turns] for turns in (alone, watched)]
-        return [what, *(spread(each, 2) for each in pair), ratio(pair[1], pair[0]), ""]
+        pair = [[result.cpu_ms[name] for result in results] for results in (baseline, with_viewers)]
+        return [label, *(spread(each, 2) for each in pair), ratio(pair[1], pair[0]), ""]
 
-    rates = [[seen.jobs_per_s for seen in turns] for turns in (alone, watched)]
-    print_line(f"\n{len(alone)} rounds; {each_second} jobs are due each second.\n")
+    rates = [[result.jobs_per_s for result in results] for results in (baseline, with_viewers)]
+    print_line(f"\n{len(baseline)} rounds; {jobs_per_s} jobs are due each second.\n")
     table(
         ["metric", "no viewers", f"{VIEWERS} viewers", "ratio", "target"],
         [
@@ -63,22 +63,22 @@ def _open_pages(voters: runners.Runners) -> Iterator[None]:
     """Sign in `VIEWERS` sessions and drain their event streams in threads during the block; may raise `Failed`."""
     listen = load_console(voters.cluster / "console.toml").listen
     token = (voters.cluster / "credentials" / "operator.token").read_text(encoding="ascii").strip()
-    with ExitStack() as closing:
+    with ExitStack() as stack:
         for _ in range(VIEWERS):
-            voters.processes.wait_for("the console to answer", lambda: _is_serving(listen.host, listen.port))
-            page = http.client.HTTPConnection(listen.host, listen.port, timeout=60)
-            closing.callback(page.close)
-            page.request("POST", "/sign-in", urlencode({"token": token}), FORM)
-            answer = page.getresponse()
-            answer.read()
-            cookie = answer.headers.get("Set-Cookie", "").partition(";")[0]
+            voters.processes.wait_for("the console to start", lambda: _is_serving(listen.host, listen.port))
+            connection = http.client.HTTPConnection(listen.host, listen.port, timeout=60)
+            stack.callback(connection.close)
+            connection.request("POST", "/sign-in", urlencode({"token": token}), FORM_HEADERS)
+            response = connection.getresponse()
+            response.read()
+            cookie = response.headers.get("Set-Cookie", "").partition(";")[0]
             if not cookie:
                 raise Failed("console sign-in failed")
-            page.request("GET", "/?live=1", headers={"Cookie": cookie})
-            stream = page.getresponse()
+            connection.request("GET", "/?live=1", headers={"Cookie": cookie})
+            stream = connection.getresponse()
             if stream.headers.get("Content-Type") != "text/event-stream":
                 raise Failed("the console did not return an event stream")
-            threading.Thread(target=_read, args=(stream,), daemon=True).start()
+            threading.Thread(target=_drain_stream, args=(stream,), daemon=True).start()
         yield
 
 
@@ -91,7 +91,7 @@ def _is_serving(host: str, port: int) -> bool:
     return False
 
 
-def _read(stream: http.client.HTTPResponse) -> None:
+def _drain_stream(stream: http.client.HTTPResponse) -> None:
     """Discard an event stream until it closes."""
     with suppress(OSError, ValueError, AttributeError, http.client.HTTPException):
         while stream.read1(1 << 16):

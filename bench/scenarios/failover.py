@@ -33,8 +33,8 @@ class Fault(Enum):
     STOPPED = "SIGSTOP"
 
 
-def run(folder: Path, times: int, *, with_etcd: bool) -> None:
-    """Inject each fault `times` times per system, and print the table."""
+def run(folder: Path, repeats: int, *, with_etcd: bool) -> None:
+    """Inject each fault `repeats` times per system, and print the table."""
     systems: list[Callable[[Path], AbstractContextManager[Cluster]]] = [runners.running]
     if with_etcd:
         systems.append(etcd.running)
@@ -42,8 +42,8 @@ def run(folder: Path, times: int, *, with_etcd: bool) -> None:
     for running in systems:
         with running(folder / f"failover-{len(rows)}") as cluster:
             for fault in Fault:
-                took_ms = [time_failover(cluster, fault) * MS for _ in range(times)]
-                rows.append([cluster.title, fault.value, spread(took_ms), str(len(took_ms))])
+                elapsed_ms = [time_failover(cluster, fault) * MS for _ in range(repeats)]
+                rows.append([cluster.title, fault.value, spread(elapsed_ms), str(len(elapsed_ms))])
     print_line(
         f"\n### Time from owner failure to the next accepted change (survivors probed every {POLL_S * MS:.0f} ms)\n"
     )
@@ -56,16 +56,16 @@ def time_failover(cluster: Cluster, fault: Fault) -> float:
     time.sleep(SETTLE_S)
     owner = leader_of(cluster)  # it may have changed meanwhile
     survivors = [port for name, port in cluster.ports.items() if name != owner]
-    began_s = time.perf_counter()
+    start_s = time.perf_counter()
     if fault is Fault.KILLED:
         cluster.processes.kill(owner)
     else:
         cluster.processes.signal(owner, signal.SIGSTOP)
-    took_s = asyncio.run(first_accepted(cluster, survivors)) - began_s
+    elapsed_s = asyncio.run(first_accepted(cluster, survivors)) - start_s
     if fault is Fault.STOPPED:
         cluster.processes.kill(owner)  # as an operator would; the process tests cover a resumed owner
     cluster.start(owner)
-    return took_s
+    return elapsed_s
 
 
 async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
@@ -80,15 +80,15 @@ async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
         """Send one change; resolve `accepted` with the time if it succeeds, or fail it on a permanent refusal."""
         try:
             async with asyncio.timeout(ATTEMPT_S):
-                answer = await wire.ask(port, cluster.change())
-        except (OSError, wire.Truncated):  # TimeoutError is one
+                response = await wire.send(port, cluster.change())
+        except (OSError, wire.Truncated):  # includes TimeoutError
             return
         if accepted.done():
             return
-        if cluster.accepted(answer):
+        if cluster.accepted(response):
             accepted.set_result(time.perf_counter())
-        elif answer.status not in RETRYABLE:
-            accepted.set_exception(Failed(f"a change was refused: {answer.status} {answer.body[:300]!r}"))
+        elif response.status not in RETRYABLE:
+            accepted.set_exception(Failed(f"a change was refused: {response.status} {response.body[:300]!r}"))
 
     async def probe_forever() -> None:
         """Start an attempt every POLL_S on the ports in rotation, without waiting for earlier attempts."""

@@ -13,7 +13,7 @@ from typing import Final
 from bench.support import noop_tasks, runners
 from bench.support.figures import spread
 from bench.support.processes import ENVIRON, Failed
-from bench.support.product import CALM_S, Product
+from bench.support.product import STARTUP_S, Product
 from bench.support.table import print_line, table
 
 EXPRESSIONS: Final = 1_000
@@ -23,10 +23,10 @@ OUTPUTS: Final = ("pipe", "terminal", "--json")
 def run(folder: Path, schedules: int, rounds: int) -> None:
     """Apply daily schedules to a new cluster, list them `rounds` times in each output format, and print the times."""
     with runners.running(folder / "listing") as voters:
-        cluster, began_s = Product(voters, 1, noop_tasks.WORKER), time.monotonic()
+        cluster, start_s = Product(voters, 1, noop_tasks.WORKER), time.monotonic()
         cluster.apply_schedules(list(daily_schedules(schedules)))
-        print_line(f"Applied in {time.monotonic() - began_s:.1f} s.\n")
-        time.sleep(CALM_S)
+        print_line(f"Applied in {time.monotonic() - start_s:.1f} s.\n")
+        time.sleep(STARTUP_S)
         rows = []
         for output in OUTPUTS:
             times_s = [time_listing(voters.cluster, output, schedules) for _ in range(rounds)]
@@ -49,14 +49,14 @@ def time_listing(cluster: Path, output: str, schedules: int) -> Sequence[float]:
     argv = [sys.executable, "-m", "fencepost", "schedules", "--config", str(cluster / "operator.toml")]
     argv += [output] if output == "--json" else []
     reader, writer = os.openpty() if output == "terminal" else os.pipe()
-    began_s, first_s, printed = time.monotonic(), 0.0, bytearray()
+    start_s, first_s, printed = time.monotonic(), 0.0, bytearray()
     with subprocess.Popen(argv, stdout=writer, env={**ENVIRON, "COLUMNS": "120"}) as command:
         os.close(writer)
         with os.fdopen(reader, "rb", buffering=0) as stream, suppress(OSError):  # a closed terminal raises EIO
             while chunk := stream.read(1 << 16):
-                first_s = first_s or time.monotonic() - began_s
+                first_s = first_s or time.monotonic() - start_s
                 printed += chunk
-    all_s, listed = time.monotonic() - began_s, printed.count(b" * * *")
+    all_s, listed = time.monotonic() - start_s, printed.count(b" * * *")
     if command.returncode != 0 or listed != schedules:
         raise Failed(f"fencepost schedules listed {listed} of {schedules} and exited with {command.returncode}")
     return first_s, all_s

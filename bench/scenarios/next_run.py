@@ -40,10 +40,10 @@ def schedules() -> Iterator[tuple[str, Timing]]:
     ):
         yield f"`{text}` without `{excluded}`", Timing(Cron(text), ZONE, exclusions=exclusions_of((excluded,)))
     yield "`* 2 25-31 3 */7`: never", Timing(Cron("* 2 25-31 3 */7"), ZONE)
-    usual = tuple(Cron(f"{minute} 3 * * *") for minute in range(16))
-    yield "16 triggers, usual ones", Timing(AnyOf(usual), ZONE)
+    typical = tuple(Cron(f"{minute} 3 * * *") for minute in range(16))
+    yield "16 typical triggers", Timing(AnyOf(typical), ZONE)
     rare = tuple(Cron(f"{minute} 0 29 2 */7") for minute in range(16))
-    yield "16 triggers, rare ones", Timing(AnyOf(rare), ZONE)
+    yield "16 rare triggers", Timing(AnyOf(rare), ZONE)
     never = tuple(Cron(f"{minute}-59 2 25-31 3 */7") for minute in range(16))
     yield "16 triggers, none of which ever fires", Timing(AnyOf(never), ZONE)
     yield (
@@ -55,17 +55,17 @@ def schedules() -> Iterator[tuple[str, Timing]]:
 def run(count: int) -> None:
     """Print lookup times for `count` start times 37 hours apart, and the uncached parse time."""
     rows = []
-    for shown, timing in schedules():
-        took = [_lookup_ms(timing, START_MS + STEP_MS * i) for i in range(count)]
-        rows.append((shown, f"{median(took):.3f}", f"{max(took):.3f}", _parse_ms(timing)))
+    for label, timing in schedules():
+        times_ms = [_lookup_ms(timing, START_MS + STEP_MS * i) for i in range(count)]
+        rows.append((label, f"{median(times_ms):.3f}", f"{max(times_ms):.3f}", _parse_ms(timing)))
     table(("schedule", "next run: median ms", "worst ms", "first parse ms"), rows)
 
 
 def _lookup_ms(timing: Timing, after_ms: int) -> float:
     """Time one `next_run` call."""
-    began_s = time.perf_counter()
+    start_s = time.perf_counter()
     next_run(timing, after_ms)
-    return (time.perf_counter() - began_s) * MS
+    return (time.perf_counter() - start_s) * MS
 
 
 def _parse_ms(timing: Timing) -> str:
@@ -73,6 +73,6 @@ def _parse_ms(timing: Timing) -> str:
     if not isinstance(timing.trigger, Cron):
         return "-"
     parse.cache_clear()
-    began_s = time.perf_counter()
+    start_s = time.perf_counter()
     parse(timing.trigger.expression)
-    return f"{(time.perf_counter() - began_s) * MS:.3f}"
+    return f"{(time.perf_counter() - start_s) * MS:.3f}"

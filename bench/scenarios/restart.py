@@ -17,30 +17,30 @@ from bench.support.voters import Voters
 SHAPE = Shape(64, 1)
 
 
-def run(folder: Path, rows: int, times: int, warm_s: float, counted_s: float) -> None:
-    """Fill a cluster through its log, restart it `times` times, and print the table."""
-    load = Load(SHAPE, warm_s, counted_s)
+def run(folder: Path, rows: int, repeats: int, warm_s: float, window_s: float) -> None:
+    """Fill a cluster through its log, restart it `repeats` times, and print the table."""
+    load = Load(SHAPE, warm_s, window_s)
     with voters.running(folder / "filled") as cluster:
-        empty_rss, empty = _rss(cluster), [cluster.load_inside(load).ops_per_s for _ in range(times)]
-        took_s = cluster.fill(rows)
-        filled, filled_rss = [cluster.load_inside(load).ops_per_s for _ in range(times)], _rss(cluster)
-        all_ms = [_time_full_restart(cluster) * MS for _ in range(times)]
+        empty_rss, empty = _rss(cluster), [cluster.load_inside(load).ops_per_s for _ in range(repeats)]
+        elapsed_s = cluster.fill(rows)
+        filled, filled_rss = [cluster.load_inside(load).ops_per_s for _ in range(repeats)], _rss(cluster)
+        all_ms = [_time_full_restart(cluster) * MS for _ in range(repeats)]
         fresh_rss = _rss(cluster)
-        one_ms = [_time_follower_restart(cluster) * MS for _ in range(times)]
+        one_ms = [_time_follower_restart(cluster) * MS for _ in range(repeats)]
     print_line(
-        f"\n### {rows:,} rows, made through the log in {took_s:.1f} s ({rows / took_s:,.0f} rows/s, 8 clients x 100)\n"
+        f"\n### {rows:,} rows, written through the log in {elapsed_s:.1f} s ({rows / elapsed_s:,.0f} rows/s, 8 clients x 100)\n"
     )
     table(
         ["metric", "median (min-max)", "n"],
         [
-            [f"ops/s, {SHAPE} inside, before filling", spread(empty), str(times)],
-            [f"ops/s, {SHAPE} inside, filled", spread(filled), str(times)],
+            [f"ops/s, {SHAPE} inside, before filling", spread(empty), str(repeats)],
+            [f"ops/s, {SHAPE} inside, filled", spread(filled), str(repeats)],
             ["filled / before", f"{median(filled) / median(empty):.2f} x", ""],
             ["RSS of a voter, new, MiB", spread(empty_rss), "3 voters"],
             ["RSS of a voter, filled and after load, MiB", spread(filled_rss), "3 voters"],
             ["RSS of a voter, filled and restarted, MiB", spread(fresh_rss), "3 voters"],
-            ["all three kill -9 and started: ms to the first accepted change", spread(all_ms), str(times)],
-            ["a follower kill -9 and started: ms until it has caught up", spread(one_ms), str(times)],
+            ["all three kill -9 and started: ms to the first accepted change", spread(all_ms), str(repeats)],
+            ["a follower kill -9 and started: ms until it has caught up", spread(one_ms), str(repeats)],
         ],
     )
 
@@ -55,10 +55,10 @@ def _time_full_restart(cluster: Voters) -> float:
     """Kill all voters; return the seconds from restarting their processes to the first accepted change."""
     leader_of(cluster)
     cluster.processes.kill(*cluster.ports)
-    began_s = time.perf_counter()
+    start_s = time.perf_counter()
     for name in cluster.ports:
         cluster.start(name)
-    return asyncio.run(first_accepted(cluster, list(cluster.ports.values()))) - began_s
+    return asyncio.run(first_accepted(cluster, list(cluster.ports.values()))) - start_s
 
 
 def _time_follower_restart(cluster: Voters) -> float:
@@ -67,10 +67,10 @@ def _time_follower_restart(cluster: Voters) -> float:
     follower = next(name for name in cluster.ports if name != leader)
     cluster.processes.kill(follower)
     target = cluster.status(leader)["applied_index"]
-    began_s = time.perf_counter()
+    start_s = time.perf_counter()
     cluster.start(follower)
     cluster.processes.wait_for(f"{follower} to catch up", _caught_up(cluster, follower, target))
-    return time.perf_counter() - began_s
+    return time.perf_counter() - start_s
 
 
 def _caught_up(cluster: Voters, name: str, index: int) -> Callable[[], bool]:
@@ -78,7 +78,7 @@ def _caught_up(cluster: Voters, name: str, index: int) -> Callable[[], bool]:
 
     def has_caught_up() -> bool:
         """Query whether the voter knows a leader and has applied `index`; False if it is unreachable."""
-        view: Any = cluster.status(name)
-        return bool(view and view["leader"] and view["applied_index"] >= index)
+        status: Any = cluster.status(name)
+        return bool(status and status["leader"] and status["applied_index"] >= index)
 
     return has_caught_up

@@ -31,7 +31,7 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import MAX_POLL_S, CommandTarget, Finish
 
 CLUSTER: Final = "7a6e2f3c-0000-4000-8000-000000000001"
-FEW: Final = 1_000
+BASELINE_RUNS: Final = 1_000
 SCHEDULES: Final = 100
 START_MS: Final = 1_767_225_600_000
 GAP_MS: Final = 1_000
@@ -49,16 +49,16 @@ class Filled:
     now_ms: int = START_MS
     keys: "count[int]" = field(default_factory=lambda: count(1))
 
-    def own(self) -> None:
+    def acquire_ownership(self) -> None:
         """Create the tables and acquire ownership."""
         with self.db:
             self.db.execute("BEGIN")
             self.machine.create(self.db)
         self.commit(ops.Acquire("node1"))
 
-    def begin(self) -> None:
+    def initialize(self) -> None:
         """Create the tables, acquire ownership and apply `SCHEDULES` schedules with distinct targets."""
-        self.own()
+        self.acquire_ownership()
         self.commit(Apply(self.operation(), (), tuple(_spec(n) for n in range(SCHEDULES))))
 
     def commit(self, op: ops.Op) -> OpResult:
@@ -79,10 +79,10 @@ class Filled:
 
     def read_turn(self) -> None:
         """Run one turn's reads, for a worker with a free slot."""
-        nothing = frozenset[tuple[str, str]]()
-        wants = TurnQuery(
+        no_edits = frozenset[tuple[str, str]]()
+        query = TurnQuery(
             self.now_ms,
-            edited=nothing,
+            edited=no_edits,
             enabled=False,
             schedules=(),
             roomy=(_CONTACT,),
@@ -90,7 +90,7 @@ class Filled:
             poll_s=MAX_POLL_S,
             walks={},
         )
-        read(self.db, wants, self.machine)
+        read(self.db, query, self.machine)
 
     def make_due(self) -> str:
         """Advance the clock, commit one due run and return its ID."""
@@ -98,25 +98,25 @@ class Filled:
         row = queries.schedule(self.db, _schedule_id(self.now_ms // GAP_MS % SCHEDULES))
         assert row is not None
         plan = (row.schedule_id, row.definition_revision, row.watermark_ms, self.now_ms)
-        made = self.commit(Materialise(*plan, missed=(), due=(self.now_ms,)))
-        run_id = made.detail["runs"][0]
+        planned = self.commit(Materialise(*plan, missed=(), due=(self.now_ms,)))
+        run_id = planned.detail["runs"][0]
         assert isinstance(run_id, str)
         return run_id
 
     def admit(self, run_id: str) -> list[float]:
         """Claim, permit and finish an attempt; return each step's seconds, then the total of the reads before them."""
         claim = ClaimOp(run_id, 1, WORKER, "a", "disk", ("default",))
-        took_s, read_s = [], 0.0
+        elapsed_s, read_s = [], 0.0
         for step in range(3):
-            began_s = time.perf_counter()
+            start_s = time.perf_counter()
             self.read_turn()
-            read_s += time.perf_counter() - began_s
+            read_s += time.perf_counter() - start_s
             op = claim if step == 0 else self._report_op(run_id) if step == 2 else self._permit_op(run_id)  # noqa: PLR2004 -- three
-            began_s = time.perf_counter()
-            answer = self.commit(op)
-            took_s.append(time.perf_counter() - began_s)
-            assert answer.kind == ("claimed", "granted", "recorded")[step], answer
-        return [*took_s, read_s]
+            start_s = time.perf_counter()
+            result = self.commit(op)
+            elapsed_s.append(time.perf_counter() - start_s)
+            assert result.kind == ("claimed", "granted", "recorded")[step], result
+        return [*elapsed_s, read_s]
 
     def _permit_op(self, run_id: str) -> AdmitOp:
         """Read the run's only attempt and return the operation that requests its launch permit."""
@@ -138,41 +138,43 @@ class Filled:
         return ReportOp(WORKER, finish)
 
 
-def run(folder: Path, many: int, rounds: int, admissions: int) -> None:
-    """Fill checkpoints with `FEW` and `many` runs, and print how long each admission step takes in both."""
+def run(folder: Path, retained: int, rounds: int, admissions: int) -> None:
+    """Fill checkpoints with `BASELINE_RUNS` and `retained` runs, and print how long each admission step takes in both."""
     small, large = (open_writer(folder / f"{name}.db", "NORMAL", create=True) for name in ("few", "many"))
     with closing(small), closing(large):
         pair = (Filled(small), Filled(large))
-        took_s = [fill(each, rows) for each, rows in zip(pair, (FEW, many), strict=True)]
-        figures = [_round(pair, admissions) for _ in range(rounds + 1)][1:]  # the first is a warm-up
-    print_line(f"\n### {FEW:,} and {many:,} retained runs, {SCHEDULES} schedules ({took_s[1]:.0f} s to fill)\n")
+        elapsed_s = [fill(each, rows) for each, rows in zip(pair, (BASELINE_RUNS, retained), strict=True)]
+        figures = [_measure_round(pair, admissions) for _ in range(rounds + 1)][1:]  # the first is a warm-up
+    print_line(
+        f"\n### {BASELINE_RUNS:,} and {retained:,} retained runs, {SCHEDULES} schedules ({elapsed_s[1]:.0f} s to fill)\n"
+    )
     rows = []
-    for at, step in enumerate(STEPS):
-        few, lots = ([one[which][at] * US for one in figures] for which in (0, 1))
-        ratio = median(b / a for a, b in zip(few, lots, strict=True))
-        rows.append([step, spread(few), spread(lots), f"{ratio:.2f} x"])
-    table(["step", f"µs with {FEW:,}", f"µs with {many:,}", "ratio"], rows)
+    for position, step in enumerate(STEPS):
+        small_us, large_us = ([timings[index][position] * US for timings in figures] for index in (0, 1))
+        ratio = median(b / a for a, b in zip(small_us, large_us, strict=True))
+        rows.append([step, spread(small_us), spread(large_us), f"{ratio:.2f} x"])
+    table(["step", f"µs with {BASELINE_RUNS:,}", f"µs with {retained:,}", "ratio"], rows)
 
 
-def _round(pair: tuple[Filled, Filled], admissions: int) -> list[list[float]]:
+def _measure_round(pair: tuple[Filled, Filled], admissions: int) -> list[list[float]]:
     """Admit new runs alternately in both checkpoints and empty their WALs; return median step times and their sum.
 
     Medians are summed because, on a busy machine, few whole admissions run uninterrupted.
     """
-    took: tuple[list[list[float]], list[list[float]]] = ([], [])
+    samples: tuple[list[list[float]], list[list[float]]] = ([], [])
     for _ in range(admissions):
-        for each, figures in zip(pair, took, strict=True):
+        for each, figures in zip(pair, samples, strict=True):
             figures.append(each.admit(each.make_due()))
     for each in pair:
         each.db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
-    steps = [[median(column) for column in zip(*figures, strict=True)] for figures in took]
+    steps = [[median(column) for column in zip(*figures, strict=True)] for figures in samples]
     return [[*each, sum(each)] for each in steps]
 
 
 def fill(filled: Filled, rows: int) -> float:
     """Initialize the checkpoint, finish one run and clone it in SQL to `rows` runs; return the elapsed seconds."""
-    began_s = time.perf_counter()
-    filled.begin()
+    start_s = time.perf_counter()
+    filled.initialize()
     filled.admit(filled.make_due())
     db = filled.db
     (cache,) = db.execute("PRAGMA cache_size").fetchone()
@@ -187,10 +189,10 @@ def fill(filled: Filled, rows: int) -> float:
     )
     for table_name, changed in _COPIED.items():
         columns = [row[1] for row in db.execute(f"PRAGMA table_info({table_name})")]
-        chosen = ", ".join(changed.get(column, f"model.{column}") for column in columns)
+        selected = ", ".join(changed.get(column, f"model.{column}") for column in columns)
         db.execute(f"CREATE TEMP TABLE model AS SELECT * FROM {table_name}")  # noqa: S608 -- our names
         # Insert copy by copy, so that keys arrive in a realistic order.
-        db.execute(f"INSERT INTO {table_name} SELECT {chosen} FROM copies CROSS JOIN model")  # noqa: S608 -- our names
+        db.execute(f"INSERT INTO {table_name} SELECT {selected} FROM copies CROSS JOIN model")  # noqa: S608 -- our names
         db.execute("DROP TABLE model")
     filled.now_ms = first + rows * GAP_MS
     db.execute("UPDATE head SET revision = ?, now_ms = ?", (head.revision + rows, filled.now_ms))
@@ -204,7 +206,7 @@ def fill(filled: Filled, rows: int) -> float:
     db.execute("PRAGMA shrink_memory").fetchall()
     counted = queries.counts(db)["Succeeded"]
     assert counted == rows, counted
-    return time.perf_counter() - began_s
+    return time.perf_counter() - start_s
 
 
 _RUN: Final = {"run_id": "copies.run_id", "revision": "copies.revision"}
@@ -225,10 +227,10 @@ _COPIED: Final = {
 
 def _copied_run_row(first_ms: int, revision: int, n: int) -> tuple[str | int, ...]:
     """Return the values that distinguish the `n`th synthetic run: IDs, name, time, revision and key."""
-    at_ms, which = first_ms + n * GAP_MS, n % SCHEDULES
+    at_ms, index = first_ms + n * GAP_MS, n % SCHEDULES
     stamp = f"{at_ms:012x}"
     run_id = f"{stamp[:8]}-{stamp[8:]}-8000-8000-{n:012x}"
-    return run_id, _schedule_id(which), f"s{which:03d}", at_ms, revision + n + 1, *(run_key(run_id) or ())
+    return run_id, _schedule_id(index), f"s{index:03d}", at_ms, revision + n + 1, *(run_key(run_id) or ())
 
 
 def _schedule_id(n: int) -> str:

@@ -30,24 +30,24 @@ KIB: Final = 1024
 LIMIT: Final = 500
 
 
-def run(folder: Path, pulses: int) -> None:
+def run(folder: Path, turns: int) -> None:
     """Build a checkpoint for each schedule count in `SIZES`; print takeover time, turn time and memory use."""
     rows: list[tuple[str, ...]] = []
-    least = (0.0, 0.0)
+    baseline = (0.0, 0.0)
     for size in SIZES:
         path = folder / f"schedules-{size}.db"
         with closing(open_writer(path, "NORMAL", create=True)) as db:
             filled = Filled(db)
-            filled.own()
+            filled.acquire_ownership()
             _fill(filled, size)
-            takeover_s, kib, fire_times = _takeover(filled)
-            pulse_ms = median(_pulse_ms(filled, fire_times, n) for n in range(pulses))
-        least = least if rows else (takeover_s / size, pulse_ms)
-        grows = f"{takeover_s / size / least[0]:.2f}", f"{pulse_ms / least[1]:.2f}"
-        shown = f"{size:,}", f"{takeover_s:.2f}", grows[0], f"{pulse_ms:.2f}", grows[1], f"{kib:.2f}"
-        rows.append(shown)
+            takeover_s, kib, fire_times = _measure_takeover(filled)
+            turn_ms = median(_time_turn_ms(filled, fire_times, n) for n in range(turns))
+        baseline = baseline if rows else (takeover_s / size, turn_ms)
+        ratios = f"{takeover_s / size / baseline[0]:.2f}", f"{turn_ms / baseline[1]:.2f}"
+        cells = f"{size:,}", f"{takeover_s:.2f}", ratios[0], f"{turn_ms:.2f}", ratios[1], f"{kib:.2f}"
+        rows.append(cells)
     table(
-        ("schedules", "takeover s", "per schedule, ratio", f"pulse with {DUE} due, ms", "ratio", "memory KiB each"),
+        ("schedules", "takeover s", "per schedule, ratio", f"turn with {DUE} due, ms", "ratio", "memory KiB each"),
         rows,
     )
     print_line("\nTakeover time is summed over many turns; requests are served between them.")
@@ -62,13 +62,13 @@ def _fill(filled: Filled, size: int) -> None:
 
 def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:
     """Return schedule `n` of `size`: `DUE` of them fire every minute, the rest yearly."""
-    often = n % (size // DUE) == 0
+    is_frequent = n % (size // DUE) == 0
     return schedule_spec.ScheduleSpec(
         namespace="many",
         name=f"s{n}",
         schedule_id=f"01900000-0000-7000-8001-{n:012d}",
         trigger=schedule_spec.Every(60)
-        if often
+        if is_frequent
         else schedule_spec.Cron(f"{n % 60} {n % 24} {1 + n % 28} {1 + n % 12} *"),
         timezone="Europe/Berlin",
         overlap="skip",
@@ -79,16 +79,16 @@ def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:
     )
 
 
-def _takeover(filled: Filled) -> tuple[float, float, NextFireTimes]:
+def _measure_takeover(filled: Filled) -> tuple[float, float, NextFireTimes]:
     """Compute all fire times twice, for memory and for time; return the seconds, KiB per schedule and the index."""
     tracemalloc.start()
     before, _ = tracemalloc.get_traced_memory()
     fire_times = _compute_fire_times(filled)
     after, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    began_s = time.perf_counter()
+    start_s = time.perf_counter()
     _compute_fire_times(filled)  # untraced
-    return time.perf_counter() - began_s, (after - before) / KIB / len(fire_times.known), fire_times
+    return time.perf_counter() - start_s, (after - before) / KIB / len(fire_times.known), fire_times
 
 
 def _compute_fire_times(filled: Filled) -> NextFireTimes:
@@ -96,31 +96,31 @@ def _compute_fire_times(filled: Filled) -> NextFireTimes:
     fire_times = NextFireTimes()
     fire_times.queue_all(queries.enabled_ids(filled.db))
     while not fire_times.complete:
-        fire_times.take(_rows(filled, fire_times.wanted(filled.now_ms)))
+        fire_times.take(_read_schedules(filled, fire_times.wanted(filled.now_ms)))
     return fire_times
 
 
-def _pulse_ms(filled: Filled, fire_times: NextFireTimes, n: int) -> float:
+def _time_turn_ms(filled: Filled, fire_times: NextFireTimes, n: int) -> float:
     """Plan minute `n`, advancing the stored watermarks and `fire_times`; return the time taken, excluding writes."""
     now_ms = filled.now_ms + (n + 1) * MINUTE_MS
-    began_s = time.perf_counter()
-    rows = _rows(filled, fire_times.wanted(now_ms))
+    start_s = time.perf_counter()
+    rows = _read_schedules(filled, fire_times.wanted(now_ms))
     found = due(rows, fire_times.known, now_ms, LIMIT)
-    took_ms = (time.perf_counter() - began_s) * MS
+    elapsed_ms = (time.perf_counter() - start_s) * MS
     assert len(found) == DUE, len(found)
     for op, _ in found:
         until = (op.until_ms, op.schedule_id)
         filled.db.execute("UPDATE schedules SET watermark_ms = ? WHERE schedule_id = ?", until)
-    began_s = time.perf_counter()
-    for op, aim in found:
-        assert aim is not None, "no schedule has max_runs"
-        fire_times.reach(op.schedule_id, aim)
-    fire_times.take(_rows(filled, fire_times.wanted(now_ms)))
+    start_s = time.perf_counter()
+    for op, next_fire in found:
+        assert next_fire is not None, "no schedule has max_runs"
+        fire_times.reach(op.schedule_id, next_fire)
+    fire_times.take(_read_schedules(filled, fire_times.wanted(now_ms)))
     assert fire_times.complete
-    return took_ms + (time.perf_counter() - began_s) * MS
+    return elapsed_ms + (time.perf_counter() - start_s) * MS
 
 
-def _rows(filled: Filled, schedule_ids: tuple[str, ...]) -> list[Schedule]:
+def _read_schedules(filled: Filled, schedule_ids: tuple[str, ...]) -> list[Schedule]:
     """Read the given schedules, omitting any that do not exist."""
     found = (queries.schedule(filled.db, schedule_id) for schedule_id in schedule_ids)
     return [row for row in found if row is not None]

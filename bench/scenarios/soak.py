@@ -12,28 +12,28 @@ from bench.support.processes import Processes
 from bench.support.table import print_line, table
 from bench.support.voters import Voters
 
-SLICE: Final = Load(Shape(64, 1), warm_s=0.0, counted_s=10.0)
-BURNERS: Final = 2
-BURNING: Final = "while True: pass"
+SLICE: Final = Load(Shape(64, 1), warm_s=0.0, window_s=10.0)
+CPU_HOGS: Final = 2
+BUSY_LOOP: Final = "while True: pass"
 
 
 def run(folder: Path, minutes: float) -> None:
     """Load the leader alongside CPU-bound processes, and print the number of elections."""
-    burners = Processes(folder)
+    cpu_hogs = Processes(folder)
     with voters.running(folder / "soak") as cluster:
         leader_of(cluster)
         first = _term(cluster)
         try:
-            for rank in range(BURNERS):
-                burners.start(f"burner{rank}", [sys.executable, "-c", BURNING])
-            slices, ends_s = [], time.perf_counter() + 60 * minutes
-            while time.perf_counter() < ends_s:
+            for rank in range(CPU_HOGS):
+                cpu_hogs.start(f"burner{rank}", [sys.executable, "-c", BUSY_LOOP])
+            slices, deadline_s = [], time.perf_counter() + 60 * minutes
+            while time.perf_counter() < deadline_s:
                 slices.append(cluster.load_inside(SLICE))
         finally:
-            burners.stop()
+            cpu_hogs.stop()
         leader_of(cluster)
         last = _term(cluster)
-    print_line(f"\n### {SLICE.shape} inside the leader for {minutes:g} minutes, with {BURNERS} CPU-bound processes\n")
+    print_line(f"\n### {SLICE.shape} inside the leader for {minutes:g} minutes, with {CPU_HOGS} CPU-bound processes\n")
     table(
         ["metric", "value"],
         [

@@ -29,10 +29,10 @@ def run(folder: Path, jobs: int) -> None:
         token = (voters.cluster / "credentials" / "operator.token").read_text("ascii").strip()
         for stage in range(STAGES):
             orders = range(jobs * stage // STAGES, jobs * (stage + 1) // STAGES)
-            began_s = time.perf_counter()
-            took_ms = asyncio.run(_submit_concurrently(port, token, iter(orders)))
-            rate = len(took_ms) / (time.perf_counter() - began_s)
-            figures = (orders.stop, rate, quantile(took_ms, 0.5), quantile(took_ms, 0.99), voters.peak_rss_mib())
+            start_s = time.perf_counter()
+            elapsed_ms = asyncio.run(_submit_concurrently(port, token, iter(orders)))
+            rate = len(elapsed_ms) / (time.perf_counter() - start_s)
+            figures = (orders.stop, rate, quantile(elapsed_ms, 0.5), quantile(elapsed_ms, 0.99), voters.peak_rss_mib())
             rows.append([f"{each:,.0f}" for each in figures])
         table(_HEADINGS, rows)
         cpu_ms = {name: MS * voters.processes.cpu_s(name) / jobs for name in voters.ports}
@@ -43,7 +43,7 @@ def run(folder: Path, jobs: int) -> None:
 async def _submit_concurrently(port: int, token: str, orders: Iterator[int]) -> list[float]:
     """Submit a job per order from `CLIENTS` clients, and return every latency in milliseconds."""
     by_client = await asyncio.gather(*(_submit_in_sequence(port, token, orders) for _ in range(CLIENTS)))
-    return [ms for took_ms in by_client for ms in took_ms]
+    return [ms for elapsed_ms in by_client for ms in elapsed_ms]
 
 
 async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> list[float]:
@@ -51,7 +51,7 @@ async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> l
 
     Raises `Failed` if a job is not created.
     """
-    took_ms = []
+    elapsed_ms = []
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     with closing(writer):
@@ -60,8 +60,8 @@ async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> l
             target = TaskTarget("billing.charge", {"order": order})
             call = SUBMIT_JOB.call(JobBody("bench", f"Order-{order}", call=target, delay_ms=86_400_000))
             writer.write(wire.request(call.target, call.body, {**headers, "Idempotency-Key": key}))
-            reply = json.loads((await wire.read_answer(reader)).body)
+            reply = json.loads((await wire.read_response(reader)).body)
             if not reply.get("created"):
                 raise Failed(f"job {order} was not created: {reply}")
-            took_ms.append(MS * (time.perf_counter() - sent_s))
-    return took_ms
+            elapsed_ms.append(MS * (time.perf_counter() - sent_s))
+    return elapsed_ms

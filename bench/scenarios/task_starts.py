@@ -36,10 +36,10 @@ async def _measure(folder: Path, rounds: int) -> list[tuple[str, str]]:
         for name, count in start_tasks.STARTS_PER_ROUND.items():
             await _call(engine, name, f"{name}-warm")
             costs_ms = []
-            for turn in range(rounds):
+            for round_number in range(rounds):
                 before_s = _cpu_s(folder)
                 for n in range(count):
-                    await _call(engine, name, f"{name}-{turn}-{n}")
+                    await _call(engine, name, f"{name}-{round_number}-{n}")
                 costs_ms.append(1000 * (_cpu_s(folder) - before_s) / count)
             rows.append((name, f"{statistics.median(costs_ms):.3g}"))
     return rows

@@ -24,13 +24,13 @@ class CompareAndSet(msgspec.Struct, frozen=True, array_like=True):
     value: bytes
 
 
-_packed: Final = msgspec.msgpack.Encoder()
-_commands: Final = msgspec.msgpack.Decoder(tuple[CompareAndSet, ...])
+_encoder: Final = msgspec.msgpack.Encoder()
+_decoder: Final = msgspec.msgpack.Decoder(tuple[CompareAndSet, ...])
 
 
 def encode(ops: Sequence[CompareAndSet]) -> bytes:
     """Encode operations as one command. They are applied independently, in order."""
-    return _packed.encode(ops)
+    return _encoder.encode(ops)
 
 
 class Cells:
@@ -50,7 +50,7 @@ class Cells:
     def apply(self, db: sqlite3.Connection, command: bytes) -> object:
         """Apply a command's compare-and-sets; return a byte for each, 1 if it wrote. Invalid input returns b''."""
         try:
-            ops = _commands.decode(command)
+            ops = _decoder.decode(command)
         except msgspec.MsgspecError:
             return b""
         return bytes(_set(db, op) for op in ops)

@@ -26,10 +26,10 @@ class Load(msgspec.Struct, frozen=True):
 
     shape: Shape
     warm_s: float
-    counted_s: float
+    window_s: float
 
 
-class Measured(msgspec.Struct, frozen=True):
+class Measurement(msgspec.Struct, frozen=True):
     """The results of one measurement window.
 
     Attributes:
@@ -51,12 +51,12 @@ class Window:
         """Start the warm-up now, fixing the window's opening and closing times and the CPU baseline."""
         self._load = load
         self._opens_s = time.perf_counter() + load.warm_s
-        self._closes_s = self._opens_s + load.counted_s
-        self._took_s: list[float] = []
+        self._closes_s = self._opens_s + load.window_s
+        self._latencies_s: list[float] = []
         self._refused = 0
         self._cpu_s = time.process_time()
 
-    def answered(self, sent_s: float, *, accepted: bool) -> bool:
+    def record_response(self, sent_s: float, *, accepted: bool) -> bool:
         """Record a response to a request sent at `perf_counter` time `sent_s`; return whether to send another.
 
         Latency counts only within the window. A refusal is always counted, and stops the client.
@@ -65,25 +65,25 @@ class Window:
         if not accepted:
             self._refused += 1
         elif self._opens_s <= now_s < self._closes_s:
-            self._took_s.append(now_s - sent_s)
+            self._latencies_s.append(now_s - sent_s)
         return accepted and now_s < self._closes_s
 
-    def measured(self) -> Measured:
+    def summarize(self) -> Measurement:
         """Return rate, latency, refusals and CPU share once all clients finish; latency is NaN without samples."""
-        took = sorted(self._took_s)
-        if not took:
-            return Measured(0.0, float("nan"), float("nan"), self._refused, self._cpu())
-        return Measured(
-            ops_per_s=len(took) * self._load.shape.ops / self._load.counted_s,
-            p50_ms=took[len(took) // 2] * MS,
-            p99_ms=took[len(took) * 99 // 100] * MS,
+        latencies_s = sorted(self._latencies_s)
+        if not latencies_s:
+            return Measurement(0.0, float("nan"), float("nan"), self._refused, self._cpu_share())
+        return Measurement(
+            ops_per_s=len(latencies_s) * self._load.shape.ops / self._load.window_s,
+            p50_ms=latencies_s[len(latencies_s) // 2] * MS,
+            p99_ms=latencies_s[len(latencies_s) * 99 // 100] * MS,
             refused=self._refused,
-            client_cpu=self._cpu(),
+            client_cpu=self._cpu_share(),
         )
 
-    def _cpu(self) -> float:
+    def _cpu_share(self) -> float:
         """Return this process's share of one core since the warm-up began."""
-        return (time.process_time() - self._cpu_s) / (self._load.warm_s + self._load.counted_s)
+        return (time.process_time() - self._cpu_s) / (self._load.warm_s + self._load.window_s)
 
 
 def spread(values: Sequence[float], digits: int = 0) -> str:

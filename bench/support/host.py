@@ -46,9 +46,9 @@ def print_environment(folder: Path, command: str) -> None:
     table(["metric", "value"], rows)
 
 
-def disk_folder(wanted: str | None) -> Path:
-    """Return `wanted` or the temporary directory; raise `Failed` if it is in memory, where fsync is free."""
-    folder = Path(wanted or tempfile.gettempdir())
+def disk_folder(requested: str | None) -> Path:
+    """Return `requested` or the temporary directory; raise `Failed` if it is in memory, where fsync is free."""
+    folder = Path(requested or tempfile.gettempdir())
     if file_system(folder) in IN_MEMORY:
         raise Failed(f"{folder} is in memory, where fsync is free; use --folder to choose a directory on a disk")
     return folder
@@ -56,35 +56,37 @@ def disk_folder(wanted: str | None) -> Path:
 
 def file_system(folder: Path) -> str:
     """Return a directory's file system type from /proc/mounts."""
-    place, found = folder.resolve(), ("/", "unknown")
+    resolved, best_match = folder.resolve(), ("/", "unknown")
     for line in Path("/proc/mounts").read_text(encoding="utf-8").splitlines():
         _, mounted, kind, *_ = line.split(" ")
-        if place.is_relative_to(mounted) and len(mounted) >= len(found[0]):  # a later mount covers an earlier one
-            found = mounted, kind
-    return found[1]
+        if resolved.is_relative_to(mounted) and len(mounted) >= len(
+            best_match[0]
+        ):  # a later mount covers an earlier one
+            best_match = mounted, kind
+    return best_match[1]
 
 
 @contextmanager
 def reporting_steal() -> Iterator[None]:
     """Print the CPU steal during the block, which shows whether other virtual machines distorted the results."""
-    ended, shares = Event(), [0.0]
+    stopped, shares = Event(), [0.0]
 
-    def watch() -> None:
-        """Append the share of stolen CPU time to `shares` every second until `ended` is set."""
+    def sample_steal() -> None:
+        """Append the share of stolen CPU time to `shares` every second until `stopped` is set."""
         before = first
-        while not ended.wait(1.0):
+        while not stopped.wait(1.0):
             now = _cpu_ticks()
             shares.append(_steal_share(before, now))
             before = now
 
     first = _cpu_ticks()
-    watching = Thread(target=watch, daemon=True)
-    watching.start()
+    sampler = Thread(target=sample_steal, daemon=True)
+    sampler.start()
     try:
         yield
     finally:
-        ended.set()
-        watching.join()
+        stopped.set()
+        sampler.join()
         print_line(
             f"\nCPU steal: {_steal_share(first, _cpu_ticks()):.1%} overall, and {max(shares):.0%} in the worst second."
         )
@@ -104,15 +106,15 @@ def _steal_share(before: list[int], now: list[int]) -> float:
 
 def _fsync_ms(folder: Path) -> tuple[float, float]:
     """Measure the p50 and p99 of a small append with fdatasync, leaving the file `probe` in `folder`."""
-    took = []
+    times_ms = []
     with (folder / "probe").open("wb", buffering=0) as file:
         for _ in range(PROBES):
-            began_s = time.perf_counter()
+            start_s = time.perf_counter()
             file.write(bytes(512))
             os.fdatasync(file.fileno())
-            took.append((time.perf_counter() - began_s) * MS)
-    took.sort()
-    return took[PROBES // 2], took[PROBES * 99 // 100]
+            times_ms.append((time.perf_counter() - start_s) * MS)
+    times_ms.sort()
+    return times_ms[PROBES // 2], times_ms[PROBES * 99 // 100]
 
 
 def _processor() -> str:
@@ -129,7 +131,7 @@ def _memory_gib() -> float:
 def _output_of(*argv: str) -> str:
     """Return a command's output, or "unknown"."""
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=False, cwd=ROOT)
-    except OSError as fault:
-        return f"unknown ({argv[0]}: {fault.strerror})"
-    return done.stdout.strip() or "unknown"
+        process = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=False, cwd=ROOT)
+    except OSError as error:
+        return f"unknown ({argv[0]}: {error.strerror})"
+    return process.stdout.strip() or "unknown"

@@ -8,7 +8,7 @@ from typing import Final
 
 from bench.support import ops
 from bench.support.cells import CompareAndSet, encode
-from bench.support.figures import Load, Measured, Window
+from bench.support.figures import Load, Measurement, Window
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.node import Node
 
@@ -16,40 +16,40 @@ FILL_CLIENTS: Final = 8
 FILL_OPS: Final = 100  # rows per command
 
 
-async def measure(node: Node, load: Load) -> Measured:
+async def measure(node: Node, load: Load) -> Measurement:
     """Run a load to completion. Client CPU covers the whole process, including the voter."""
-    window, fresh = Window(load), ops.fresh()
+    window, creations = Window(load), ops.creations()
     async with asyncio.TaskGroup() as group:
         for _ in range(load.shape.clients):
-            group.create_task(_client(node, window, fresh, load.shape.ops))
-    return window.measured()
+            group.create_task(_client(node, window, creations, load.shape.ops))
+    return window.summarize()
 
 
-async def _client(node: Node, window: Window, fresh: Iterator[CompareAndSet], size: int) -> None:
+async def _client(node: Node, window: Window, creations: Iterator[CompareAndSet], size: int) -> None:
     """Propose commands of `size` operations, one at a time, until the window closes or one is not confirmed."""
     while True:
-        command = encode(list(islice(fresh, size)))
+        command = encode(list(islice(creations, size)))
         sent_s = time.perf_counter()
-        if not window.answered(sent_s, accepted=await _propose_creations(node, command, size)):
+        if not window.record_response(sent_s, accepted=await _propose_creations(node, command, size)):
             return
 
 
 async def fill(node: Node, rows: int) -> float:
     """Create rows through the log and return the elapsed seconds."""
-    began_s, fresh = time.perf_counter(), ops.fresh()
+    start_s, creations = time.perf_counter(), ops.creations()
     commands = iter([FILL_OPS] * (rows // FILL_OPS) + [rows % FILL_OPS] * (rows % FILL_OPS > 0))
 
-    async def work() -> None:
+    async def propose_batches() -> None:
         """Propose batches of new cells, one at a time, until the shared `commands` iterator is exhausted."""
         for size in commands:  # shared between the clients
-            assert await _propose_creations(node, encode(list(islice(fresh, size))), size), (
-                "leadership ended while filling"
+            assert await _propose_creations(node, encode(list(islice(creations, size))), size), (
+                "leadership was lost while filling"
             )
 
     async with asyncio.TaskGroup() as group:
         for _ in range(FILL_CLIENTS):
-            group.create_task(work())
-    return time.perf_counter() - began_s
+            group.create_task(propose_batches())
+    return time.perf_counter() - start_s
 
 
 async def _propose_creations(node: Node, command: bytes, size: int) -> bool:

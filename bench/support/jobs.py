@@ -10,26 +10,26 @@ STEP_S: Final = 4.0
 """Measurement time per load step."""
 FIRST_SHARE: Final = 0.7
 """The first load step, as a share of the burst rate."""
-RISE: Final = 1.15
+LOAD_GROWTH: Final = 1.15
 MAX_STEPS: Final = 8
-KEPT_UP: Final = 0.9
+MIN_COMPLETED_SHARE: Final = 0.9
 """The load stops rising once a system completes less than this share of it."""
-AT_ONCE: Final = (1, 10)
+LATENCY_LOADS: Final = (1, 10)
 
 
-class Size(msgspec.Struct, frozen=True):
+class Workload(msgspec.Struct, frozen=True):
     """Workload sizes for one round.
 
     Attributes:
         burst: jobs due at once.
-        many: the same for the comparison with APScheduler.
-        late_s: duration of each latency measurement.
+        large_burst: jobs due at once in the larger burst; 0 skips it.
+        latency_window_s: duration of each latency measurement.
         slots: the Fencepost worker's slots. Peers are tuned automatically.
     """
 
     burst: int
-    many: int
-    late_s: int
+    large_burst: int
+    latency_window_s: int
     slots: int
 
 
@@ -44,8 +44,8 @@ class Steady(msgspec.Struct, frozen=True):
     cpu_ms: Mapping[str, float]
 
     @property
-    def whole_cpu_ms(self) -> float:
-        """CPU of all processes for each job done."""
+    def total_cpu_ms(self) -> float:
+        """CPU time per finished job, summed over all processes."""
         return sum(self.cpu_ms.values())
 
 
@@ -53,14 +53,14 @@ class RoundResult(msgspec.Struct, frozen=True):
     """One system's results in one round.
 
     Attributes:
-        late_ms: start latencies, keyed by jobs due per second.
+        start_delays_ms: start latencies, keyed by jobs due per second.
         burst_per_s: jobs per second from the due time until the last finished.
-        many_s: duration of the larger burst, if requested.
+        large_burst_s: duration of the larger burst, if requested.
     """
 
-    late_ms: Mapping[int, Sequence[float]]
+    start_delays_ms: Mapping[int, Sequence[float]]
     burst_per_s: float
-    many_s: float | None
+    large_burst_s: float | None
     steady: Steady
 
 
@@ -84,33 +84,33 @@ class Reading(msgspec.Struct, frozen=True):
 class System(Protocol):
     """A job scheduler under test. Jobs are stored before they are due."""
 
-    def late_ms(self, at_once: int, seconds: int) -> list[float]:
-        """Schedule `at_once` jobs each second for `seconds`; return their start latencies, inf if skipped."""
+    def start_delays_ms(self, jobs_per_s: int, seconds: int) -> list[float]:
+        """Schedule `jobs_per_s` jobs each second for `seconds`; return their start latencies, inf if skipped."""
         ...
 
     def burst_s(self, jobs: int) -> float:
         """Schedule `jobs` for the same time; return the seconds from then until the last finishes."""
         ...
 
-    def steady(self, each_second: int, counted_s: float) -> Steady:
-        """Offer a steady load and measure it for `counted_s`. The load may continue afterwards."""
+    def steady(self, offered_per_s: int, window_s: float) -> Steady:
+        """Offer a steady load and measure it for `window_s`. The load may continue afterwards."""
         ...
 
 
-def measure_round(system: System, burst: int, late_s: int, many: int | None = None) -> RoundResult:
+def measure_round(system: System, burst: int, latency_window_s: int, large_burst: int | None = None) -> RoundResult:
     """Measure latency, bursts and steady throughput. The last leaves the system overloaded."""
-    late_ms = {at_once: system.late_ms(at_once, late_s) for at_once in AT_ONCE}
+    start_delays_ms = {jobs_per_s: system.start_delays_ms(jobs_per_s, latency_window_s) for jobs_per_s in LATENCY_LOADS}
     burst_per_s = burst / system.burst_s(burst)
-    many_s = system.burst_s(many) if many else None
-    return RoundResult(late_ms, burst_per_s, many_s, _steady(system, FIRST_SHARE * burst_per_s))
+    large_burst_s = system.burst_s(large_burst) if large_burst else None
+    return RoundResult(start_delays_ms, burst_per_s, large_burst_s, _find_peak_rate(system, FIRST_SHARE * burst_per_s))
 
 
-def _steady(system: System, first_per_s: float) -> Steady:
+def _find_peak_rate(system: System, first_per_s: float) -> Steady:
     """Raise the load until the system falls behind; return the best step."""
     steps: list[Steady] = []
     for step in range(MAX_STEPS):
-        each_second = math.ceil(first_per_s * RISE**step)
-        steps.append(system.steady(each_second, STEP_S))
-        if steps[-1].jobs_per_s < KEPT_UP * each_second:
+        offered_per_s = math.ceil(first_per_s * LOAD_GROWTH**step)
+        steps.append(system.steady(offered_per_s, STEP_S))
+        if steps[-1].jobs_per_s < MIN_COMPLETED_SHARE * offered_per_s:
             break
-    return max(steps, key=lambda seen: seen.jobs_per_s)
+    return max(steps, key=lambda result: result.jobs_per_s)

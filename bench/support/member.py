@@ -35,7 +35,7 @@ class Cluster(Protocol):
         """Return an HTTP request for a new write, valid at any member."""
         ...
 
-    def accepted(self, answer: wire.Answer) -> bool:
+    def accepted(self, response: wire.Response) -> bool:
         """Whether the write succeeded."""
         ...
 
@@ -48,13 +48,13 @@ def leader_of(cluster: Cluster) -> str:
 def request_json(port: int, raw: bytes) -> Any:  # noqa: ANN401 - JSON
     """Send a raw request and decode the JSON response; None on any failure."""
     try:
-        answer = asyncio.run(_send_with_timeout(port, raw))
-    except (OSError, wire.Truncated):  # TimeoutError is one
+        response = asyncio.run(_send_with_timeout(port, raw))
+    except (OSError, wire.Truncated):  # includes TimeoutError
         return None
-    return json.loads(answer.body) if answer.status == http.client.OK else None
+    return json.loads(response.body) if response.status == http.client.OK else None
 
 
-async def _send_with_timeout(port: int, raw: bytes) -> wire.Answer:
+async def _send_with_timeout(port: int, raw: bytes) -> wire.Response:
     """Send a raw request to a loopback port; raise `TimeoutError` after `TIMEOUT_S`."""
     async with asyncio.timeout(TIMEOUT_S):
-        return await wire.ask(port, raw)
+        return await wire.send(port, raw)

@@ -26,17 +26,17 @@ class NoopWork:
         self._clock = clock
 
     def stop(self) -> None:
-        """Do nothing: it has ended."""
+        """Do nothing: the work has finished."""
 
     async def observe(self) -> Outcome:
         """Report success immediately."""
         return Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=self._clock.wall_ms())
 
     def release(self) -> None:
-        """Do nothing: nothing was kept."""
+        """Do nothing: the stub stores no state."""
 
 
-class NoEngine(HostEngine):
+class StubEngine(HostEngine):
     """Starts no process."""
 
     def __init__(self, *_: object, clock: Clock, **__: object) -> None:
@@ -59,26 +59,26 @@ class NoEngine(HostEngine):
         return True
 
     def read_output(
-        self, run_id: str, attempt: int, stream: str, offset: int, most: int, *, back: bool = False
+        self, run_id: str, attempt: int, stream: str, offset: int, max_bytes: int, *, back: bool = False
     ) -> tuple[int, bytes]:
         """Return empty output."""
-        del run_id, attempt, stream, most
+        del run_id, attempt, stream, max_bytes
         return 0 if back else offset, b""
 
     def forget(self, run_id: str, attempt: int) -> None:
-        """Do nothing: nothing was kept."""
+        """Do nothing: the stub stores no state."""
 
-    def reattach(self, trace: WorkRef) -> None:
+    def reattach(self, ref: WorkRef) -> None:
         """Do nothing: there is no process to reattach to."""
 
-    def prove(self, trace: WorkRef) -> Proof:
+    def prove(self, ref: WorkRef) -> Proof:
         """Report that the attempt is not running."""
-        return Proof(f"{trace.run_id}.{trace.attempt} was nothing", alive=False)
+        return Proof(f"{ref.run_id}.{ref.attempt} was a no-op", alive=False)
 
 
 def main() -> int:
     """Run a worker with the stub engine and the configuration in argv, until stopped; return the exit code."""
-    with patch.object(worker_process, "CommandEngine", NoEngine):  # raises if that name no longer exists
+    with patch.object(worker_process, "CommandEngine", StubEngine):  # raises if that name no longer exists
         return worker_process.run(files.load_worker(Path(sys.argv[1])))
 
 

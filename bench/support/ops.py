@@ -13,7 +13,7 @@ from bench.support.cells import ABSENT, CompareAndSet
 VALUE: Final = b"worker-1" + bytes(range(32)) + b"\x01"
 
 
-def fresh() -> Iterator[CompareAndSet]:
+def creations() -> Iterator[CompareAndSet]:
     """Yield operations that create cells with unique keys."""
     for n in count(time.time_ns()):
         yield CompareAndSet(b"permit/" + n.to_bytes(8, "big") + b"/1", ABSENT, VALUE)

@@ -80,16 +80,18 @@ class Processes:
         """Return the cumulative CPU time of a process and its descendants."""
         return _cpu_s(self._running[name].pid)
 
-    def wait_for(self, what: str, check: Callable[[], T | None], within_s: float = 60.0, every_s: float = POLL_S) -> T:
+    def wait_for(
+        self, description: str, check: Callable[[], T | None], timeout_s: float = 60.0, every_s: float = POLL_S
+    ) -> T:
         """Poll `check` and return its first truthy result. Raises `Failed` on timeout or if a process exits."""
-        deadline_s = time.monotonic() + within_s
-        while not (found := check()):
-            ended = [name for name, process in self._running.items() if process.poll() is not None]
-            if ended or time.monotonic() > deadline_s:
-                log_tails = "".join(f"\n{name}: {self._log_tail(name)}" for name in ended or self._running)
-                raise Failed(f"gave up waiting for {what}{log_tails}")
+        deadline_s = time.monotonic() + timeout_s
+        while not (result := check()):
+            exited = [name for name, process in self._running.items() if process.poll() is not None]
+            if exited or time.monotonic() > deadline_s:
+                log_tails = "".join(f"\n{name}: {self._log_tail(name)}" for name in exited or self._running)
+                raise Failed(f"failed while waiting for {description}{log_tails}")
             time.sleep(every_s)
-        return found
+        return result
 
     def _log_tail(self, name: str) -> str:
         """Read the last 800 characters of a process's log."""
@@ -98,16 +100,16 @@ class Processes:
 
 def _cpu_s(pid: int) -> float:
     """Return the CPU time of a process and its live and reaped descendants."""
-    below = 0.0
+    descendants_s = 0.0
     for child in Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="ascii").split():
         with suppress(OSError):  # it has exited, so its parent accounts for it
-            below += _cpu_s(int(child))
+            descendants_s += _cpu_s(int(child))
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
-    return below + sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+    return descendants_s + sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ports of loopback that can be bound now."""
+    """Return currently unused loopback ports."""
     with ExitStack() as stack:
         return [_bind_port(stack, 0) for _ in range(count)]
 

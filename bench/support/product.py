@@ -20,15 +20,15 @@ from bench.support.jobs import Reading, Steady
 from bench.support.member import leader_of
 from bench.support.processes import Failed
 
-TABLES_PER_APPLY: Final = 500  # half the limit, since a larger command could depose a busy owner
+APPLY_BATCH: Final = 500  # half the limit, since a larger command could depose a busy owner
 POLL_S: Final = 0.25
 """Progress polling interval. It equals the peers', because each query costs some work."""
 SETTLE_S: Final = 2.0
-CALM_S: Final = 5.0  # enough for startup and the first scan of all schedules
+STARTUP_S: Final = 5.0  # enough for startup and the first scan of all schedules
 HALF_AN_HOUR_S: Final = 1_800
 LONGEST_S: Final = 1_800.0
-CALLS: Final = 20
-NOOP: Final = ("-m", "bench.support.noop_worker")
+CLI_TRIES: Final = 20
+STUB_WORKER: Final = ("-m", "bench.support.noop_worker")
 COMMAND: Final = 'command = { argv = ["true"] }'
 
 
@@ -36,7 +36,7 @@ class Product:
     """A cluster with one worker, as a `jobs.System`."""
 
     def __init__(
-        self, voters: runners.Runners, slots: int, worker: Sequence[str], more: str = "", target: str = COMMAND
+        self, voters: runners.Runners, slots: int, worker: Sequence[str], settings: str = "", target: str = COMMAND
     ) -> None:
         """Set `slots` in worker.toml and as the default pool's limit, start a worker and wait until it connects.
 
@@ -52,55 +52,57 @@ class Product:
         self._offered = 0
         self._stored_before_steady: tuple[int, int] | None = None
         config = voters.cluster / "worker.toml"
-        config.write_text(re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{more}", config.read_text(encoding="utf-8")))
+        config.write_text(
+            re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{settings}", config.read_text(encoding="utf-8"))
+        )
         voters.processes.start("worker", [sys.executable, *worker, str(config)])
         voters.post("/v1/apply", {"pools": [{"name": "default", "limit": slots}]})
         self._owner = leader_of(voters)
         self._epoch = self._status()["epoch"]
         voters.processes.wait_for("the worker to connect", lambda: self._status()["workers"])
 
-    def late_ms(self, at_once: int, seconds: int) -> list[float]:
-        """Run `at_once` one-second schedules for `seconds`; return each occurrence's start delay, inf if skipped."""
-        names, due = self.schedule_each_second(at_once, seconds)
+    def start_delays_ms(self, jobs_per_s: int, seconds: int) -> list[float]:
+        """Run `jobs_per_s` one-second schedules for `seconds`; return each occurrence's start delay, inf if skipped."""
+        names, due = self.schedule_each_second(jobs_per_s, seconds)
         sleep_until(due.stop)
         self._wait_until(lambda runs: not runs["Pending"] + runs["Active"])
-        found = [self._get_from_owner(f"/v1/runs?schedule=bench/{name}&limit=1000") for name in names]
-        return [late for runs in found for run in runs for late in late_ms(run)]
+        histories = [self._get_from_owner(f"/v1/runs?schedule=bench/{name}&limit=1000") for name in names]
+        return [delay for runs in histories for run in runs for delay in start_delays_ms(run)]
 
     def schedule_each_second(self, schedules: int, seconds: int) -> tuple[list[str], range]:
         """Apply one-second schedules that start soon and last `seconds`; return their names and due Unix seconds."""
-        first_s = self._soon_s(schedules)
+        first_s = self._earliest_due_s(schedules)
         due = range(first_s, first_s + seconds)
         return self.add_schedules(schedules, every_s=1, start=timestamp(due[0]), end=timestamp(due[-1])), due
 
     def burst_s(self, jobs: int) -> float:
         """Return the seconds to finish `jobs` one-off schedules due at once; repeat if they were applied too late."""
-        due_s, goal = self._soon_s(jobs), self._succeeded_count() + jobs
+        due_s, goal = self._earliest_due_s(jobs), self._succeeded_count() + jobs
         self.add_schedules(jobs, at=timestamp(due_s))
         early_s = due_s - time.time()
         time.sleep(max(0.0, early_s))
         self._wait_until(lambda runs: runs["Succeeded"] >= goal)
         last: str = self._get_from_owner("/v1/events?limit=1")[0]["at"]
-        took_s = datetime.fromisoformat(last).timestamp() - due_s
-        return took_s if early_s > 0 else self.burst_s(jobs)  # applied too late; retry with a better estimate
+        elapsed_s = datetime.fromisoformat(last).timestamp() - due_s
+        return elapsed_s if early_s > 0 else self.burst_s(jobs)  # applied too late; retry with a better estimate
 
     def burst(self, jobs: int) -> Steady:
         """Run a burst and return its throughput and CPU cost, including the cost of applying its schedules."""
         before = self.reading()
-        took_s = self.burst_s(jobs)
-        return replace(before.until(self.reading()), jobs_per_s=jobs / took_s)
+        elapsed_s = self.burst_s(jobs)
+        return replace(before.until(self.reading()), jobs_per_s=jobs / elapsed_s)
 
-    def steady(self, each_second: int, counted_s: float) -> Steady:
-        """Add one-second schedules up to `each_second` in total; measure throughput and CPU time for `counted_s`.
+    def steady(self, offered_per_s: int, window_s: float) -> Steady:
+        """Add one-second schedules up to `offered_per_s` in total; measure throughput and CPU time for `window_s`.
 
         The schedules keep running. The first call also records the baseline for `bytes_per_run`.
         """
-        self.add_schedules(each_second - self._offered, every_s=1)
-        self._offered = each_second
+        self.add_schedules(offered_per_s - self._offered, every_s=1)
+        self._offered = offered_per_s
         time.sleep(SETTLE_S)
         self._stored_before_steady = self._stored_before_steady or self._voters.stored_bytes_and_runs()
         before = self.reading()
-        time.sleep(counted_s)
+        time.sleep(window_s)
         return before.until(self.reading())
 
     def bytes_per_run(self) -> float:
@@ -114,12 +116,12 @@ class Product:
         self.add_schedules(
             schedules, cron=f"{datetime.fromtimestamp(time.time() + HALF_AN_HOUR_S, UTC).minute} * * * *"
         )
-        time.sleep(CALM_S)
+        time.sleep(STARTUP_S)
         before = self.reading()
         time.sleep(seconds)
         after = self.reading()
-        length_s = after.at_s - before.at_s
-        return {name: MS * (used - before.cpu_s[name]) / length_s for name, used in after.cpu_s.items()}
+        duration_s = after.at_s - before.at_s
+        return {name: MS * (used - before.cpu_s[name]) / duration_s for name, used in after.cpu_s.items()}
 
     def moved(self) -> bool:
         """Return whether the owner's epoch has changed since the worker was started."""
@@ -150,45 +152,47 @@ class Product:
         """GET JSON from the owner, retrying until it responds."""
         return self._voters.processes.wait_for(f"{path} of the owner", lambda: self._voters.get_json(self._owner, path))
 
-    def _wait_until(self, wanted: Callable[[Mapping[str, int]], bool]) -> None:
-        """Wait until the run counts by state satisfy `wanted`."""
-        self._voters.processes.wait_for("the runs to end", lambda: wanted(self.run_counts()), LONGEST_S, POLL_S)
+    def _wait_until(self, condition: Callable[[Mapping[str, int]], bool]) -> None:
+        """Wait until the run counts by state satisfy `condition`."""
+        self._voters.processes.wait_for("the runs to finish", lambda: condition(self.run_counts()), LONGEST_S, POLL_S)
 
-    def _soon_s(self, schedules: int) -> int:
+    def _earliest_due_s(self, schedules: int) -> int:
         """Estimate the Unix second by which this many schedules can be applied."""
         return math.ceil(time.time() + 2 + 1.5 * self._apply_s * schedules)
 
     def add_schedules(self, number: int, **when: object) -> list[str]:
         """Apply `number` schedules with the API fields `when`, and return their names.
 
-        A large batch also updates the time estimate that `_soon_s` uses.
+        A large batch also updates the time estimate that `_earliest_due_s` uses.
         """
         names = [next(self._names) for _ in range(number)]
-        began_s = time.time()
+        start_s = time.time()
         self.apply_schedules([{"namespace": "bench", "name": name, **when, **self._target} for name in names])
-        if number >= TABLES_PER_APPLY:  # otherwise the round trip dominates
-            self._apply_s = (time.time() - began_s) / number
+        if number >= APPLY_BATCH:  # otherwise the round trip dominates
+            self._apply_s = (time.time() - start_s) / number
         return names
 
     def apply_schedules(self, schedules: Sequence[Mapping[str, object]]) -> None:
-        """Apply schedules through the API in batches of `TABLES_PER_APPLY`."""
-        for first in range(0, len(schedules), TABLES_PER_APPLY):
-            self._voters.post("/v1/apply", {"schedules": schedules[first : first + TABLES_PER_APPLY]})
+        """Apply schedules through the API in batches of `APPLY_BATCH`."""
+        for first in range(0, len(schedules), APPLY_BATCH):
+            self._voters.post("/v1/apply", {"schedules": schedules[first : first + APPLY_BATCH]})
 
     def apply(self, tables: Sequence[str]) -> None:
-        """Write each batch of `TABLES_PER_APPLY` TOML tables to bench.toml and run `fencepost apply` on it."""
+        """Write each batch of `APPLY_BATCH` TOML tables to bench.toml and run `fencepost apply` on it."""
         file, operator = self._voters.cluster / "bench.toml", str(self._voters.cluster / "operator.toml")
-        for first in range(0, len(tables), TABLES_PER_APPLY):
-            file.write_text("\n".join(tables[first : first + TABLES_PER_APPLY]), encoding="utf-8")
-            self._call("apply", "-f", str(file), "--config", operator, "--key", runners.operation_key(time.time_ns()))
+        for first in range(0, len(tables), APPLY_BATCH):
+            file.write_text("\n".join(tables[first : first + APPLY_BATCH]), encoding="utf-8")
+            self._call_with_retries(
+                "apply", "-f", str(file), "--config", operator, "--key", runners.operation_key(time.time_ns())
+            )
 
     @staticmethod
-    def _call(*words: str) -> None:
+    def _call_with_retries(*arguments: str) -> None:
         """Run a command that has an idempotency key, retrying in case load causes a failover."""
-        for _ in range(CALLS - 1):
+        for _ in range(CLI_TRIES - 1):
             with suppress(Failed):
-                return runners.call(*words)
-        return runners.call(*words)
+                return runners.call(*arguments)
+        return runners.call(*arguments)
 
 
 def schedule(name: str, when: str, target: str = COMMAND) -> str:
@@ -196,28 +200,28 @@ def schedule(name: str, when: str, target: str = COMMAND) -> str:
     return f'[[schedule]]\nnamespace = "bench"\nname = "{name}"\n{when}\n{target}\n'
 
 
-def late_ms(run: Any) -> list[float]:  # noqa: ANN401 - JSON
+def start_delays_ms(run: Any) -> list[float]:  # noqa: ANN401 - JSON
     """Return how late a row of `fencepost runs --json` started; inf for each occurrence that never did."""
     started = run["attempts"][0]["started_at"] if run["attempts"] else None
     if started is None:
         return [math.inf] * run.get("count", 1)
-    late = datetime.fromisoformat(started) - datetime.fromisoformat(run["scheduled_for"])
-    return [late.total_seconds() * MS]
+    delay = datetime.fromisoformat(started) - datetime.fromisoformat(run["scheduled_for"])
+    return [delay.total_seconds() * MS]
 
 
 @contextmanager
 def running(
     folder: Path,
     slots: int,
-    worker: Sequence[str] = NOOP,
-    more: str = "",
+    worker: Sequence[str] = STUB_WORKER,
+    settings: str = "",
     target: str = COMMAND,
     *,
     tls: bool = False,
 ) -> Iterator[Product]:
     """Start three voters and a worker, and always stop them on exit."""
     with runners.running(folder, tls=tls) as voters:
-        yield Product(voters, slots, worker, more, target)
+        yield Product(voters, slots, worker, settings, target)
 
 
 def sleep_until(unix_s: float) -> None:

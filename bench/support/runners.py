@@ -63,10 +63,10 @@ class Runners:
 
     def settled(self) -> str | None:
         """Return the owner if all voters are up, fully connected and agree on it; otherwise None."""
-        views: list[Any] = [self.get_json(name, "/v1/status") for name in self.ports]
-        if not all(views) or not all(peer["connected"] for view in views for peer in view["voters"]):
+        statuses: list[Any] = [self.get_json(name, "/v1/status") for name in self.ports]
+        if not all(statuses) or not all(peer["connected"] for status in statuses for peer in status["voters"]):
             return None
-        owners: set[str | None] = {view["owner"] for view in views}
+        owners: set[str | None] = {status["owner"] for status in statuses}
         return owners.pop() if len(owners) == 1 else None
 
     def get_json(self, name: str, path: str) -> Any:  # noqa: ANN401 - JSON
@@ -79,11 +79,11 @@ class Runners:
         request = wire.request(path, json.dumps(body).encode(), headers)
         for port in islice(cycle(self.ports.values()), POST_TRIES):
             with suppress(OSError, wire.Truncated):
-                answer = asyncio.run(wire.ask(port, request))
-                if self.accepted(answer):
+                response = asyncio.run(wire.send(port, request))
+                if self.accepted(response):
                     return
-                if answer.status < HTTPStatus.INTERNAL_SERVER_ERROR and answer.status not in _RETRIED:
-                    raise Failed(f"{path}: HTTP {answer.status}: {answer.body.decode()}")
+                if response.status < HTTPStatus.INTERNAL_SERVER_ERROR and response.status not in _RETRIED:
+                    raise Failed(f"{path}: HTTP {response.status}: {response.body.decode()}")
             time.sleep(RETRY_S)
         raise Failed(f"{path}: no voter accepted the change in {POST_TRIES} tries")
 
@@ -109,21 +109,21 @@ class Runners:
         key = operation_key(next(self._stamps))
         return wire.request("/v1/apply", json.dumps(body).encode(), {**self._headers, "Idempotency-Key": key})
 
-    def accepted(self, answer: wire.Answer) -> bool:
+    def accepted(self, response: wire.Response) -> bool:
         """Whether the status is 200."""
-        return answer.status == 200  # noqa: PLR2004 - OK
+        return response.status == 200  # noqa: PLR2004 - OK
 
 
-def call(*words: str) -> None:
+def call(*arguments: str) -> None:
     """Run one `fencepost` command of this checkout.
 
     Raises:
         Failed: it did not succeed.
     """
-    argv = [sys.executable, "-m", "fencepost", *words]
-    done = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, timeout=120, check=False)
-    if done.returncode != 0:
-        raise Failed(f"fencepost {words[0]}: {done.stderr}")
+    argv = [sys.executable, "-m", "fencepost", *arguments]
+    process = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, timeout=120, check=False)
+    if process.returncode != 0:
+        raise Failed(f"fencepost {arguments[0]}: {process.stderr}")
 
 
 def operation_key(stamp_ns: int) -> str:

@@ -40,10 +40,10 @@ def routes(node: Node, peers: PeerLinks) -> list[Route | SocketRoute]:
         """Propose the body as a command and return its result; respond 503 if it is not confirmed."""
         try:
             result = (await node.propose(request.body)).result
-        except NotApplied as fault:
-            raise Problem(503, "Service Unavailable", str(fault), "not_done") from None
-        except OutcomeUnknown as fault:
-            raise Problem(503, "Service Unavailable", str(fault), "unknown") from None
+        except NotApplied as error:
+            raise Problem(503, "Service Unavailable", str(error), "not_done") from None
+        except OutcomeUnknown as error:
+            raise Problem(503, "Service Unavailable", str(error), "unknown") from None
         assert isinstance(result, bytes)
         return Reply(body=result, content_type="application/octet-stream")
 

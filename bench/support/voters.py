@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 
 from bench.support import ops, plan, wire
-from bench.support.dialects import Fencepost
-from bench.support.figures import Load, Measured
+from bench.support.codecs import Fencepost
+from bench.support.figures import Load, Measurement
 from bench.support.member import leader_of, request_json
 from bench.support.processes import Failed, Processes, free_ports
 
@@ -27,8 +27,8 @@ class Voters:
     def __init__(self, folder: Path) -> None:
         """Choose ports and create the voters' data directories in an empty directory, without starting them."""
         self._plan, self._path = plan.create(folder, free_ports(len(plan.NAMES)))
-        self._dialect = Fencepost(self._plan.token)
-        self._fresh = ops.fresh()
+        self._codec = Fencepost(self._plan.token)
+        self._creations = ops.creations()
         self.ports = self._plan.ports
         self.token = self._plan.token
         self.processes = Processes(folder)
@@ -44,33 +44,33 @@ class Voters:
 
     def settled(self) -> str | None:
         """Return the leader if all voters are up, fully connected and at the same index; otherwise None."""
-        views = [self.status(name) for name in self.ports]
-        if not all(views) or not all(peer["connected"] for view in views for peer in view["voters"]):
+        statuses = [self.status(name) for name in self.ports]
+        if not all(statuses) or not all(peer["connected"] for status in statuses for peer in status["voters"]):
             return None
-        same = {(view["leader"], view["term"], view["applied_index"]) for view in views}
-        leaders: set[str | None] = {view["leader"] for view in views}
-        return leaders.pop() if len(same) == 1 else None
+        states = {(status["leader"], status["term"], status["applied_index"]) for status in statuses}
+        leaders: set[str | None] = {status["leader"] for status in statuses}
+        return leaders.pop() if len(states) == 1 else None
 
     def change(self) -> bytes:
         """Return a raw HTTP request that creates one new key."""
-        return self._dialect.request(list(islice(self._fresh, 1)))
+        return self._codec.request(list(islice(self._creations, 1)))
 
-    def accepted(self, answer: wire.Answer) -> bool:
+    def accepted(self, response: wire.Response) -> bool:
         """Whether the response reports that its single operation succeeded."""
-        return self._dialect.accepted(answer, 1)
+        return self._codec.accepted(response, 1)
 
-    def load_inside(self, load: Load) -> Measured:
+    def load_inside(self, load: Load) -> Measurement:
         """Run clients inside the leader's process."""
-        body = self._post_to_leader("/bench/load", msgspec.json.encode(load), load.warm_s + load.counted_s + 30)
-        return msgspec.json.decode(body, type=Measured)
+        body = self._post_to_leader("/bench/load", msgspec.json.encode(load), load.warm_s + load.window_s + 30)
+        return msgspec.json.decode(body, type=Measurement)
 
     def fill(self, rows: int) -> float:
         """Create rows through the log; return the seconds that it took."""
         return float(self._post_to_leader("/bench/fill", str(rows).encode(), 30 + rows * FILL_S_PER_ROW))
 
-    def _post_to_leader(self, path: str, body: bytes, within_s: float) -> bytes:
+    def _post_to_leader(self, path: str, body: bytes, timeout_s: float) -> bytes:
         """Return the body of the leader's response; raise Failed unless the status is 200."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.ports[leader_of(self)], timeout=within_s)
+        connection = http.client.HTTPConnection("127.0.0.1", self.ports[leader_of(self)], timeout=timeout_s)
         try:
             connection.request("POST", path, body, {"Authorization": f"Bearer {self.token}"})
             reply = connection.getresponse()

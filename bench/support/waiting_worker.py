@@ -53,34 +53,34 @@ CLAIMS_PER_REPLY: Final = 500  # the real owner's limit per turn
 
 @task("wait")
 async def wait(_: Run) -> None:
-    """Wait for ever."""
+    """Wait forever."""
     await asyncio.Event().wait()
 
 
-class Owner:
+class StubOwner:
     """A stub `client.Admission` that issues `count` claims and accepts every request."""
 
     def __init__(self, count: int, engine: str | None) -> None:
         """Prepare to issue `count` claims: remote jobs for the URL `engine`, or tasks if it is None."""
-        self._left, self._engine = count, engine
-        self._open = count
+        self._unassigned, self._engine = count, engine
+        self._unaccepted = count
         self.all_accepted = asyncio.Event()
 
     async def poll(self, message: Poll) -> PollReply:
         """Issue as many remaining claims as the slots and reply limit allow; with none, first sleep for `wait_s`."""
-        many = min(CLAIMS_PER_REPLY, message.slots, self._left)
-        claims = [self._claim(message, self._left - n) for n in range(many)]
-        self._left -= many
+        batch_size = min(CLAIMS_PER_REPLY, message.slots, self._unassigned)
+        claims = [self._claim(message, self._unassigned - n) for n in range(batch_size)]
+        self._unassigned -= batch_size
         if not claims:
             await asyncio.sleep(message.wait_s)
         return PollReply(1, "node1", 1, "c", 1, claims, [])
 
-    def _claim(self, of: Poll, n: int) -> Claim:
+    def _claim(self, poll: Poll, n: int) -> Claim:
         """Return the `n`th synthetic claim: a remote job if an engine URL is set, otherwise the `wait` task."""
         run_id = f"01900000-0000-8000-8000-{n:012}"
         at = "2026-01-01T00:00:00Z"
         binding = Binding(
-            "c", 1, "demo", "s", at, run_id, 1, "node1", 1, "w1", of.incarnation, of.ledger, "d", "default"
+            "c", 1, "demo", "s", at, run_id, 1, "node1", 1, "w1", poll.incarnation, poll.ledger, "d", "default"
         )
         if self._engine is None:
             return Claim(binding, "waits", at, "k" * 64, TaskTarget("wait"), 0)
@@ -96,8 +96,8 @@ class Owner:
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
         """Acknowledge all reports, and set `all_accepted` once every attempt has reported its acceptance."""
-        self._open -= sum(isinstance(each, Accept) for each in message.items)
-        if self._open == 0:
+        self._unaccepted -= sum(isinstance(each, Accept) for each in message.items)
+        if self._unaccepted == 0:
             self.all_accepted.set()
         return [Answer("recorded") for _ in message.items]
 
@@ -122,13 +122,13 @@ def _resource_usage() -> str:
     return f"{process_time()} {pages * os.sysconf('SC_PAGE_SIZE') / 2**20}"
 
 
-async def _work(kind: str, count: int, url: str) -> None:
+async def _run_worker(kind: str, count: int, url: str) -> None:
     """Run a worker against the stub owner until cancelled.
 
     Once all attempts are accepted, write the CPU and memory use from before they started to the file `accepted`.
     """
     clock, folder = SystemClock(), Path()
-    owner = Owner(count, url if kind == "remote" else None)
+    owner = StubOwner(count, url if kind == "remote" else None)
     ledger = Ledger.open(folder / "ledger", worker="w1", clock=clock, randomness=SystemRandom())
     calls = TaskEngine(signatures(registered()), clock, folder)
     async with RemoteEngine(SecretFiles(folder), networks=[ip_network("127.0.0.0/8")], clock=clock) as remote:
@@ -160,7 +160,7 @@ def main() -> None:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     collect_rarely()
     ensure_limits(Places(int(rest[0])), KINDS[1:])
-    asyncio.run(_work(kind, int(rest[0]), rest[1]))
+    asyncio.run(_run_worker(kind, int(rest[0]), rest[1]))
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ from aiohttp import web
 from bench.support.figures import MS
 
 
-class Hook:
+class Receiver:
     """Accepts every POST.
 
     `GET /late` returns and resets the latencies in ms. After `GET /late?dead=/e0`, requests to `/e0` hang and are not
@@ -21,31 +21,31 @@ class Hook:
     """
 
     def __init__(self) -> None:
-        self._late_ms: list[float] = []
+        self._latencies_ms: list[float] = []
         self._dead: str | None = None
 
-    async def take(self, request: web.Request) -> web.Response:
+    async def receive(self, request: web.Request) -> web.Response:
         """Record the latency and respond 204, or hang if this path is dead."""
         if request.path == self._dead:
             await asyncio.Event().wait()
         planned = request.headers.get("X-Scheduled-For")
         if planned is not None:
-            self._late_ms.append(MS * (time.time() - datetime.fromisoformat(planned).timestamp()))
+            self._latencies_ms.append(MS * (time.time() - datetime.fromisoformat(planned).timestamp()))
         await request.read()
         return web.Response(status=204)
 
-    async def late(self, request: web.Request) -> web.Response:
+    async def take_latencies(self, request: web.Request) -> web.Response:
         """Return and reset the latencies, and optionally mark a path as dead."""
         self._dead = request.query.get("dead", self._dead)
-        latencies_ms, self._late_ms = self._late_ms, []
+        latencies_ms, self._latencies_ms = self._latencies_ms, []
         return web.json_response(latencies_ms)
 
 
 def main() -> None:
     """Serve the webhook receiver on the loopback port given as the first argument."""
-    hook, app = Hook(), web.Application()
-    app.router.add_get("/late", hook.late)
-    app.router.add_post("/{path:.*}", hook.take)
+    receiver, app = Receiver(), web.Application()
+    app.router.add_get("/late", receiver.take_latencies)
+    app.router.add_post("/{path:.*}", receiver.receive)
     web.run_app(app, host="127.0.0.1", port=int(sys.argv[1]), print=None, access_log=None)
 
 

@@ -25,6 +25,6 @@ def test_a_cell_is_created_once_and_changed_only_at_its_version(db: sqlite3.Conn
 
 
 @pytest.mark.parametrize("command", [b"", b"\xc1", b"\x91\x01", encode([CompareAndSet(b"a", ABSENT, b"1")]) + b"x"])
-def test_what_is_no_command_changes_nothing(db: sqlite3.Connection, command: bytes) -> None:
+def test_an_invalid_command_changes_nothing(db: sqlite3.Connection, command: bytes) -> None:
     assert Cells().apply(db, command) == b""
     assert db.execute("SELECT * FROM cell").fetchall() == []

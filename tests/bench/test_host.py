@@ -6,7 +6,7 @@ from bench.support import host
 from bench.support.processes import Failed
 
 
-def test_the_deepest_and_latest_mount_tells_the_file_system() -> None:
+def test_the_deepest_and_latest_mount_determines_the_file_system() -> None:
     assert host.file_system(Path("/proc/self")) == "proc"
 
 

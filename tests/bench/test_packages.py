@@ -5,9 +5,7 @@ import pytest
 from bench.peers import packages
 
 
-def test_an_environment_is_made_once_and_anew_if_its_python_is_gone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_environment_is_reused_unless_its_python_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made: list[Path] = []
 
     def makes(argv: list[str]) -> None:

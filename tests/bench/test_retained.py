@@ -1,16 +1,16 @@
-"""The retained runs of the bench are rows as the checkpoint itself makes them; nothing here looks at a clock."""
+"""The benchmark's copied runs behave like real ones."""
 
 from contextlib import closing
 from pathlib import Path
 
-from bench.scenarios.retained import STEPS, Filled, _round, fill
+from bench.scenarios.retained import STEPS, Filled, _measure_round, fill
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 
 
-def test_a_filled_checkpoint_is_whole_and_goes_on(tmp_path: Path) -> None:
+def test_a_filled_checkpoint_is_consistent_and_accepts_new_runs(tmp_path: Path) -> None:
     with closing(open_writer(tmp_path / "a.db", "NORMAL", create=True)) as db:
         filled = Filled(db)
         fill(filled, 250)
@@ -19,15 +19,15 @@ def test_a_filled_checkpoint_is_whole_and_goes_on(tmp_path: Path) -> None:
         oldest, newest = found[-1], found[0]
         assert isinstance(oldest, Run)
         assert isinstance(newest, Run)
-        trails = [
+        audit_logs = [
             [(e.op, e.to_state) for e in queries.events(db, run_id=one.run_id, limit=99)] for one in (oldest, newest)
         ]
-        assert trails[0] == trails[1], "a copy has the trail of the one that was really admitted"
+        assert audit_logs[0] == audit_logs[1], "a copy has the original's audit log"
         assert len(queries.attempts(db, newest.run_id)) == 1
         assert len({run.schedule_id for run in found if isinstance(run, Run)}) == 100
-        (few, many) = _round((filled, filled), 2)
+        (few, many) = _measure_round((filled, filled), 2)
         assert len(few) == len(many) == len(STEPS)
         assert queries.counts(db)["Succeeded"] == 254
         filled.now_ms += 31 * 86_400_000
         pruned = filled.commit(Prune(newest.schedule_id, filled.now_ms, 1_000))
-        assert pruned.detail["runs"] >= 2, "they can be forgotten like any other"
+        assert pruned.detail["runs"] >= 2, "copies can be pruned"

@@ -79,7 +79,7 @@ def database():
         server = Postgres(Path(name))
         try:
             server.start()
-            server.ask("create table shop_entry (id serial primary key, run text unique)")
+            server.query("create table shop_entry (id serial primary key, run text unique)")
             yield server
         finally:
             stop_database(server)
@@ -152,11 +152,11 @@ def test_connections_stay_flat_and_recover_from_a_database_restart(cluster, data
     with project(cluster, database, "django", "fencepost_worker", "--config", "worker.toml") as worker:
         for _ in range(5):
             run_tasks(cluster, ["blocking", "async"] * 50)
-            wait_for("all connections to close", lambda: database.ask(CONNECTIONS) == "0")
+            wait_for("all connections to close", lambda: database.query(CONNECTIONS) == "0")
         stop_database(database)
         database.start()
         run_tasks(cluster, ["blocking", "async", "isolated"])
-        assert database.ask("select count(*) from shop_entry") == "503"
+        assert database.query("select count(*) from shop_entry") == "503"
         worker.terminate()
         assert worker.wait(HANG_S) == 0
 
@@ -173,4 +173,4 @@ def test_gunicorn_drains_a_running_task_on_sigterm(cluster, database):
         (cluster.dir / "gate").write_text("go")
         assert gunicorn.wait(HANG_S) == 0
     assert [run["state"] for run in cluster.runs()] == ["Succeeded"] * 3
-    assert database.ask("select count(*) from shop_entry") == "3"
+    assert database.query("select count(*) from shop_entry") == "3"

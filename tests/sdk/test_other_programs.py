@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
-from bench.peers.postgres import MISSING, Postgres, programs
+from bench.peers.postgres import MISSING, Postgres, find_bin_directory
 from tests.rigs.receiver import delivery, keep_secret, sent, webhooks
 from tests.sdk.page import blocks
 from tests.sdk.test_examples import EXAMPLES, SECRET, deliveries
@@ -61,7 +61,7 @@ async def test_the_javascript_of_the_page(tmp_path: Path) -> None:
 
 @pytest.fixture
 def database() -> Iterator[str]:
-    assert programs() is not None, MISSING
+    assert find_bin_directory() is not None, MISSING
     with TemporaryDirectory(dir="/tmp") as name:  # its user has to reach it
         folder = Path(name)
         folder.chmod(0o755)

@@ -10,14 +10,14 @@ from bench.support import wire
 from bench.support.cells import CompareAndSet, encode
 
 
-class Dialect(Protocol):
+class Codec(Protocol):
     """One system's request and response format."""
 
     def request(self, ops: Sequence[CompareAndSet]) -> bytes:
         """Encode an HTTP request that creates these cells."""
         ...
 
-    def accepted(self, answer: wire.Answer, ops: int) -> bool:
+    def accepted(self, response: wire.Response, ops: int) -> bool:
         """Whether all operations succeeded."""
         ...
 
@@ -33,9 +33,9 @@ class Fencepost:
         """Return a raw HTTP request that proposes `ops` as one command."""
         return wire.request("/bench/cells", encode(ops), self._headers)
 
-    def accepted(self, answer: wire.Answer, ops: int) -> bool:
+    def accepted(self, response: wire.Response, ops: int) -> bool:
         """Return whether all `ops` operations succeeded."""
-        return answer.body == b"\x01" * ops
+        return response.body == b"\x01" * ops
 
 
 class Etcd:
@@ -52,7 +52,7 @@ class Etcd:
         body = msgspec.json.encode({"compare": compare, "success": put})
         return wire.request("/v3/kv/txn", body, {"Content-Type": "application/json"})
 
-    def accepted(self, answer: wire.Answer, ops: int) -> bool:
+    def accepted(self, response: wire.Response, ops: int) -> bool:
         """Whether the transaction, which is atomic, succeeded."""
         del ops
-        return b'"succeeded":true' in answer.body
+        return b'"succeeded":true' in response.body
