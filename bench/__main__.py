@@ -6,7 +6,6 @@ import sys
 import tempfile
 from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, BooleanOptionalAction, Namespace
 from pathlib import Path
-from types import FrameType
 
 from bench.peers import comparison, etcd
 from bench.scenarios import (
@@ -33,6 +32,7 @@ from bench.scenarios import (
     webhooks,
 )
 from bench.support import host
+from bench.support.budget import time_limit
 from bench.support.jobs import Workload
 from bench.support.processes import Failed
 from bench.support.table import print_line
@@ -102,6 +102,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--no-etcd", action="store_true", help="skip etcd")
     parser.add_argument("--no-peers", action="store_true", help="path: skip all peers")
     parser.add_argument("--peers", nargs="+", choices=comparison.NAMES, default=comparison.NAMES, help="path: peers")
+    parser.add_argument("--peer-timeout", type=int, default=180, help="path: seconds allowed per peer and round")
     parser.add_argument("--runs", type=int, nargs="+", default=[200_000], help="cold-start: numbers of retained runs")
     parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
     options = parser.parse_args()
@@ -144,7 +145,8 @@ def _measure_end_to_end(options: Namespace, folder: Path) -> None:
         workload = Workload(
             burst=options.burst, large_burst=options.many, latency_window_s=options.late, slots=options.slots or SLOTS
         )
-        path.run(folder, options.rounds, workload, () if options.no_peers else options.peers, with_tasks=options.tasks)
+        peers = None if options.no_peers else comparison.set_up(options.peers, options.peer_timeout)
+        path.run(folder, options.rounds, workload, peers, with_tasks=options.tasks)
     if "overload" in scenarios:
         print_line(f"\n## Overload: {options.duration} s per load\n")
         overload.run(folder, options.loads, options.duration, options.slots or TASK_SLOTS)
@@ -214,11 +216,13 @@ def main() -> int:
     options = parse_arguments()
     for signum in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.default_int_handler)
-    signal.signal(signal.SIGALRM, _raise_timeout)
-    signal.alarm(options.budget)
     try:
         parent = host.disk_folder(options.folder)
-        with tempfile.TemporaryDirectory(prefix="fencepost-bench-", dir=parent) as folder, host.reporting_steal():
+        with (
+            tempfile.TemporaryDirectory(prefix="fencepost-bench-", dir=parent) as folder,
+            host.reporting_steal(),
+            time_limit(options.budget, "timed out; raise --budget, or request fewer rounds, rows or scenarios"),
+        ):
             measure(options, Path(folder))
     except Failed as error:
         print(f"bench: {error}", file=sys.stderr)
@@ -227,11 +231,6 @@ def main() -> int:
         print("\nbench: interrupted", file=sys.stderr)
         return 130
     return 0
-
-
-def _raise_timeout(_signum: int, _frame: FrameType | None) -> None:
-    """Abort the benchmark by raising Failed; the signal handler for `--budget`."""
-    raise Failed("timed out; raise --budget, or request fewer rounds, rows or scenarios")
 
 
 if __name__ == "__main__":

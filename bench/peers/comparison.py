@@ -1,9 +1,11 @@
-"""Runs the end-to-end workload on each peer in turn, sharing one PostgreSQL server."""
+"""Runs the end-to-end workload on each peer in turn, each with a new PostgreSQL server."""
 
+import shutil
 import subprocess
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -11,12 +13,16 @@ from bench.peers import packages, postgres
 from bench.peers.packages import MissingPrerequisite
 from bench.peers.postgres import Postgres
 from bench.peers.procrastinate import Procrastinate, WorkerConfig
-from bench.support.jobs import RoundResult, Workload, measure_round
-from bench.support.processes import ENVIRON, Failed
-from bench.support.table import table
+from bench.support.budget import remaining_s, time_limit
+from bench.support.jobs import RoundResult, Workload, measure_round, report_burst
+from bench.support.processes import ENVIRON, GRACE_S, Failed
+from bench.support.table import print_line, print_progress, table
+
+T = TypeVar("T")
 
 NAMES: Final = ("procrastinate", "pgqueuer", "dbos", "apscheduler")
-TIMEOUT_S: Final = 1_800
+CLEANUP_S: Final = 2 * GRACE_S
+"""The part of --budget reserved for stopping a peer's workers and its database."""
 BURST_PROGRAMS: Final = (
     ("pgqueuer", "PgQueuer, defaults", ()),
     ("pgqueuer", "PgQueuer, batches of 100", (100,)),
@@ -26,60 +32,85 @@ BURST_PROGRAMS: Final = (
 
 
 class PeerResults(msgspec.Struct, frozen=True):
-    """The peers' results in one round; None or absent for those that were not selected.
+    """The peers' results in one round; None or absent for those that failed or were not selected.
 
     Attributes:
         burst_per_s: jobs per second in the smaller burst, by row heading.
-        started_s: seconds until APScheduler had started the whole large burst.
+        apscheduler_s: seconds until APScheduler had started the whole large burst.
     """
 
-    procrastinate: RoundResult | None
-    burst_per_s: Mapping[str, float]
-    started_s: float | None
+    procrastinate: RoundResult | None = None
+    burst_per_s: Mapping[str, float | None] = {}
+    apscheduler_s: float | None = None
 
 
 class Peers:
     """Measures the peers. The first round selects Procrastinate's fastest worker configuration."""
 
-    def __init__(self, names: Collection[str]) -> None:
-        """Locate PostgreSQL and install the packages, or raise `MissingPrerequisite`. Only the peers in `names` are measured."""
+    def __init__(self, names: Collection[str], timeout_s: float) -> None:
+        """Locate PostgreSQL and install the packages, or raise `MissingPrerequisite`.
+
+        Only the peers in `names` are measured, each for at most `timeout_s` per round.
+        """
         if postgres.find_bin_directory() is None:
             raise MissingPrerequisite(postgres.MISSING)
         self._names = names
+        self._timeout_s = timeout_s
         self._python = packages.python()
-        self._tried: Mapping[WorkerConfig, float] = {}
+        self._trial_rates: Mapping[WorkerConfig, float] = {}
         self._database_description = ""
 
-    def measure(self, folder: Path, size: Workload) -> PeerResults:
-        """Measure the selected peers on a new database in `folder`."""
-        with postgres.running(folder) as database:
-            self._database_description = database.describe()
-            burst_per_s = {
-                heading: size.burst / self._time_program(f"{name}_burst", database, size.burst, *arguments)
-                for name, heading, arguments in BURST_PROGRAMS
-                if name in self._names
-            }
-            procrastinate = started_s = None
-            if "procrastinate" in self._names:
-                procrastinate = self._measure_procrastinate(database, size)
-            if "apscheduler" in self._names and size.large_burst:
-                started_s = self._time_program("apscheduler_dates", database, size.large_burst)
-            return PeerResults(procrastinate, burst_per_s, started_s)
+    def measure(self, folder: Path, workload: Workload) -> PeerResults:
+        """Measure the selected peers, with temporary databases in `folder`. A failed peer is reported and skipped."""
+        burst_per_s = {}
+        for name, heading, arguments in BURST_PROGRAMS:
+            if name in self._names:
+                program = partial(self._time_program, f"{name}_burst", workload.burst, arguments)
+                elapsed_s = self._run_peer(heading, folder, program)
+                burst_per_s[heading] = workload.burst / elapsed_s if elapsed_s else None
+        procrastinate = apscheduler_s = None
+        if "procrastinate" in self._names:
+            procrastinate = self._run_peer("Procrastinate", folder, partial(self._measure_procrastinate, workload))
+        if "apscheduler" in self._names and workload.large_burst:
+            program = partial(self._time_program, "apscheduler_dates", workload.large_burst, ())
+            apscheduler_s = self._run_peer("APScheduler", folder, program)
+        return PeerResults(procrastinate, burst_per_s, apscheduler_s)
 
-    def _measure_procrastinate(self, database: Postgres, size: Workload) -> RoundResult:
+    def _run_peer(self, heading: str, folder: Path, measure: Callable[[Postgres], T]) -> T | None:
+        """Call `measure` with a temporary PostgreSQL server; on failure or timeout, print the reason and return None."""
+        limit_s = min(self._timeout_s, remaining_s() - CLEANUP_S)
+        advice = f"raise {'--budget' if limit_s < self._timeout_s else '--peer-timeout'}"
+        if limit_s <= 0:
+            print_line(f"\nNo result for {heading}: no time left; {advice}")
+            return None
+        print_progress(heading)
+        try:
+            with (
+                time_limit(limit_s, f"timed out after {limit_s:.0f} s; {advice}"),
+                postgres.running(folder / "pg") as database,
+            ):
+                self._database_description = database.describe()
+                return measure(database)
+        except Failed as error:
+            print_line(f"\nNo result for {heading}: {error}")
+            return None
+        finally:
+            shutil.rmtree(folder / "pg", ignore_errors=True)
+
+    def _measure_procrastinate(self, workload: Workload, database: Postgres) -> RoundResult:
         """Run the whole workload with the fastest worker configuration, which the first call determines."""
         queue = Procrastinate(database, self._python)
         try:
-            self._tried = self._tried or queue.try_configs()
-            queue.config = max(self._tried, key=self._tried.__getitem__)
-            return measure_round(queue, size.burst, size.latency_window_s)
+            self._trial_rates = self._trial_rates or queue.try_configs()
+            queue.config = max(self._trial_rates, key=self._trial_rates.__getitem__)
+            return measure_round(queue, workload.burst, workload.latency_window_s)
         finally:
             queue.stop()
 
     def print_settings(self) -> None:
         """Print the peers' versions and settings."""
         versions = packages.versions()
-        tried = ", ".join(f"{config}: {per_s:,.0f}/s" for config, per_s in self._tried.items())
+        tried = ", ".join(f"{config}: {per_s:,.0f}/s" for config, per_s in self._trial_rates.items())
         settings = {
             "procrastinate": f"workers x jobs at once, the fastest of {tried}",
             "pgqueuer": "one worker, asyncpg, uvloop, durable tables",
@@ -89,10 +120,19 @@ class Peers:
         rows = [[f"{name} {versions[name]}", settings[name]] for name in self._names]
         table(["peer", "settings"], [["PostgreSQL, unreplicated", self._database_description], *rows])
 
-    def _time_program(self, module: str, database: Postgres, *arguments: int) -> float:
-        """Run a module of this package in the peers' environment; return the seconds that it prints."""
-        argv = [self._python, "-m", f"bench.peers.{module}", str(database.folder), *map(str, arguments)]
-        process = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, timeout=TIMEOUT_S, check=False)
+    def _time_program(self, module: str, jobs: int, arguments: tuple[int, ...], database: Postgres) -> float:
+        """Run a burst program in the peers' environment; report and return the seconds it prints. Raises `Failed`."""
+        argv = [self._python, "-m", f"bench.peers.{module}", str(database.folder), str(jobs), *map(str, arguments)]
+        process = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, check=False, start_new_session=True)
         if process.returncode != 0:
             raise Failed(f"{module}: {process.stderr[-800:]}")
-        return float(process.stdout)
+        return report_burst(jobs, float(process.stdout))
+
+
+def set_up(names: Collection[str], timeout_s: float) -> Peers | None:
+    """Return `Peers`, installing their packages if necessary; or print the missing prerequisite and return None."""
+    try:
+        return Peers(names, timeout_s)
+    except MissingPrerequisite as missing:
+        print_line(f"\nSkipping the peers: {missing}.")
+        return None

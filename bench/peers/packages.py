@@ -7,6 +7,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
+from bench.support.table import print_progress
+
 PINS: Final = Path(__file__).with_name("requirements.txt")
 INSTALL_S: Final = 300
 
@@ -26,6 +28,7 @@ def python() -> str:
     folder = cache / "fencepost-bench" / key
     interpreter, ready = folder / "bin" / "python", folder / ".ready"
     if not (ready.exists() and interpreter.exists()):  # its base interpreter may have been removed
+        print_progress(f"Installing the peers in {folder}")
         _run_install_step([sys.executable, "-m", "venv", "--clear", str(folder)])
         _run_install_step(
             [str(interpreter), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", str(PINS)]

@@ -12,11 +12,12 @@ from bench.peers.postgres import Postgres
 from bench.support.figures import MS
 from bench.support.jobs import Reading, Steady
 from bench.support.processes import Processes
+from bench.support.table import print_progress
 
 TRIAL_JOBS: Final = 1_000
 SETTLE_S: Final = 2.0
 TIMEOUT_S: Final = 1_800.0
-POLL_S: Final = 0.25
+POLL_S: Final = 1.0  # each poll starts psql and a backend; durations come from the event table
 COUNT_SUCCEEDED: Final = (
     "SELECT extract(epoch FROM clock_timestamp()), count(*) FROM procrastinate_jobs WHERE status = 'succeeded'"
 )
@@ -76,11 +77,12 @@ class Procrastinate:
         self.config = WORKER_CONFIGS[0]
 
     def try_configs(self) -> Mapping[WorkerConfig, float]:
-        """Run a trial burst with each worker configuration and return the rates; `config` is left at the last one."""
+        """Print and return each worker configuration's rate in a trial burst; `config` is left at the last one."""
         rates = {}
         for config in WORKER_CONFIGS:
             self.config = config
             rates[config] = TRIAL_JOBS / self.burst_s(TRIAL_JOBS)
+            print_progress(f"  trial with {config}: {rates[config]:,.0f}/s")
         return rates
 
     def start_delays_ms(self, jobs_per_s: int, seconds: int) -> list[float]:
@@ -109,7 +111,7 @@ class Procrastinate:
         """Start the `config` and insert jobs due at once; return the seconds until the last success is recorded."""
         self._start_workers(self.config)
         due_s = math.ceil(time.time() + 1 + jobs / 2_000)
-        self._database.query(_insert_sql(jobs, due_s, 1))
+        self._insert_ahead(jobs, due_s, 1)
         start_s = max(due_s, time.time())  # slow insertion does not count against it
         time.sleep(max(0.0, start_s - time.time()))
         self._wait_for_idle()
@@ -120,7 +122,7 @@ class Procrastinate:
         """Start the `config`, insert `offered_per_s` jobs per second ahead, and measure rate and CPU for `window_s`."""
         self._start_workers(self.config)
         first_s = math.ceil(time.time() + offered_per_s / 500)
-        self._database.query(_insert_sql(offered_per_s, first_s, math.ceil(SETTLE_S + window_s) + 1))
+        self._insert_ahead(offered_per_s, first_s, math.ceil(SETTLE_S + window_s) + 1)
         time.sleep(max(0.0, first_s - time.time()) + SETTLE_S)
         before = self._reading()
         time.sleep(window_s)
@@ -130,6 +132,11 @@ class Procrastinate:
         """Stop the workers. Idempotent."""
         self._processes.stop()
         self._running_config = None
+
+    def _insert_ahead(self, jobs: int, first_s: int, seconds: int) -> None:
+        """Insert `jobs` for each of `seconds` seconds, then vacuum and analyze, as autovacuum would in a longer run."""
+        self._database.query(_insert_sql(jobs, first_s, seconds))
+        self._database.query("VACUUM ANALYZE procrastinate_jobs")
 
     def _start_workers(self, config: WorkerConfig) -> None:
         """Replace the running workers, unless they already match, and wait until the new ones register."""

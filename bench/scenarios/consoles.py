@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
 
-from bench.scenarios.path import remaining_s, repeat
 from bench.support import product, runners
+from bench.support.budget import remaining_s, repeat
 from bench.support.figures import ratio, spread
 from bench.support.jobs import STEP_S, Steady
 from bench.support.processes import Failed

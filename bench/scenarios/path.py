@@ -1,8 +1,5 @@
 """End to end, from scheduled time to recorded result, against job queues and schedulers on PostgreSQL."""
 
-import math
-import signal
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
@@ -10,12 +7,12 @@ from typing import Final
 import msgspec
 
 from bench.peers.comparison import PeerResults, Peers
-from bench.peers.packages import MissingPrerequisite
 from bench.support import noop_tasks, product, runners
+from bench.support.budget import remaining_s, repeat
 from bench.support.figures import quantile, ratio, spread
 from bench.support.jobs import LATENCY_LOADS, RoundResult, Workload, measure_round
 from bench.support.processes import Failed
-from bench.support.table import print_line, table
+from bench.support.table import print_line, print_progress, table
 
 LATENCY_TARGETS: Final = {1: "at most 20 / 35", 10: "at most 25 / 40"}
 
@@ -25,27 +22,25 @@ class Round(msgspec.Struct, frozen=True):
 
     Attributes:
         moved: Fencepost's leadership changed during the round.
-        peer_results: the peers' results, if they ran.
         bytes_per_run: growth of one voter's checkpoint under the steady load.
         voter_mib: the highest peak resident memory of any voter.
     """
 
     ours: RoundResult
     moved: bool
-    peer_results: PeerResults | None
+    peer_results: PeerResults
     bytes_per_run: float
     voter_mib: float
 
 
-def run(folder: Path, max_rounds: int, workload: Workload, peer_names: Sequence[str], *, with_tasks: bool) -> None:
-    """Measure end-to-end jobs on new clusters and the peers, up to `max_rounds` rounds within --budget; print the tables.
+def run(folder: Path, max_rounds: int, workload: Workload, peers: Peers | None, *, with_tasks: bool) -> None:
+    """Measure new clusters and the peers for up to `max_rounds` within --budget; print the tables.
 
     Jobs use a stub engine or, `with_tasks`, no-op Python functions like the peers'.
 
     Raises:
-        Failed: the first round did not finish.
+        Failed: Fencepost's first round did not finish.
     """
-    peers = _peers(peer_names) if peer_names else None
     folder.chmod(0o711)  # the postgres user must reach its data directory
     rounds: list[Round] = []
     worker, target = (noop_tasks.WORKER, noop_tasks.TARGET) if with_tasks else (product.STUB_WORKER, product.COMMAND)
@@ -54,11 +49,13 @@ def run(folder: Path, max_rounds: int, workload: Workload, peer_names: Sequence[
         """Measure a fresh cluster, then any peers, and append the results to `rounds`."""
         round_folder = folder / f"path{len(rounds)}"
         round_folder.mkdir()
+        print_progress(f"Round {len(rounds) + 1}: Fencepost")
         with runners.running(round_folder / "ours") as voters:
             cluster = product.Product(voters, workload.slots, worker, target=target)
             ours = measure_round(cluster, workload.burst, workload.latency_window_s, workload.large_burst)
             moved, sizes = cluster.moved(), (cluster.bytes_per_run(), voters.peak_rss_mib())
-        rounds.append(Round(ours, moved, peers.measure(round_folder / "pg", workload) if peers else None, *sizes))
+        peer_results = peers.measure(round_folder, workload) if peers else PeerResults()
+        rounds.append(Round(ours, moved, peer_results, *sizes))
 
     try:
         repeat(run_round, max_rounds, remaining_s)
@@ -70,35 +67,10 @@ def run(folder: Path, max_rounds: int, workload: Workload, peer_names: Sequence[
     if peers:
         peers.print_settings()
         print_line("")
-    _print_tables([each.ours for each in rounds], [each.peer_results for each in rounds if each.peer_results], workload)
+    _print_tables([each.ours for each in rounds], [each.peer_results for each in rounds], workload)
     _print_scaling(rounds, workload)
     if moved := sum(each.moved for each in rounds):
         print_line(f"\nNote: leadership moved in {moved} rounds. The machine was overloaded; discard these results.")
-
-
-def repeat(run_round: Callable[[], None], max_rounds: int, remaining_s: Callable[[], float]) -> None:
-    """Call `run_round` up to `max_rounds` times, while the remaining time exceeds its longest duration."""
-    longest_s = 0.0
-    for _ in range(max_rounds):
-        if longest_s >= remaining_s():
-            return
-        start_s = time.monotonic()
-        run_round()
-        longest_s = max(longest_s, time.monotonic() - start_s)
-
-
-def remaining_s() -> float:
-    """Return the seconds left of --budget, or infinity."""
-    return signal.getitimer(signal.ITIMER_REAL)[0] or math.inf
-
-
-def _peers(names: Sequence[str]) -> Peers | None:
-    """Set up the peers, or print why they are skipped and return None."""
-    try:
-        return Peers(names)
-    except MissingPrerequisite as missing:
-        print_line(f"\nSkipping the peers: {missing}.")
-        return None
 
 
 def _print_tables(ours: Sequence[RoundResult], peer_results: Sequence[PeerResults], workload: Workload) -> None:
@@ -107,7 +79,8 @@ def _print_tables(ours: Sequence[RoundResult], peer_results: Sequence[PeerResult
 
     def row(label: str, figure: Callable[[RoundResult], float], digits: int, target: str) -> list[str]:
         """Return a table row: the label, `figure` for Fencepost and Procrastinate, their ratio and the target."""
-        a, b = [figure(result) for result in ours], [figure(result) for result in theirs]
+        a = [figure(result) for result in ours]
+        b = [figure(each.procrastinate) if each.procrastinate else None for each in peer_results]
         return [label, spread(a, digits), spread(b, digits), ratio(a, b), target]
 
     rows = [
@@ -126,8 +99,8 @@ def _print_tables(ours: Sequence[RoundResult], peer_results: Sequence[PeerResult
     table(
         ["steady: CPU ms per job", "median (min-max)"],
         [
-            [f"{who}: {name}", spread([result.steady.cpu_ms[name] for result in results], 2)]
-            for who, results in (("fencepost", ours), ("procrastinate", theirs))
+            [f"{system}: {name}", spread([result.steady.cpu_ms[name] for result in results], 2)]
+            for system, results in (("fencepost", ours), ("procrastinate", theirs))
             for name in (results[0].steady.cpu_ms if results else ())
         ],
     )
@@ -136,14 +109,14 @@ def _print_tables(ours: Sequence[RoundResult], peer_results: Sequence[PeerResult
 def _print_bursts(ours: Sequence[RoundResult], peers: Sequence[PeerResults], workload: Workload) -> None:
     """Print the comparisons with the peers that run only bursts, if any ran."""
     per_s = [each.burst_per_s for each in ours]
-    if peers and peers[0].burst_per_s:
+    if peers[0].burst_per_s:
         rates = {name: [each.burst_per_s[name] for each in peers] for name in peers[0].burst_per_s}
         table(
             [f"{workload.burst:,} due at once: jobs/s", "fencepost", "peer", "ratio"],
             [[name, spread(per_s), spread(theirs), ratio(per_s, theirs)] for name, theirs in rates.items()],
         )
         print_line("")
-    if started_s := [each.started_s for each in peers if each.started_s]:
+    if any(started_s := [each.apscheduler_s for each in peers]):
         done_s = [each.large_burst_s for each in ours if each.large_burst_s]
         table(
             ["due at once", "fencepost: s until all were done", "APScheduler: s until all had started", "ratio"],
@@ -167,7 +140,7 @@ def _print_scaling(rounds: Sequence[Round], workload: Workload) -> None:
 
 def _format_latency(results: Sequence[RoundResult], jobs_per_s: int) -> str:
     """Format the start latency percentiles over all rounds."""
-    start_delays_ms = [delay for result in results for delay in result.start_delays_ms[jobs_per_s]]
-    if not start_delays_ms:
+    delays = [delay for result in results for delay in result.start_delays_ms[jobs_per_s]]
+    if not delays:
         return "none"
-    return f"{quantile(start_delays_ms, 0.5):,.0f} / {quantile(start_delays_ms, 0.99):,.0f} / {max(start_delays_ms):,.0f}, of {len(start_delays_ms)}"
+    return f"{quantile(delays, 0.5):,.0f} / {quantile(delays, 0.99):,.0f} / {max(delays):,.0f}, of {len(delays)}"

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from bench.scenarios.path import remaining_s, repeat
 from bench.support import product
+from bench.support.budget import remaining_s, repeat
 from bench.support.figures import ratio, spread
 from bench.support.jobs import Steady, Workload
 from bench.support.table import print_line, table

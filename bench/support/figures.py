@@ -86,18 +86,18 @@ class Window:
         return (time.process_time() - self._cpu_s) / (self._load.warm_s + self._load.window_s)
 
 
-def spread(values: Sequence[float], digits: int = 0) -> str:
-    """Format values as `median (min-max)`; "none" if there are none."""
+def spread(rounds: Sequence[float | None], digits: int = 0) -> str:
+    """Format results as `median (min-max)`, ignoring None; "none" if there are no results."""
+    values = [value for value in rounds if value is not None]
     if not values:
         return "none"
     return f"{median(values):,.{digits}f} ({min(values):,.{digits}f}-{max(values):,.{digits}f})"
 
 
-def ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
-    """Format the median per-round ratio; "none" if there are no peer results."""
-    if not theirs:
-        return "none"
-    return f"{median(a / b for a, b in zip(ours, theirs, strict=True)):.2f} x"
+def ratio(ours: Sequence[float], theirs: Sequence[float | None]) -> str:
+    """Format the median ratio of the rounds in which the peer has a nonzero result; "none" if there is none."""
+    ratios = [a / b for a, b in zip(ours, theirs, strict=True) if b]
+    return f"{median(ratios):.2f} x" if ratios else "none"
 
 
 def quantile(values: Sequence[float], share: float) -> float:

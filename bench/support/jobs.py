@@ -6,6 +6,9 @@ from typing import Final, Protocol
 
 import msgspec
 
+from bench.support.figures import spread
+from bench.support.table import print_progress
+
 STEP_S: Final = 4.0
 """Measurement time per load step."""
 FIRST_SHARE: Final = 0.7
@@ -98,19 +101,29 @@ class System(Protocol):
 
 
 def measure_round(system: System, burst: int, latency_window_s: int, large_burst: int | None = None) -> RoundResult:
-    """Measure latency, bursts and steady throughput. The last leaves the system overloaded."""
-    start_delays_ms = {jobs_per_s: system.start_delays_ms(jobs_per_s, latency_window_s) for jobs_per_s in LATENCY_LOADS}
-    burst_per_s = burst / system.burst_s(burst)
-    large_burst_s = system.burst_s(large_burst) if large_burst else None
+    """Measure latency, bursts and steady throughput, printing progress. The system is left overloaded."""
+    start_delays_ms = {}
+    for jobs_per_s in LATENCY_LOADS:
+        start_delays_ms[jobs_per_s] = system.start_delays_ms(jobs_per_s, latency_window_s)
+        print_progress(f"  start delay at {jobs_per_s}/s: {spread(start_delays_ms[jobs_per_s])} ms")
+    burst_per_s = burst / report_burst(burst, system.burst_s(burst))
+    large_burst_s = report_burst(large_burst, system.burst_s(large_burst)) if large_burst else None
     return RoundResult(start_delays_ms, burst_per_s, large_burst_s, _find_peak_rate(system, FIRST_SHARE * burst_per_s))
 
 
+def report_burst(jobs: int, elapsed_s: float) -> float:
+    """Print a burst's duration and rate as progress, and return `elapsed_s`."""
+    print_progress(f"  {jobs:,} at once: {elapsed_s:.2f} s, {jobs / elapsed_s:,.0f}/s")
+    return elapsed_s
+
+
 def _find_peak_rate(system: System, first_per_s: float) -> Steady:
-    """Raise the load until the system falls behind; return the best step."""
+    """Raise the load until the system falls behind, printing each step; return the best one."""
     steps: list[Steady] = []
     for step in range(MAX_STEPS):
         offered_per_s = math.ceil(first_per_s * LOAD_GROWTH**step)
         steps.append(system.steady(offered_per_s, STEP_S))
+        print_progress(f"  steady load of {offered_per_s:,}/s: {steps[-1].jobs_per_s:,.0f}/s")
         if steps[-1].jobs_per_s < MIN_COMPLETED_SHARE * offered_per_s:
             break
     return max(steps, key=lambda result: result.jobs_per_s)

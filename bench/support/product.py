@@ -19,10 +19,11 @@ from bench.support.figures import MS
 from bench.support.jobs import Reading, Steady
 from bench.support.member import leader_of
 from bench.support.processes import Failed
+from bench.support.table import print_progress
 
 APPLY_BATCH: Final = 500  # half the limit, since a larger command could depose a busy owner
 POLL_S: Final = 0.25
-"""Progress polling interval. It equals the peers', because each query costs some work."""
+"""Progress polling interval. Each query costs the owner some work."""
 SETTLE_S: Final = 2.0
 STARTUP_S: Final = 5.0  # enough for startup and the first scan of all schedules
 HALF_AN_HOUR_S: Final = 1_800
@@ -80,6 +81,8 @@ class Product:
         due_s, goal = self._earliest_due_s(jobs), self._succeeded_count() + jobs
         self.add_schedules(jobs, at=timestamp(due_s))
         early_s = due_s - time.time()
+        if early_s <= 0:
+            print_progress(f"  the schedules were applied {-early_s:.1f} s late; the burst will be repeated")
         time.sleep(max(0.0, early_s))
         self._wait_until(lambda runs: runs["Succeeded"] >= goal)
         last: str = self._get_from_owner("/v1/events?limit=1")[0]["at"]

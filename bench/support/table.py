@@ -1,6 +1,16 @@
-"""Markdown output."""
+"""Markdown output and progress messages."""
 
+import sys
+import time
 from collections.abc import Sequence
+from typing import Final
+
+_START_S: Final = time.monotonic()
+
+
+def print_progress(message: str) -> None:
+    """Print a message on standard error, with the seconds since the benchmark started."""
+    print(f"[{time.monotonic() - _START_S:4.0f} s] {message}", file=sys.stderr, flush=True)
 
 
 def print_line(line: str) -> None:

@@ -43,6 +43,7 @@ from fencepost.worker.protocol import (
     Reports,
     TaskTarget,
 )
+from fencepost.worker.protocol.frozen_target import target_digest
 from fencepost.worker.protocol.slots import KINDS, Places
 from fencepost.worker.task import Run, registered, task
 from fencepost.worker.timing import Timing
@@ -79,12 +80,11 @@ class StubOwner:
         """Return the `n`th synthetic claim: a remote job if an engine URL is set, otherwise the `wait` task."""
         run_id = f"01900000-0000-8000-8000-{n:012}"
         at = "2026-01-01T00:00:00Z"
-        binding = Binding(
-            "c", 1, "demo", "s", at, run_id, 1, "node1", 1, "w1", poll.incarnation, poll.ledger, "d", "default"
-        )
-        if self._engine is None:
-            return Claim(binding, "waits", at, "k" * 64, TaskTarget("wait"), 0)
-        return Claim(binding, "waits", at, "k" * 64, RemoteTarget("e"), 0, Endpoint(self._engine, 30_000))
+        target = TaskTarget("wait") if self._engine is None else RemoteTarget("e")
+        endpoint = None if self._engine is None else Endpoint(self._engine, 30_000)
+        worker = ("w1", poll.incarnation, poll.ledger)
+        binding = Binding("c", 1, "demo", "s", at, run_id, 1, "node1", 1, *worker, target_digest(target), "default")
+        return Claim(binding, "waits", at, "k" * 64, target, 0, endpoint)
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
         """Grant every permit."""

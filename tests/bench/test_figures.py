@@ -30,7 +30,12 @@ def test_a_spread_shows_median_minimum_and_maximum() -> None:
 
 def test_a_ratio_is_taken_within_each_round_before_the_median() -> None:
     assert ratio([10.0, 300.0, 20.0], [5.0, 100.0, 4.0]) == "3.00 x"  # 2, 3 and 5; the medians' ratio would be 4
-    assert ratio([10.0], []) == "none"
+    assert ratio([10.0], [None]) == "none"
+
+
+def test_rounds_in_which_a_peer_failed_are_left_out():
+    assert ratio([10.0, 300.0], [None, 100.0]) == "3.00 x"
+    assert spread([None, 100.0]) == "100 (100-100)"
 
 
 def test_quantiles() -> None:
