@@ -23,17 +23,29 @@ from fencepost.cluster.raft.proposals import Proposals
 from fencepost.cluster.raft.state_digests import ContentsComparison, DigestComparison
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore, IndexedDigest
+from fencepost.cluster.storage.disk_space import DiskSpace
 from fencepost.cluster.storage.raft_db import LogStore
 
 COMPARE_EVERY_S: Final = 1800.0
 COMPARE_SOON_S: Final = 10.0  # after a voter connects, since it may have been corrupted while down
 SLICE_EVERY_S: Final = 0.1
-MAX_WAL_BYTES: Final = 64 << 20  # a scan pins the WAL and is aborted at this size
+SMALL_WAL_BYTES: Final = 8 << 20  # the disk reserve covers this much
+MAX_WAL_BYTES: Final = 256 << 20
+"""A scan is aborted at this WAL size. It pins the WAL, and with it the log entries in memory."""
 
 _AWAITING_SNAPSHOT: Final = "this voter cannot be the owner until it has received a snapshot from the leader"
 _RESTORE_NEEDED: Final = f"no other voter has a copy: check the disk, and {RESTORE}"
 
 _log = structlog.get_logger("cluster.trust")
+
+
+def _reason_to_abort(wal_bytes: int, disk_space: DiskSpace) -> str | None:
+    """Return why a scan must release a WAL of this size, or None if it may continue."""
+    if wal_bytes > MAX_WAL_BYTES:
+        return f"over {MAX_WAL_BYTES >> 20} MiB were written during the scan; retain fewer runs to shorten it"
+    if wal_bytes > SMALL_WAL_BYTES and not disk_space.has(2 * wal_bytes):  # copying the WAL needs its size again
+        return "too little free disk space for the writes made during the scan"
+    return None
 
 
 class IntegrityMonitor:
@@ -131,10 +143,11 @@ class IntegrityMonitor:
         self._compared_s = self._now_s()
         self._compare_due_s = self._compared_s + COMPARE_EVERY_S
 
-    def advance_scan(self) -> None:
+    def advance_scan(self, disk_space: DiskSpace) -> None:
         """After a tick's commit, collect or start a slice of the contents scan; this may mark the tables corrupt.
 
-        A finished scan's digest is compared with the peers'. A read error or an oversized WAL aborts the scan.
+        A finished scan's digest is compared with the peers'. A read error, or a WAL too large for its limit or for the
+        free disk space, aborts the scan and is logged.
         """
         reading = self._checkpoint.reading
         if self._slice is not None and self._slice.done():
@@ -154,7 +167,8 @@ class IntegrityMonitor:
                     self._reschedule_comparison()
                     self._compare_contents(self._name, [read])
         elif self._slice is None and reading is not None and self._now_s() >= self._slice_due_s:
-            if wal.size(self._checkpoint.path) > MAX_WAL_BYTES:
+            if (why := _reason_to_abort(wal.size(self._checkpoint.path), disk_space)) is not None:
+                _log.warning("table comparison aborted", why=why, index=reading.index)
                 self._checkpoint.stop_scan()
                 return
             self._slice_due_s = self._now_s() + SLICE_EVERY_S

@@ -23,6 +23,7 @@ from fencepost.cluster.snapshot.receiver import SnapshotReceiver
 from fencepost.cluster.snapshot.sender import SnapshotSender
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
+from fencepost.cluster.storage.checkpoint_db_file import CHANGED
 from fencepost.cluster.storage.disk_space import LOW_BYTES, RESERVE_BYTES, DiskSpace
 from fencepost.cluster.storage.raft_db import LogStore
 
@@ -76,13 +77,13 @@ class Maintenance:
         self._sender = SnapshotSender(checkpoint.path, clock, executor, bounds)
         self._receiver = SnapshotReceiver(checkpoint.path.parent, identity, checkpoint.supported_version, executor)
         self._now_s = clock.mono_s
-        self._backfill: Future[None] | None = None
+        self._backfill: Future[int] | None = None
         self._copying: Future[OpenCopy] | None = None
         self._backups: list[Future[OpenCopy]] = []
         checkpoint.path.with_name(NAMELESS).unlink(missing_ok=True)  # left by a killed process
         self._saved_mono_s = clock.mono_s()
         self._not_before_mono_s = clock.mono_s()
-        self._looked_at: tuple[int, int] | None = None  # last and applied index at the last WAL check
+        self._looked_at: tuple[int, int, bool] | None = None  # at the last WAL check: last, applied, scanning
 
     # ---- between ticks: memory and disk agree
 
@@ -101,16 +102,21 @@ class Maintenance:
             self._install(copy)
 
     def _finish_wal_checkpoint(self) -> None:
-        """After a background checkpoint, finish both WALs and compact the log; raise `FailStop` if it failed."""
+        """After a background checkpoint, finish both WALs and compact the log; raise `FailStop` if it failed.
+
+        A large remainder is left to the next background checkpoint: its reader may have finished since, and the loop
+        would then copy all of it.
+        """
         if self._backfill is not None and self._backfill.done() and self._checkpoint.request_idle():
             done, self._backfill, self._looked_at = self._backfill, None, None
             try:
-                done.result()
+                held_back_bytes = done.result()
             except (sqlite3.Error, OSError) as error:
                 raise FailStop(f"checkpointing a WAL: {error}") from error
             if not self._disk_space.full:
                 self._log.finish_wal()
-                self._checkpoint.finish_wal()
+                if held_back_bytes <= wal.STEP_BYTES:
+                    self._checkpoint.finish_wal()
                 self._compact_log()
 
     def _compact_log(self) -> None:
@@ -133,9 +139,10 @@ class Maintenance:
             return
         self._checkpoint.stop_scan()
         if not self._checkpoint.finish_wal():
-            return  # a reader holds the WAL; the next tick tries again
+            return  # the WAL is large or a reader holds it; the next tick tries again
         self._log.sync()  # a doubt may have come up since the last write
-        with freeing_in_background(self._checkpoint.path, self._executor):
+        path, executor = self._checkpoint.path, self._executor
+        with freeing_in_background(path, executor), freeing_in_background(path.with_name(CHANGED), executor):
             for step in install_steps(self._log, self._checkpoint, copy):
                 step()
         self._receiver.done()
@@ -206,14 +213,14 @@ class Maintenance:
     def after_commit(self) -> None:
         """Save, scan, send snapshots and checkpoint WALs as due, after the tick's commit and before its messages."""
         self._save()
-        self._trust.advance_scan()
+        self._trust.advance_scan(self._disk_space)
         if self._voter.role == "leader" and self._trust.dispute is None:
             self._send_snapshots()
         else:
             self._sender.stop()
-        ends = self._log.last_index, self._checkpoint.applied_index
-        if self._backfill is None and ends != self._looked_at and self._now_s() >= self._not_before_mono_s:
-            self._looked_at, self._not_before_mono_s = ends, self._now_s() + PERIOD_S
+        state = self._log.last_index, self._checkpoint.applied_index, self._checkpoint.reading is not None
+        if self._backfill is None and state != self._looked_at and self._now_s() >= self._not_before_mono_s:
+            self._looked_at, self._not_before_mono_s = state, self._now_s() + PERIOD_S
             if self._wal_checkpoint_due():
                 self._backfill = self._executor.submit(self._copy_wals)
 
@@ -246,14 +253,22 @@ class Maintenance:
             self._trust.mark_corrupt(corruption)
 
     def _wal_checkpoint_due(self) -> bool:
-        """Return whether enough entries or WAL bytes have accumulated, and the disk has space to copy them."""
+        """Return whether enough entries or WAL bytes have accumulated, and the disk has space to copy them.
+
+        While a scan pins the WAL of checkpoint.db, only the log's counts. Each attempt would force a commit, which
+        makes the pinned WAL grow faster.
+        """
         sizes = wal.size(self._log_path), wal.size(self._checkpoint.path)
         if not self._disk_space.has(sum(sizes) - MOVABLE_BYTES):
             return False
+        if self._checkpoint.reading is not None:
+            return sizes[0] >= self._bounds.wal_bytes
         behind = self._checkpoint.applied_index - self._checkpoint.durable_index
         return behind >= self._bounds.every_entries or max(sizes) >= self._bounds.wal_bytes
 
-    def _copy_wals(self) -> None:
-        """Copy the WALs of the Raft log and of the checkpoint into their database files."""
+    def _copy_wals(self) -> int:
+        """Copy both WALs into their database files; return the bytes of the checkpoint's that readers held back."""
+        if wal.size(self._checkpoint.path) > wal.STEP_BYTES:
+            self._checkpoint.copy_wal()  # a slow first pass, so that the loop need not copy what arrives during it
         wal.backfill(self._log_path)
-        self._checkpoint.copy_wal()
+        return self._checkpoint.copy_wal()

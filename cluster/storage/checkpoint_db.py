@@ -420,7 +420,7 @@ class CheckpointStore:
         """Commit, empty the WAL as far as readers allow, and update `durable_index`. Between ticks only.
 
         Returns:
-            Whether the WAL is empty.
+            Whether the WAL is empty. One over `wal.STEP_BYTES` takes several calls.
 
         Raises:
             FailStop: the disk failed.
@@ -429,15 +429,17 @@ class CheckpointStore:
         with must_succeed("writing checkpoint.db"):
             self._checksums.record_commits()
             self._checksums.sync()
-            complete, emptied = wal.finish(self._db)
+            complete, emptied = wal.finish(self._db, wal.size(self.path))
             if emptied:
                 self._checksums.compact()
+            else:
+                self._checksums.record_commits()  # shrinking commits a page
         if complete:
             self.durable_index = self.applied_index
         return emptied
 
-    def copy_wal(self) -> None:
-        """Copy most of the WAL into the file. Uses separate connections, so it can run in a thread.
+    def copy_wal(self) -> int:
+        """Copy most of the WAL into the file, from any thread; return the bytes that readers held back.
 
         Raises:
             sqlite3.Error, OSError: the disk failed.
@@ -447,7 +449,7 @@ class CheckpointStore:
                 reader.execute("BEGIN")
                 reader.execute("SELECT 1 FROM cluster_applied").fetchone()
             self._checksums.sync()
-            wal.backfill(self.path)
+            return wal.backfill(self.path)
 
     def stop_scan(self) -> None:
         """Stop the contents scan, which pins the WAL. Idempotent."""

@@ -46,7 +46,7 @@ class LogStore:
         """
         wal.sync_leftover(path)
         self._db = open_writer(path, "NORMAL")  # a commit reaches the WAL, `flush` makes it durable
-        self._wal_flush = WalFlush(path)
+        self._path, self._wal_flush = path, WalFlush(path)
         try:
             term, voted_for, self.commit_index, self._syncs, self.doubt = raft_db_schema.read_raft_state(path, self._db)
             rows, self.altered = raft_db_schema.read_log(path, self._db, term, self.commit_index)
@@ -308,9 +308,9 @@ class LogStore:
     # ---- persistence
 
     def finish_wal(self) -> None:
-        """Empty the WAL, as far as no reader holds it back. Between ticks only."""
+        """Empty the WAL, or shrink a large one by one step, as far as readers allow. Between ticks only."""
         with must_succeed("writing raft.db"):
-            wal.finish(self._db)
+            wal.finish(self._db, wal.size(self._path))
 
     def sync(self) -> None:
         """Write and sync all pending changes, with at most one WAL fsync.

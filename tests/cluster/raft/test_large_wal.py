@@ -1,0 +1,113 @@
+"""A WAL that a snapshot copy or a table comparison has pinned is released without long work on the event loop."""
+
+import shutil
+from contextlib import closing
+
+import pytest
+from structlog.testing import CapturingLogger
+
+from fencepost.cluster.entry import COMPARE, REGULAR
+from fencepost.cluster.messages import Append
+from fencepost.cluster.raft import integrity
+from fencepost.cluster.snapshot.compaction import Bounds
+from fencepost.cluster.storage import contents, wal
+from fencepost.cluster.storage.disk_space import RESERVE_BYTES
+from fencepost.cluster.storage.sqlite import open_reader
+from tests.rigs.raft import Bench
+from tests.rigs.state_machine import appended
+
+STEP = 100_000
+BULK = [REGULAR + b"%d" % n + b"x" * 20_000 for n in range(20)]
+
+
+@pytest.fixture
+def follower(tmp_path, monkeypatch):
+    monkeypatch.setattr(wal, "STEP_BYTES", STEP)
+    monkeypatch.setattr(contents, "SLICE_BYTES", 1)
+    bench = Bench(tmp_path / "voter", bounds=Bounds(wal_bytes=STEP // 2))
+    with closing(bench.replica):
+        bench.link("node2")
+        yield bench
+
+
+def save(follower, *commands):
+    """Replicate and apply the commands, and commit them to the checkpoint's WAL."""
+    log = follower.log
+    entries = tuple((1, command) for command in commands)
+    follower.hear("node2", 1, Append(log.last_index + len(entries), log.last_index, log.last_term, entries))
+    while follower.checkpoint.applied_index < log.last_index:
+        follower.catch_up()
+    follower.checkpoint.commit()
+
+
+def run_maintenance(follower):
+    """Let one round of background work start, run and be collected."""
+    follower.wait(0.12)
+    follower.executor.run_all()
+    follower.replica.tick()
+
+
+@pytest.mark.parametrize("name", ["raft.db", "checkpoint.db"])
+def test_a_large_wal_shrinks_in_steps_without_further_writes(follower, name):
+    save(follower, *BULK)
+    before = wal.size(follower.home / name)
+    for step in range(1, 4):
+        run_maintenance(follower)
+        assert wal.size(follower.home / name) == before - step * STEP
+    for _ in range(before // STEP):
+        run_maintenance(follower)
+    assert wal.size(follower.home / name) < follower.bounds.wal_bytes
+
+
+@pytest.mark.parametrize("later", [[], [REGULAR + b"later"]])
+def test_a_crash_between_steps_loses_nothing(follower, tmp_path, later):
+    save(follower, *BULK)
+    run_maintenance(follower)
+    save(follower, *later)
+    shutil.copytree(follower.home, tmp_path / "crashed", ignore=shutil.ignore_patterns("*-shm"))
+    restarted = Bench(tmp_path / "crashed")
+    with closing(restarted.replica):
+        assert (restarted.replica.trouble, restarted.checkpoint.believed) == (None, False)
+        assert restarted.log.entries == follower.log.entries
+        assert restarted.replica.read(appended) == [command[1:].decode() for command in BULK + later]
+
+
+def test_the_loop_does_not_copy_what_a_reader_held_back(follower):
+    path = follower.checkpoint.path
+    with closing(open_reader(path)) as reader:
+        reader.execute("BEGIN")
+        appended(reader)
+        save(follower, *BULK)
+        follower.wait(0.12)
+        follower.executor.run_all()
+    follower.replica.tick()
+    assert path.stat().st_size < STEP
+    run_maintenance(follower)
+    assert follower.checkpoint.durable_index == follower.log.last_index
+
+
+def test_a_scan_postpones_the_checkpoint_of_the_wal_that_it_pins(follower):
+    save(follower, COMPARE, *BULK)
+    while wal.size(follower.home / "raft.db"):
+        follower.log.finish_wal()
+    run_maintenance(follower)
+    follower.wait(0.3)
+    assert follower.executor.waiting == 1, "only the scan's slice"
+    for _ in range(20):
+        run_maintenance(follower)
+    assert follower.replica._trust.digests().contents
+    assert follower.checkpoint.durable_index == follower.log.last_index
+
+
+@pytest.mark.parametrize(("limit", "why"), [("MAX_WAL_BYTES", "retain fewer runs"), ("SMALL_WAL_BYTES", "disk space")])
+def test_an_aborted_scan_is_logged(follower, monkeypatch, limit, why):
+    monkeypatch.setattr(integrity, limit, STEP)
+    follower.free_bytes = RESERVE_BYTES + STEP
+    monkeypatch.setattr(integrity, "_log", logger := CapturingLogger())
+    save(follower, COMPARE, *BULK)
+    for _ in range(2):
+        run_maintenance(follower)
+    (line,) = logger.calls
+    assert (line.method_name, line.args) == ("warning", ("table comparison aborted",))
+    assert why in line.kwargs["why"]
+    assert follower.checkpoint.reading is None
