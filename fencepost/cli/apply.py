@@ -9,10 +9,11 @@ import msgspec
 from fencepost.cli import change_text
 from fencepost.cli.differences import differences
 from fencepost.cli.output import Bad
-from fencepost.cli.parser import Commands, Group
+from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change, schedule_name
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unfitting
+from fencepost.models.commands import Group
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.schedules import DELETE_SCHEDULE
 from fencepost.schedules.importing.files import STDIN

@@ -8,7 +8,7 @@ from typing import Final
 
 from fencepost import deprecated
 from fencepost.cli import output
-from fencepost.cli.parser import Commands, Group, Parser, between, text_argument
+from fencepost.cli.parser import Commands, Parser, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
@@ -16,6 +16,7 @@ from fencepost.client.records import is_attestable
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
 from fencepost.models.calls import Change
+from fencepost.models.commands import Group
 from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, Decided
 from fencepost.models.recovery import ATTEST, ATTEST_INCARNATION, AttestBody, AttestedBody, AttestIncarnationBody
 from fencepost.models.runs import AttemptInFull, UnknownForm

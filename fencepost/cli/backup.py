@@ -4,9 +4,10 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Final
 
-from fencepost.cli.parser import Commands, Group, add_command, between
+from fencepost.cli.parser import Commands, add_command, between
 from fencepost.cli.shell import Shell, add_client, add_output_options
 from fencepost.errors import Exit
+from fencepost.models.commands import Group
 
 MAX_KEPT: Final = 10_000
 

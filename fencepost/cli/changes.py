@@ -1,13 +1,13 @@
-"""Mutating commands for schedules, runs, deliveries and the cluster."""
+"""Registers the mutating commands, and implements those that wait or preview. `declared` builds the simple ones."""
 
 from argparse import Namespace
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from typing import Final
 
 from fencepost.cli import change_text, schedule_text
+from fencepost.cli.declared import add_declared, add_subject
 from fencepost.cli.logs import finished_attempts, wait_for_first_attempt, wait_for_run
-from fencepost.cli.parser import Commands, Group, Parser, add_command, text_argument
+from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import (
     Handler,
@@ -23,34 +23,17 @@ from fencepost.cli.shell import (
 from fencepost.client import api
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Mistake
-from fencepost.models.cluster import (
-    ACCEPT_CLOCK,
-    DRAIN,
-    FREEZE,
-    REPLACE_VOTER,
-    UNDRAIN,
-    UNFREEZE,
-    EmptyBody,
-    ReplaceBody,
-    WorkerBody,
-)
-from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT, REDELIVER, RedeliverBody
+from fencepost.models.calls import Subject
+from fencepost.models.commands import Group
+from fencepost.models.deliveries import REDELIVER, RedeliverBody
 from fencepost.models.params import ParamValue
-from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody
+from fencepost.models.runs import RERUN, RerunBody
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
-    DELETE_SCHEDULE,
-    DISABLE_SCHEDULE,
-    ENABLE_SCHEDULE,
     TRIGGER_SCHEDULE,
     BackfillBody,
-    DisableBody,
-    EnableBody,
     ManualBody,
 )
-from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
-from fencepost.runner.calendar.moment import parse_utc_ms
-from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, uuid7_ms
 
 _WAIT: Final = "stream the output until the run finishes; exit with 1 if it fails"
 
@@ -67,32 +50,11 @@ def add_changes(commands: Commands) -> None:
         "--param", action="append", metavar="NAME=VALUE", help="set a declared parameter, as NAME=VALUE; repeatable"
     )
     trigger.add_argument("--wait", action="store_true", help=_WAIT)
-    enable = _add_schedule_command(commands, "enable", "Resume a paused schedule.", _enable, Group.SCHEDULES)
-    enable.add_argument(
-        "--catch-up", action="store_true", help="apply the catch-up policy to occurrences missed while paused"
-    )
-    disable = _add_schedule_command(
-        commands, "disable", "Pause a schedule. Unfinished runs continue.", _disable, Group.SCHEDULES
-    )
-    disable.add_argument(
-        "--until",
-        metavar="TIME",
-        help="resume without catch-up after a duration such as 2h, or at an ISO 8601 time (default: UTC)",
-    )
-    description = "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule."
-    _add_schedule_command(commands, "delete", description, _delete, Group.SCHEDULES)
     _add_backfill(commands)
-    cancel = add_change(
-        commands,
-        "cancel",
-        "Cancel a run. It stays Cancelling until the work is confirmed stopped.",
-        _cancel,
-        Group.RUNS,
-    )
-    cancel.add_argument("run", metavar="RUN", type=text_argument, help=RUN_HELP)
+    add_declared(commands)
     description = "Start a new attempt of a finished run. Keeps the scheduled time and idempotency key."
     rerun = add_change(commands, "rerun", description, _rerun, Group.RUNS)
-    rerun.add_argument("run", metavar="RUN", type=text_argument, help=RUN_HELP)
+    add_subject(rerun, Subject.RUN)
     rerun.add_argument("--succeeded", action="store_true", help="allow rerunning a run that succeeded")
     rerun.add_argument(
         "--force", action="store_true", help="allow rerunning a run whose result was restored from a backup"
@@ -101,31 +63,13 @@ def add_changes(commands: Commands) -> None:
     why = "override a last report that the work is still running; the reason goes into the audit log"
     rerun.add_argument("--despite-evidence", dest="despite", metavar="TEXT", type=text_argument, help=why)
     _add_redeliver(commands)
-    description = (
-        "Stop launching work in all namespaces. Running jobs continue, report their results and can be cancelled."
-    )
-    add_change(commands, "freeze", description, _freeze, Group.RECOVERY)
-    description = "Resume launching work. The catch-up policy applies to occurrences that fell due during the freeze."
-    add_change(commands, "unfreeze", description, _freeze, Group.RECOVERY)
-    description = "Stop assigning work to a worker. Its current attempts continue; the command prints their number."
-    for name, text in (("drain", description), ("undrain", "Resume assigning work to a drained worker.")):
-        add_change(commands, name, text, _drain, Group.CLUSTER).add_argument(
-            "worker", metavar="WORKER", type=text_argument, help="worker name"
-        )
 
 
 def add_endpoint(commands: Commands) -> None:
     """Add `endpoint enable` and `endpoint delete`."""
     endpoint = add_command(commands, "endpoint", "Enable or delete a webhook endpoint.", Group.WEBHOOKS)
     actions = endpoint.add_subparsers(dest="action", required=True, metavar="ACTION")
-    sends = "Resume deliveries to an endpoint. All waiting deliveries become due immediately."
-    for name, description in (
-        ("enable", sends),
-        ("delete", "Delete an endpoint. No schedule or unfinished delivery may be using it."),
-    ):
-        add_change(actions, name, description, _endpoint).add_argument(
-            "endpoint", metavar="NS/NAME", help="endpoint name"
-        )
+    add_declared(actions, "endpoint")
 
 
 def add_notify(commands: Commands) -> None:
@@ -152,16 +96,10 @@ def _test_rule(arguments: Namespace, shell: Shell) -> Exit:
     return done if sleep is None or done is not Exit.DONE else wait_for_first_attempt(result.value.run_id, shell, sleep)
 
 
-def _endpoint(arguments: Namespace, shell: Shell) -> Exit:
-    """Enable or delete an endpoint."""
-    mutation = ENABLE_ENDPOINT if arguments.action == "enable" else DELETE_ENDPOINT
-    return shell.change(arguments, mutation.call(schedule_name(arguments.endpoint, "endpoint")))
-
-
 def _add_schedule_command(commands: Commands, name: str, description: str, handler: Handler, group: Group) -> Parser:
     """Add a mutating subcommand that takes a schedule's NS/NAME, and return its parser."""
     command = add_change(commands, name, description, handler, group)
-    command.add_argument("schedule", metavar="NS/NAME", help="schedule name")
+    add_subject(command, Subject.SCHEDULE)
     return command
 
 
@@ -208,39 +146,6 @@ def _wait(run_id: str, shell: Shell, sleep: Callable[[float], None], shown: Coll
         raise
 
 
-def _enable(arguments: Namespace, shell: Shell) -> Exit:
-    """Ask the cluster to resume the named schedule, with catch-up if requested, and print the result."""
-    name = schedule_name(arguments.schedule)
-    body = EnableBody(name.namespace, name.name, arguments.catch_up)
-    return shell.change(arguments, ENABLE_SCHEDULE.call(body))
-
-
-def _disable(arguments: Namespace, shell: Shell) -> Exit:
-    """Disable a schedule; a relative `--until` counts from the idempotency key's time, so retries are identical."""
-    name = schedule_name(arguments.schedule)
-    key = shell.key(arguments)
-    until = None if arguments.until is None else _resume_time(arguments.until, uuid7_ms(key) or shell.now_ms())
-    keyed = Namespace(**{**vars(arguments), "key": key})
-    return shell.change(keyed, DISABLE_SCHEDULE.call(DisableBody(name.namespace, name.name, until)))
-
-
-def _resume_time(text: str, key_ms: int) -> str:
-    """Convert `--until` to a timestamp. A duration counts from the key's time, so a retry sends the same request."""
-    at_ms = parse_utc_ms(text)
-    if at_ms is None:
-        with suppress(BadDuration):
-            at_ms = key_ms + parse_duration_ms(text)
-    if at_ms is None or at_ms > LATEST_INSTANT_MS:
-        raise Mistake(f"--until {quoted(text)} is not a valid timestamp or duration; write 2026-03-29T01:00:00Z or 2h")
-    return instant_text(at_ms)
-
-
-def _delete(arguments: Namespace, shell: Shell) -> Exit:
-    """Delete the named schedule and print the result."""
-    body = schedule_name(arguments.schedule)
-    return shell.change(arguments, DELETE_SCHEDULE.call(body))
-
-
 def _add_backfill(commands: Commands) -> None:
     backfill = _add_schedule_command(
         commands,
@@ -276,12 +181,6 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
     if not arguments.dry_run:
         return shell.change(arguments, BACKFILL_SCHEDULE.call(body))
     return shell.show(arguments, shell.client.read(api.preview_backfill(body)), change_text.backfill_preview)
-
-
-def _cancel(arguments: Namespace, shell: Shell) -> Exit:
-    """Request cancellation of a run and print the result; a run given as NS/NAME needs confirmation."""
-    run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
-    return shell.change(arguments, CANCEL_RUN.call(CancelBody(run_id)))
 
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
@@ -328,48 +227,8 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
     return shell.show(arguments, shell.client.read(api.preview_redelivery(body)), change_text.redelivery_preview)
 
 
-def _freeze(arguments: Namespace, shell: Shell) -> Exit:
-    """Freeze or unfreeze the cluster, depending on the command, and print the result."""
-    mutation = FREEZE if arguments.command == "freeze" else UNFREEZE
-    return shell.change(arguments, mutation.call(EmptyBody()))
-
-
-def _drain(arguments: Namespace, shell: Shell) -> Exit:
-    """Drain or undrain a worker."""
-    mutation = DRAIN if arguments.command == "drain" else UNDRAIN
-    return shell.change(arguments, mutation.call(WorkerBody(arguments.worker)))
-
-
 def add_clock(commands: Commands) -> None:
     """Add `clock accept`."""
     clock = add_command(commands, "clock", "Resume scheduling after a clock step.", Group.RECOVERY)
     actions = clock.add_subparsers(dest="action", required=True, metavar="ACTION")
-    description = (
-        "Accept the voters' current time. Use when `status` reports `clock_stepped`. Check the clocks first: "
-        "this cannot be undone."
-    )
-    add_change(actions, "accept", description, _accept_clock)
-
-
-def _accept_clock(arguments: Namespace, shell: Shell) -> Exit:
-    """Ask the cluster to accept the voters' time after a clock step, and print the result."""
-    return shell.change(arguments, ACCEPT_CLOCK.call(EmptyBody()))
-
-
-def add_replace(actions: Commands) -> None:
-    """Add `replace` to the actions of `voter`."""
-    description = "Admit a voter's new disk. The lost disk is rejected permanently."
-    replace = add_change(actions, "replace", description, _replace)
-    replace.add_argument("name", metavar="NAME", type=text_argument, help="voter name")
-    replace.add_argument(
-        "--disk",
-        metavar="ID",
-        type=text_argument,
-        help="disk ID printed by `voter prepare` (default: the connected disk)",
-    )
-
-
-def _replace(arguments: Namespace, shell: Shell) -> Exit:
-    """Ask the cluster to accept a voter's replacement disk, and print the result."""
-    body = ReplaceBody(arguments.name, arguments.disk)
-    return shell.change(arguments, REPLACE_VOTER.call(body))
+    add_declared(actions, "clock")

@@ -10,19 +10,21 @@ from pathlib import Path
 from fencepost.cli.apply import add_apply
 from fencepost.cli.attest import add_attest, add_statement
 from fencepost.cli.backup import add_backup
-from fencepost.cli.changes import add_changes, add_clock, add_endpoint, add_notify, add_replace
+from fencepost.cli.changes import add_changes, add_clock, add_endpoint, add_notify
 from fencepost.cli.credentials import add_credentials, add_worker_actions
+from fencepost.cli.declared import add_declared
 from fencepost.cli.help import RootParser, add_examples
 from fencepost.cli.jobs import add_jobs
 from fencepost.cli.listen import add_listen
 from fencepost.cli.logs import add_logs
-from fencepost.cli.parser import Commands, Group, Help, Parser, add_command, between
+from fencepost.cli.parser import Commands, Help, Parser, add_command, between
 from fencepost.cli.reads import add_reads
 from fencepost.cli.shell import DEFAULT_CONFIG
 from fencepost.cli.top import add_top
 from fencepost.cli.validate import add_validate
 from fencepost.config.address import HIGHEST_PORT, is_host
 from fencepost.config.layout import CONSOLE_OFFSET, FOLDER, LOOPBACK, MAX_WORKERS, VOTERS
+from fencepost.models.commands import Group
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
 
@@ -253,7 +255,7 @@ def _add_voter(commands: Commands) -> None:
     prepare.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
     restored = "cluster generation, which each restore increments (default: as reported by another voter, or 1)"
     prepare.add_argument("--generation", type=between(1, MAX_GENERATION), metavar="N", help=restored)
-    add_replace(actions)
+    add_declared(actions, "voter")
 
 
 def _add_restore(commands: Commands) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 
 from fencepost.cli.issue import add_issue_arguments, issue
 from fencepost.cli.output import Bad, Page, Table
-from fencepost.cli.parser import Commands, Group, Parser, add_command, text_argument
+from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.client import api
 from fencepost.client.formatting import plural
@@ -16,6 +16,7 @@ from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, Mistake, Unwritten
 from fencepost.models.calls import Change
+from fencepost.models.commands import Group
 from fencepost.models.credentials import (
     ADD_CREDENTIAL,
     REVOKE_CREDENTIAL,

@@ -3,7 +3,8 @@
 import textwrap
 from typing import Final
 
-from fencepost.cli.parser import Group, Parser, summary
+from fencepost.cli.parser import Parser, summary
+from fencepost.models.commands import Group
 
 EXAMPLES: Final = (
     "dev schedules.toml",

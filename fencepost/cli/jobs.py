@@ -6,14 +6,15 @@ from collections.abc import Sequence
 from msgspec.structs import asdict
 
 from fencepost.cli import output
-from fencepost.cli.parser import Commands, Group, add_command, text_argument
-from fencepost.cli.shell import Shell, add_change, add_read
+from fencepost.cli.declared import add_declared, add_subject
+from fencepost.cli.parser import Commands, add_command, text_argument
+from fencepost.cli.shell import Shell, add_read, parse_job_name
 from fencepost.client import api
-from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Mistake
-from fencepost.models.jobs import CANCEL_JOB, SCHEDULED, JobForm, JobName
+from fencepost.errors import Exit
+from fencepost.models.calls import Subject
+from fencepost.models.commands import Group
+from fencepost.models.jobs import SCHEDULED, JobForm
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.ids import NAME
 
 
 def add_jobs(commands: Commands) -> None:
@@ -25,12 +26,8 @@ def add_jobs(commands: Commands) -> None:
     listing.add_argument("--state", type=str.capitalize, choices=states, help="show only jobs in this state")
     job = add_command(commands, "job", "Show or cancel a one-off job.", Group.JOBS)
     actions = job.add_subparsers(dest="action", required=True, metavar="ACTION")
-    cancels = "Cancel a job. If it has launched, it stays Cancelling until the work is confirmed stopped."
-    for command in (
-        add_read(actions, "show", "Show a job's state, due time and run ID.", _show_job),
-        add_change(actions, "cancel", cancels, _cancel_job),
-    ):
-        command.add_argument("job", metavar="NS/ID", type=text_argument, help="namespace and the submitter's job ID")
+    add_subject(add_read(actions, "show", "Show a job's state, due time and run ID.", _show_job), Subject.JOB)
+    add_declared(actions, "job")
 
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
@@ -41,21 +38,8 @@ def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:
     """Print the fields of one job."""
-    name = _parse_job_name(arguments.job)
+    name = parse_job_name(arguments.job)
     return shell.show(arguments, shell.client.read(api.job(name.namespace, name.id)), _job_fields)
-
-
-def _cancel_job(arguments: Namespace, shell: Shell) -> Exit:
-    """Cancel one job and print its new state."""
-    return shell.change(arguments, CANCEL_JOB.call(_parse_job_name(arguments.job)))
-
-
-def _parse_job_name(text: str) -> JobName:
-    """Split `NAMESPACE/ID` at its first slash; raises Mistake."""
-    namespace, _, job_id = text.partition("/")
-    if NAME.fullmatch(namespace) is None or not job_id:
-        raise Mistake(f"invalid job {quoted(text)}: expected NAMESPACE/ID, such as shop/Order-42")
-    return JobName(namespace, job_id)
 
 
 def _job_table(jobs: Sequence[JobForm]) -> output.Page:

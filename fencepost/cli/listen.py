@@ -9,11 +9,12 @@ from typing import Final
 
 import msgspec
 
-from fencepost.cli.parser import Commands, Group, add_command, text_argument
+from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
 from fencepost.client.records import first_due, schedule_of
 from fencepost.errors import Exit, Mistake
+from fencepost.models.commands import Group
 from fencepost.models.runs import RunForm
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import SecretFiles

@@ -11,12 +11,13 @@ from typing import Final
 
 from fencepost.cli.job_output import escape_controls
 from fencepost.cli.output import cell
-from fencepost.cli.parser import Commands, Group, between, text_argument
+from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import resolve_run_id
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
 from fencepost.client.records import IN_PROGRESS, permitted_attempts
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, NotYetKnown, Unanswered, Unrecognised
+from fencepost.models.commands import Group
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
 

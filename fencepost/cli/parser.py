@@ -3,13 +3,13 @@
 import argparse
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from enum import StrEnum
 from types import MappingProxyType
 from typing import Any, Final, NoReturn, TypeAlias
 
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.deprecated import ABBREVIATIONS
 from fencepost.errors import Mistake
+from fencepost.models.commands import Group
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 SYNONYMS: Final = MappingProxyType(
@@ -26,20 +26,6 @@ SYNONYMS: Final = MappingProxyType(
     }
 )
 """Other tools' names for our commands. Matching by spelling would suggest the wrong command for each."""
-
-
-class Group(StrEnum):
-    """The headings of `fencepost --help`, in order."""
-
-    START = "Get started"
-    SCHEDULES = "Manage schedules"
-    RUNS = "Run and inspect jobs"
-    JOBS = "One-off jobs"
-    WEBHOOKS = "Webhooks and notifications"
-    MONITOR = "Monitor"
-    CLUSTER = "Operate a cluster"
-    ACCESS = "Manage access"
-    RECOVERY = "Recover from incidents"
 
 
 class Help(Exception):  # not an error

@@ -7,7 +7,7 @@ from typing import Final, get_args
 
 from fencepost.cli import run_text, schedule_text, status_text
 from fencepost.cli.next import explain_occurrences, is_schedule, next_occurrences, parse_timing, query_time_ms
-from fencepost.cli.parser import Commands, Group, between, text_argument
+from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
@@ -15,6 +15,7 @@ from fencepost.client.problems import RESTORE_WARNING
 from fencepost.client.results import UnexpectedResponse
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake
+from fencepost.models.commands import Group
 from fencepost.models.common import Fold, Gap
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.ids import NAME, instant_text

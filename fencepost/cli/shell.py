@@ -12,14 +12,16 @@ from msgspec import Struct, to_builtins
 
 from fencepost.cli import change_text, output
 from fencepost.cli.next import parse_time_ms
-from fencepost.cli.parser import Commands, Group, Parser, add_command, text_argument
+from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Mistake, Unwritten
 from fencepost.models.calls import Change, Read
+from fencepost.models.commands import Group
 from fencepost.models.common import ScheduleName
+from fencepost.models.jobs import JobName
 from fencepost.runner.ids import NAME, instant_text, uuid7, uuid7_ms
 
 T = TypeVar("T")
@@ -233,3 +235,11 @@ def full_name(text: str, kind: str = "schedule") -> str:
     """Return `text` if it is a valid `NAMESPACE/NAME`; raises Mistake otherwise."""
     schedule_name(text, kind)
     return text
+
+
+def parse_job_name(text: str) -> JobName:
+    """Split `NAMESPACE/ID` at its first slash; raises Mistake."""
+    namespace, _, job_id = text.partition("/")
+    if NAME.fullmatch(namespace) is None or not job_id:
+        raise Mistake(f"invalid job {quoted(text)}: expected NAMESPACE/ID, such as shop/Order-42")
+    return JobName(namespace, job_id)

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, parse_time
-from fencepost.cli.parser import Commands, Group
+from fencepost.cli.parser import Commands
 from fencepost.cli.run_text import RUN_HEADINGS, run_row
 from fencepost.cli.shell import Shell, add_client
 from fencepost.cli.status_text import headline
@@ -17,6 +17,7 @@ from fencepost.client.records import IN_PROGRESS, AnyRun, last_attempt, last_due
 from fencepost.client.sync import Client
 from fencepost.errors import Exit, Mistake
 from fencepost.models.cluster import StatusForm
+from fencepost.models.commands import Group
 from fencepost.models.schedules import ScheduleForm
 from fencepost.runner.ids import instant_text
 

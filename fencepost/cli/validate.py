@@ -5,7 +5,8 @@ from pathlib import Path
 import msgspec
 
 from fencepost.cli.output import Table, as_json, plain
-from fencepost.cli.parser import Commands, Group, add_command
+from fencepost.cli.parser import Commands, add_command
+from fencepost.models.commands import Group
 from fencepost.schedules.validation import Report
 
 

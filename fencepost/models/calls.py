@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from typing import Generic, Self, TypeVar
 from urllib.parse import urlencode
 
@@ -44,13 +45,29 @@ class Change(Call[T_co]):
     """A mutating request. It needs an idempotency key and is never resent after an unknown outcome."""
 
 
+class Subject(Enum):
+    """The kind of object that a request names. The comments give the request fields that identify it."""
+
+    SCHEDULE = auto()  # namespace, name
+    ENDPOINT = auto()  # namespace, name
+    JOB = auto()  # namespace, id
+    RUN = auto()  # run_id
+    WORKER = auto()  # worker
+    VOTER = auto()  # voter
+
+
 @dataclass(frozen=True)
 class Mutation(Generic[B, T]):
-    """The path, request type and response type of a POST route, shared by the server's router and the clients."""
+    """The path, request type and response type of a POST route, shared by the server's router and the clients.
+
+    Attributes:
+        subject: selects the positional argument of a declared command and the access checks of a declared route.
+    """
 
     path: str
     body: type[B]
     model: type[T]
+    subject: Subject | None = None
 
     def call(self, body: B) -> Change[T]:
         """Return the call that sends `body`."""

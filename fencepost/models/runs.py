@@ -7,7 +7,8 @@ from typing import Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from fencepost.models.calls import Mutation
+from fencepost.models.calls import Mutation, Subject
+from fencepost.models.commands import CliCommand, Group
 from fencepost.models.common import Decided, RunId, Words
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
@@ -288,5 +289,11 @@ class RunMoved(Decided):
     state: str
 
 
-CANCEL_RUN: Final = Mutation("/v1/cancel", CancelBody, RunMoved)
-RERUN: Final = Mutation("/v1/rerun", RerunBody, RunMoved)
+CANCEL_RUN: Final = Mutation("/v1/cancel", CancelBody, RunMoved, Subject.RUN)
+RERUN: Final = Mutation("/v1/rerun", RerunBody, RunMoved, Subject.RUN)
+
+COMMANDS: Final = (
+    CliCommand(
+        "cancel", CANCEL_RUN, "Cancel a run. It stays Cancelling until the work is confirmed stopped.", Group.RUNS
+    ),
+)

@@ -1,10 +1,12 @@
 """Operations on one-off jobs. A job is a hidden one-off schedule, named by `ids.job_name`."""
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.models.jobs import CANCEL_JOB
+from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
+from fencepost.runner.ids import job_name
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 
@@ -49,3 +51,7 @@ class PruneJobs(Struct, frozen=True, tag="prune_jobs"):
 
 
 JobChange = SubmitJob | CancelJob
+
+ROUTES: Final = (
+    DeclaredRoute(CANCEL_JOB, lambda operation, body: CancelJob(operation, body.namespace, job_name(body.id))),
+)

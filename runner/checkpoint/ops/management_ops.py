@@ -1,10 +1,18 @@
 """Management operations on runs and on the cluster."""
 
-from typing import Final
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final, Generic, TypeVar
 
 from msgspec import UNSET, Struct, UnsetType
 
+from fencepost.models.calls import Mutation
+from fencepost.models.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, UNDRAIN, UNFREEZE
+from fencepost.models.runs import CANCEL_RUN
 from fencepost.runner.schedule_spec import Missed
+
+B = TypeVar("B")
+Op_co = TypeVar("Op_co", covariant=True)
 
 
 class Operation(Struct, frozen=True):
@@ -23,6 +31,14 @@ class Operation(Struct, frozen=True):
     digest: str
     because: str | None = None
     targets: tuple[str, ...] | UnsetType = UNSET
+
+
+@dataclass(frozen=True)
+class DeclaredRoute(Generic[B, Op_co]):
+    """A mutation whose request body maps directly to an operation. `management.api.declared` serves it."""
+
+    mutation: Mutation[B, Any]
+    build: Callable[[Operation, B], Op_co]
 
 
 class CancelOp(Struct, frozen=True, tag="cancel"):
@@ -206,4 +222,14 @@ class ForgetOperations(Struct, frozen=True, tag="forget_operations"):
 
 ManagementChange = (
     CancelOp | AttestOp | AttestIncarnationOp | SetDrained | SetFrozen | Redeliver | Rerun | AcceptClock | NoteBackup
+)
+
+ROUTES: Final = (
+    DeclaredRoute(CANCEL_RUN, lambda operation, body: CancelOp(operation, body.run_id)),
+    DeclaredRoute(FREEZE, lambda operation, _: SetFrozen(operation, frozen=True)),
+    DeclaredRoute(UNFREEZE, lambda operation, _: SetFrozen(operation, frozen=False)),
+    DeclaredRoute(DRAIN, lambda operation, body: SetDrained(operation, body.worker, drained=True)),
+    DeclaredRoute(UNDRAIN, lambda operation, body: SetDrained(operation, body.worker, drained=False)),
+    DeclaredRoute(ACCEPT_CLOCK, lambda operation, _: AcceptClock(operation)),
+    DeclaredRoute(RECORD_BACKUP, lambda operation, body: NoteBackup(operation, body.voter, body.applied_index)),
 )

@@ -1,12 +1,14 @@
 """Operations on schedules and their occurrences."""
 
-from typing import ClassVar, Literal
+from typing import ClassVar, Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.common import ClusterNewsKind
+from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT
 from fencepost.models.params import ParamValue
-from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
+from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
 from fencepost.runner.schedule_spec import EndpointSpec, Missed, PoolSpec, ScheduleSpec
 
 
@@ -215,3 +217,13 @@ class ClusterTrouble(Struct, frozen=True, tag="cluster_trouble"):
 
 
 ScheduleChange = Apply | SetEnabled | Delete | DeleteEndpoint | EnableEndpoint | Trigger | Backfill
+
+ROUTES: Final = (
+    DeclaredRoute(
+        ENABLE_SCHEDULE,
+        lambda operation, body: SetEnabled(operation, body.namespace, body.name, enabled=True, catch_up=body.catch_up),
+    ),
+    DeclaredRoute(DELETE_SCHEDULE, lambda operation, body: Delete(operation, body.namespace, body.name)),
+    DeclaredRoute(ENABLE_ENDPOINT, lambda operation, body: EnableEndpoint(operation, body.namespace, body.name)),
+    DeclaredRoute(DELETE_ENDPOINT, lambda operation, body: DeleteEndpoint(operation, body.namespace, body.name)),
+)

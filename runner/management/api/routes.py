@@ -14,7 +14,7 @@ from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.runner.authorization import JOIN, MANAGEMENT
-from fencepost.runner.management.api import probes
+from fencepost.runner.management.api import declared, probes
 from fencepost.runner.management.api.backup import tables_copy
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources import (
@@ -33,7 +33,7 @@ from fencepost.runner.management.api.service import Management
 
 ENDPOINTS: Final = tuple(
     endpoint
-    for resource in (cluster, credentials, events, jobs, occurrences, recovery, runs, schedules, webhooks)
+    for resource in (cluster, credentials, declared, events, jobs, occurrences, recovery, runs, schedules, webhooks)
     for endpoint in resource.router.endpoints
 )
 MAX_PARAMETERS: Final = 16

@@ -1,4 +1,4 @@
-"""The cluster: workers, freeze, drain, clock, backups and voter replacement."""
+"""The cluster: workers and voter replacement."""
 
 import sqlite3
 from difflib import get_close_matches
@@ -8,26 +8,17 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.cluster import (
-    ACCEPT_CLOCK,
-    DRAIN,
-    FREEZE,
-    RECORD_BACKUP,
     REPLACE_VOTER,
-    UNDRAIN,
-    UNFREEZE,
-    BackupBody,
-    EmptyBody,
     ReplaceBody,
-    WorkerBody,
     WorkersForm,
 )
-from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, NoteBackup, SetDrained, SetFrozen
+from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.management.api.parameters import allow_only, plain_body
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replace_voter import replace_disk
 from fencepost.runner.management.api.replies import json_reply
-from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, ParsedRequest
+from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.status import workers_form
 
@@ -36,7 +27,7 @@ MOST_NAMED: Final = 20
 router: Final = Router()
 
 
-def _require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op: SetDrained) -> None:
+def require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op: SetDrained) -> None:
     """Raise a 404 for an unknown worker, because a typo would drain nothing. A retry still gets its stored result."""
     polling = (each.name for each in voter.owner.workers())
     right = sorted({*voter.bearers.names("worker"), *polling, *queries.drained(db), *queries.busy_workers(db)})
@@ -65,48 +56,6 @@ def get_workers(request: Request) -> ParsedRequest:
         return json_reply(await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, employed)))
 
     return OwnerRequest(answer)
-
-
-@router.post(FREEZE)
-def post_freeze(request: Request) -> ParsedRequest:
-    """Parse a request to freeze the cluster, which stops new launches except notifications."""
-    plain_body(request, EmptyBody)
-    return Change(lambda operation, _: SetFrozen(operation, frozen=True))
-
-
-@router.post(UNFREEZE)
-def post_unfreeze(request: Request) -> ParsedRequest:
-    """Parse a request to unfreeze the cluster."""
-    plain_body(request, EmptyBody)
-    return Change(lambda operation, _: SetFrozen(operation, frozen=False))
-
-
-@router.post(DRAIN, precondition=_require_known_worker)
-def post_drain(request: Request) -> ParsedRequest:
-    """Parse a request to stop assigning new runs to a worker."""
-    body = plain_body(request, WorkerBody)
-    return Change(lambda operation, _: SetDrained(operation, body.worker, drained=True))
-
-
-@router.post(UNDRAIN, precondition=_require_known_worker)
-def post_undrain(request: Request) -> ParsedRequest:
-    """Parse a request to assign runs to a drained worker again."""
-    body = plain_body(request, WorkerBody)
-    return Change(lambda operation, _: SetDrained(operation, body.worker, drained=False))
-
-
-@router.post(ACCEPT_CLOCK)
-def post_accept_clock(request: Request) -> ParsedRequest:
-    """Parse a request to accept a clock step, so that planning resumes."""
-    plain_body(request, EmptyBody)
-    return Change(lambda operation, _: AcceptClock(operation))
-
-
-@router.post(RECORD_BACKUP)
-def post_backup(request: Request) -> ParsedRequest:
-    """Parse a request to record that a backup was taken. It does not create a backup."""
-    body = plain_body(request, BackupBody)
-    return Change(lambda operation, _: NoteBackup(operation, body.voter, body.applied_index))
 
 
 @router.post(REPLACE_VOTER)

@@ -1,4 +1,4 @@
-"""One-off jobs: submit, cancel, get and list."""
+"""One-off jobs: submit, get and list."""
 
 import sqlite3
 from collections.abc import Collection
@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.jobs import CANCEL_JOB, SCHEDULED, SUBMIT_JOB, JobBody, JobForm, JobName
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
+from fencepost.models.jobs import SCHEDULED, SUBMIT_JOB, JobBody, JobForm
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import jobs, queries
@@ -45,14 +45,6 @@ def post_job(request: Request) -> ParsedRequest:
     delay_ms = (body.delay_ms or 0) if body.at is None else None
     bounded = request.principal.namespaces is not None
     return Change(lambda operation, draw: SubmitJob(operation, replace(spec, schedule_id=draw()), delay_ms, bounded))
-
-
-@router.post(CANCEL_JOB)
-def post_cancel_job(request: Request) -> ParsedRequest:
-    """Return the change that cancels the named job."""
-    body = parameters.plain_body(request, JobName)
-    require_access(request.principal, body.namespace)
-    return Change(lambda operation, _: CancelJob(operation, body.namespace, job_name(body.id)))
 
 
 @router.get("/v1/job", JobForm)

@@ -1,4 +1,4 @@
-"""Runs: list, show, output, history, cancel and rerun."""
+"""Runs: list, show, output, history and rerun."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -12,9 +12,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.runs import (
-    CANCEL_RUN,
     RERUN,
-    CancelBody,
     OutputForm,
     RangeForm,
     RerunBody,
@@ -25,7 +23,7 @@ from fencepost.models.runs import (
 )
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
-from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import queries, slot_queue
@@ -118,13 +116,6 @@ def get_history(request: Request) -> ParsedRequest:
     span_s = number(request, "span_s", SPAN_S, most=MOST_SPAN_S)
     spans = number(request, default=SPANS, most=MOST_SPANS)
     return Read(partial(history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
-
-
-@router.post(CANCEL_RUN, precondition=require_visible_runs)
-def post_cancel(request: Request) -> ParsedRequest:
-    """Parse a request to cancel one run."""
-    body = plain_body(request, CancelBody)
-    return Change(lambda operation, _: CancelOp(operation, body.run_id))
 
 
 @router.post(RERUN, precondition=require_visible_runs)

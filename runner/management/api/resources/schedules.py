@@ -1,4 +1,4 @@
-"""Schedules: list, export, apply, trigger, enable, disable and delete."""
+"""Schedules: list, export, apply, trigger and disable."""
 
 import sqlite3
 from dataclasses import dataclass
@@ -9,21 +9,17 @@ from msgspec import UNSET, UnsetType
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models.common import ScheduleName
 from fencepost.models.definitions import APPLY, ApplyBody, CalendarBody, PreviewForm
 from fencepost.models.schedules import (
-    DELETE_SCHEDULE,
     DISABLE_SCHEDULE,
-    ENABLE_SCHEDULE,
     TRIGGER_SCHEDULE,
     CountForm,
     DisableBody,
-    EnableBody,
     ManualBody,
     ScheduleForm,
 )
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
-from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
@@ -105,15 +101,6 @@ def post_trigger(request: Request) -> ParsedRequest:
     return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, beside, body.params or UNSET))
 
 
-@router.post(ENABLE_SCHEDULE, precondition=protect_global_rules)
-def post_enable(request: Request) -> ParsedRequest:
-    """Parse a request to resume a schedule, optionally catching up on missed occurrences."""
-    body = namespaced_body(request, EnableBody)
-    return Change(
-        lambda operation, _: SetEnabled(operation, body.namespace, body.name, enabled=True, catch_up=body.catch_up)
-    )
-
-
 @router.post(DISABLE_SCHEDULE, precondition=protect_global_rules)
 def post_disable(request: Request) -> ParsedRequest:
     """Parse a request to pause a schedule, indefinitely or until a given time."""
@@ -122,13 +109,6 @@ def post_disable(request: Request) -> ParsedRequest:
     return Change(
         lambda operation, _: SetEnabled(operation, body.namespace, body.name, enabled=False, until_ms=until_ms)
     )
-
-
-@router.post(DELETE_SCHEDULE, precondition=protect_global_rules)
-def post_delete(request: Request) -> ParsedRequest:
-    """Parse a request to delete a schedule or notification rule."""
-    name = namespaced_body(request, ScheduleName)
-    return Change(lambda operation, _: Delete(operation, name.namespace, name.name))
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,10 +7,7 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models.common import ScheduleName
 from fencepost.models.deliveries import (
-    DELETE_ENDPOINT,
-    ENABLE_ENDPOINT,
     REDELIVER,
     DeliveryForm,
     EndpointForm,
@@ -20,7 +17,6 @@ from fencepost.models.deliveries import (
     RedeliveryForm,
 )
 from fencepost.runner.checkpoint.ops.management_ops import Redeliver
-from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
@@ -28,7 +24,6 @@ from fencepost.runner.management.api import deliveries, parameters
 from fencepost.runner.management.api.parameters import (
     allow_only,
     cursor,
-    namespaced_body,
     number,
     plain_body,
     qualified_name,
@@ -47,18 +42,6 @@ router: Final = Router()
 def get_endpoints(request: Request) -> ParsedRequest:
     """Parse a request for a page of webhook endpoints."""
     return _by_name(request, endpoints)
-
-
-@router.post(DELETE_ENDPOINT)
-def post_delete_endpoint(request: Request) -> ParsedRequest:
-    name = namespaced_body(request, ScheduleName)
-    return Change(lambda operation, _: DeleteEndpoint(operation, name.namespace, name.name))
-
-
-@router.post(ENABLE_ENDPOINT)
-def post_enable_endpoint(request: Request) -> ParsedRequest:
-    name = namespaced_body(request, ScheduleName)
-    return Change(lambda operation, _: EnableEndpoint(operation, name.namespace, name.name))
 
 
 @router.get("/v1/deliveries", DeliveryForm, MissedRangeForm)

@@ -1,0 +1,104 @@
+"""Builds and runs the commands that `fencepost.models` declares as a `CliCommand`."""
+
+from argparse import Namespace
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from msgspec.structs import asdict
+
+from fencepost.cli.parser import Commands, Parser, text_argument
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
+from fencepost.cli.shell import Shell, add_change, parse_job_name, schedule_name
+from fencepost.config.nearest import quoted
+from fencepost.errors import Exit, Mistake
+from fencepost.models import cluster, deliveries, jobs, runs, schedules
+from fencepost.models.calls import Subject
+from fencepost.models.commands import CliCommand
+from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
+from fencepost.runner.calendar.moment import parse_utc_ms
+from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, uuid7_ms
+
+COMMANDS: Final = (*schedules.COMMANDS, *runs.COMMANDS, *jobs.COMMANDS, *deliveries.COMMANDS, *cluster.COMMANDS)
+
+_POSITIONALS: Final = {
+    Subject.SCHEDULE: ("schedule", "NS/NAME", "schedule name"),
+    Subject.ENDPOINT: ("endpoint", "NS/NAME", "endpoint name"),
+    Subject.JOB: ("job", "NS/ID", "namespace and the submitter's job ID"),
+    Subject.RUN: ("run", "RUN", RUN_HELP),
+    Subject.WORKER: ("worker", "WORKER", "worker name"),
+    Subject.VOTER: ("name", "NAME", "voter name"),
+}
+"""Name, metavar and help. The names are public, as JSON arguments on standard input and in MCP."""
+
+
+def add_declared(commands: Commands, parent: str = "") -> None:
+    """Register the declared subcommands of `parent`, or by default the declared top-level commands."""
+    for command in COMMANDS:
+        prefix, _, name = command.name.rpartition(" ")
+        if prefix != parent:
+            continue
+        parser = add_change(commands, name, command.description, partial(_send_mutation, command), command.group)
+        if command.mutation.subject is not None:
+            add_subject(parser, command.mutation.subject)
+        for option in command.options:
+            if option.kind == "switch":
+                parser.add_argument(option.flag, dest=option.field, action="store_true", help=option.help)
+            else:
+                parser.add_argument(
+                    option.flag, dest=option.field, metavar=option.metavar, type=text_argument, help=option.help
+                )
+
+
+def add_subject(parser: Parser, subject: Subject) -> None:
+    """Add the positional argument that names an object of this kind."""
+    name, metavar, description = _POSITIONALS[subject]
+    parser.add_argument(name, metavar=metavar, type=text_argument, help=description)
+
+
+def _send_mutation(command: CliCommand, arguments: Namespace, shell: Shell) -> Exit:
+    """Build the command's request from its arguments, send it to the cluster and print the outcome.
+
+    A duration counts from the idempotency key's time, so that a retry with `--key` sends the same request.
+    """
+    mutation = command.mutation
+    fields = {} if mutation.subject is None else _subject_fields(mutation.subject, arguments, shell)
+    key = shell.key(arguments)
+    for option in command.options:
+        if (value := getattr(arguments, option.field)) is None:
+            continue
+        if option.kind == "future_time":
+            value = _future_time(value, option.flag, uuid7_ms(key) or shell.now_ms())
+        fields[option.field] = value
+    return shell.change(Namespace(**{**vars(arguments), "key": key}), mutation.call(mutation.body(**fields)))
+
+
+def _subject_fields(subject: Subject, arguments: Namespace, shell: Shell) -> dict[str, object]:
+    """Convert the positional argument to request fields; raises Mistake if it is malformed.
+
+    An abbreviated run is looked up in the cluster, which may ask for confirmation or raise Failure.
+    """
+    match subject:
+        case Subject.SCHEDULE:
+            return asdict(schedule_name(arguments.schedule))
+        case Subject.ENDPOINT:
+            return asdict(schedule_name(arguments.endpoint, "endpoint"))
+        case Subject.JOB:
+            return asdict(parse_job_name(arguments.job))
+        case Subject.RUN:
+            return {"run_id": resolve_run_for_change(arguments.run, arguments.key, shell)}
+        case Subject.WORKER:
+            return {"worker": arguments.worker}
+        case Subject.VOTER:
+            return {"voter": arguments.name}
+
+
+def _future_time(text: str, flag: str, from_ms: int) -> str:
+    """Convert an ISO 8601 time, or a duration after `from_ms`, to an API timestamp; raises a Mistake about `flag`."""
+    at_ms = parse_utc_ms(text)
+    if at_ms is None:
+        with suppress(BadDuration):
+            at_ms = from_ms + parse_duration_ms(text)
+    if at_ms is None or at_ms > LATEST_INSTANT_MS:
+        raise Mistake(f"{flag} {quoted(text)} is not a valid timestamp or duration; write 2026-03-29T01:00:00Z or 2h")
+    return instant_text(at_ms)

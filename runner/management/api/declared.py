@@ -1,0 +1,39 @@
+"""Serves the routes that `checkpoint.ops` declares beside their operations. The subject selects the access checks."""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final
+
+from fencepost.cluster.http.listener import Request
+from fencepost.models.calls import Subject
+from fencepost.runner.checkpoint.ops import Op, job_ops, management_ops, schedule_ops
+from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute
+from fencepost.runner.management.api.parameters import plain_body
+from fencepost.runner.management.api.permissions import protect_global_rules, require_access, require_visible_runs
+from fencepost.runner.management.api.request_kinds import Change
+from fencepost.runner.management.api.resources.cluster import require_known_worker
+from fencepost.runner.management.api.router import Precondition, Router
+
+ROUTES: Final[tuple[DeclaredRoute[Any, Op], ...]] = (*job_ops.ROUTES, *management_ops.ROUTES, *schedule_ops.ROUTES)
+
+_NAMESPACED: Final = frozenset({Subject.SCHEDULE, Subject.ENDPOINT, Subject.JOB})
+_PRECONDITIONS: Final[Mapping[Subject | None, Precondition]] = {
+    Subject.SCHEDULE: protect_global_rules,
+    Subject.RUN: require_visible_runs,
+    Subject.WORKER: require_known_worker,
+}
+"""These read the subject from the operation, which must use the same field names as the request."""
+
+
+def _parse_change(route: DeclaredRoute[Any, Op], request: Request) -> Change:
+    """Decode a request into its change; raise `Problem` if it is invalid or outside the caller's namespaces."""
+    body = plain_body(request, route.mutation.body)
+    if route.mutation.subject in _NAMESPACED:
+        require_access(request.principal, body.namespace)
+    return Change(lambda operation, _: route.build(operation, body))
+
+
+router: Final = Router()
+for _route in ROUTES:
+    _register = router.post(_route.mutation, precondition=_PRECONDITIONS.get(_route.mutation.subject))
+    _register(partial(_parse_change, _route))
