@@ -83,10 +83,10 @@ class StdinAliases:
         self.request, members = request, dict(request)
         if not isinstance(name := request.get("command"), str):
             return members
-        members["command"] = command = self._rename(name)
+        members["command"] = command = self._resolve_command(name)
         for option in _old_options(command):
             if type(members.get(option)) in {str, int, type(None)} and (value := members.pop(option, None)) is not None:
-                self._keep(command, option, str(value))
+                self._store_old_option(command, option, str(value))
         if command == "clock" and isinstance(members.get("action"), str):
             members["command"] = f"clock {members.pop('action')}"
             self.warnings.append(warning("`action`", '"command": "clock accept"'))
@@ -102,10 +102,10 @@ class StdinAliases:
         """Return a plain line's words in their current form, storing old options and deprecation warnings."""
         if not words:
             return []
-        command = self._rename(words[0])
+        command = self._resolve_command(words[0])
         if command not in _STDIN_COMMANDS:
             return [command, *words[1:]]
-        places = {"events": ["--run"], _ATTEST_INCARNATION: ["--worker", "--incarnation"]}.get(words[0], [])
+        positional_options = {"events": ["--run"], _ATTEST_INCARNATION: ["--worker", "--incarnation"]}.get(words[0], [])
         old_options = {f"--{option}" for option in _old_options(command)}
         result, rest = [command], list(words[1:])
         while rest and rest[0] != "--":
@@ -113,26 +113,26 @@ class StdinAliases:
             option, equals, value = word.partition("=")
             if option in old_options and (equals or rest):
                 old_options.remove(option)
-                self._keep(command, option[2:], value if equals else rest.pop(0))
+                self._store_old_option(command, option[2:], value if equals else rest.pop(0))
             elif option in {"--catch_up", "--dry_run", "--row_revision"}:
                 self.warnings.append(warning(option, option.replace("_", "-")))
                 result.append(option.replace("_", "-") + equals + value)
-            elif places and not word.startswith("-") and not _expects_value(result[-1]):
-                self.warnings.append(warning(f"a positional argument of `{words[0]}`", places[0]))
-                result.append(f"{places.pop(0)}={word}")
+            elif positional_options and not word.startswith("-") and not _expects_value(result[-1]):
+                self.warnings.append(warning(f"a positional argument of `{words[0]}`", positional_options[0]))
+                result.append(f"{positional_options.pop(0)}={word}")
             else:
                 result.append(word)
         return result + rest
 
     def next_page(self, more: Mapping[str, object]) -> dict[str, object]:
         """Return the `more` member of a reply. For a JSON line it is a complete command."""
-        return self.complete({"after": more["before"]} if self.page else more)
+        return self.merged_request({"after": more["before"]} if self.page else more)
 
-    def complete(self, added: Mapping[str, object]) -> dict[str, object]:
+    def merged_request(self, added: Mapping[str, object]) -> dict[str, object]:
         """Return the stored JSON request merged with `added`, which can be sent as a command of its own."""
         return {**self.request, **added}
 
-    def _rename(self, name: str) -> str:
+    def _resolve_command(self, name: str) -> str:
         """Return a command's current name, and queue a warning if it was renamed.
 
         Sets `command`, which overrides the name in the reply, for help and incarnation attestations; otherwise clears
@@ -143,7 +143,7 @@ class StdinAliases:
         self.command = {"?": "help", "help": "help", _ATTEST_INCARNATION: name}.get(name)
         return _RENAMED_COMMANDS.get(name, name)
 
-    def _keep(self, command: str, option: str, value: str) -> None:
+    def _store_old_option(self, command: str, option: str, value: str) -> None:
         """Store a deprecated credential or paging option and queue its warning."""
         if option == "credential":
             self.credential = value

@@ -28,13 +28,13 @@ class Mistake(Exception):
         return (str(self),)
 
 
-class Mistakes(Mistake):
+class InputErrors(Mistake):
     """Several errors in one file, reported together so that all can be fixed at once."""
 
-    def __init__(self, found: Sequence[Mistake]) -> None:
+    def __init__(self, errors: Sequence[Mistake]) -> None:
         """Join the errors' messages with semicolons, and keep their separate lines."""
-        super().__init__("; ".join(map(str, found)))
-        self._lines = tuple(line for each in found for line in each.lines)
+        super().__init__("; ".join(map(str, errors)))
+        self._lines = tuple(line for each in errors for line in each.lines)
 
     @property
     def lines(self) -> tuple[str, ...]:
@@ -80,26 +80,26 @@ class Unrecognised(Failure):
 class Uncertain(Exception):
     """The response to a change was lost: it may take effect now, later or never. Retrying with its key is safe."""
 
-    def __init__(self, key: str, why: str, also: Mapping[str, Sequence[object]] = MappingProxyType({})) -> None:
+    def __init__(self, key: str, reason: str, also: Mapping[str, Sequence[object]] = MappingProxyType({})) -> None:
         """Record the options needed for an idempotent retry.
 
         Args:
             also: values of options other than `--key`, by option name with `_` for `-`.
         """
-        super().__init__(why)
+        super().__init__(reason)
         self.key = key
-        self.also = also
+        self.retry_options = also
 
-    def repeat_with(self) -> str:
+    def retry_flags(self) -> str:
         """Return the options to add to the command for a safe retry."""
-        options = {"key": [self.key], **self.also}
+        options = {"key": [self.key], **self.retry_options}
         return " ".join(f"--{name.replace('_', '-')} {value}" for name, values in options.items() for value in values)
 
 
 class Unwritten(Exception):
     """Writing a command's output failed, possibly partway."""
 
-    def __init__(self, fault: OSError) -> None:
-        """Describe the write error, and set `reader_left` if it is a broken pipe."""
-        super().__init__(f"the output could not be written: {fault.strerror or type(fault).__name__}")
-        self.reader_left = fault.errno == errno.EPIPE
+    def __init__(self, error: OSError) -> None:
+        """Describe the write error, and set `is_broken_pipe` if it is a broken pipe."""
+        super().__init__(f"the output could not be written: {error.strerror or type(error).__name__}")
+        self.is_broken_pipe = error.errno == errno.EPIPE

@@ -47,10 +47,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _fail(str(error), Exit.REFUSED)
     except Uncertain as error:
         warn(str(error))
-        write_stderr(f"outcome unknown; repeat with {error.repeat_with()}")
+        write_stderr(f"outcome unknown; repeat with {error.retry_flags()}")
         return Exit.UNKNOWN
     except Unwritten as error:  # only reads get here; a committed change still exits with 0
-        return Exit.REFUSED if error.reader_left else _fail(str(error), Exit.REFUSED)
+        return Exit.REFUSED if error.is_broken_pipe else _fail(str(error), Exit.REFUSED)
     except KeyboardInterrupt:
         return _fail("interrupted", INTERRUPTED)
 
@@ -59,8 +59,8 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str]) -> int:
     """Parse the command line, run the command or print its help, and return the exit code."""
     try:
         arguments = parser().parse_words(words)
-    except Help as wanted:
-        write_stdout(str(wanted))
+    except Help as help_text:
+        write_stdout(str(help_text))
         return Exit.DONE
     match arguments.command:
         case name if name in _LOCAL_COMMANDS:

@@ -17,26 +17,28 @@ from fencepost.errors import Failure
 _IN_USE: Final = frozenset({errno.EEXIST, errno.ENOTEMPTY, errno.ENOTDIR})
 
 
-def create_folder(folder: Path, command: str, fill: Callable[[Path], None], token_hex: Callable[[int], str]) -> None:
+def create_folder(
+    folder: Path, command: str, populate: Callable[[Path], None], token_hex: Callable[[int], str]
+) -> None:
     """Create a folder atomically; it must be missing or empty.
 
     Args:
         command: the calling command, for the temporary name and for errors.
-        fill: populates the temporary folder and syncs what it writes.
+        populate: populates the temporary folder and syncs what it writes.
         token_hex: like `secrets.token_hex`.
 
     Raises:
         Failure: the path is in use or unwritable; nothing was changed.
     """
     target = Path(os.path.realpath(folder))
-    check_free(target, command)
+    require_unused_path(target, command)
     draft = target.parent / f".{target.name}.{command}-{token_hex(4)}"
     try:
         draft.mkdir(mode=0o777 if command == "init" else 0o700)
-        fill(draft)
+        populate(draft)
         rename_into_place(draft, target, command)
-    except OSError as fault:
-        raise Failure(f"{target}: cannot be created: {fault.strerror}") from fault
+    except OSError as error:
+        raise Failure(f"{target}: cannot be created: {error.strerror}") from error
     finally:
         shutil.rmtree(draft, ignore_errors=True)  # gone by now if it was renamed
 
@@ -54,16 +56,16 @@ def replace_file(path: Path, text: str, mode: int) -> None:
 
     The folder's owner owns the new file, because root may be writing it for a service user.
     """
-    fresh = path.with_name(f".{path.name}.new")
+    temporary = path.with_name(f".{path.name}.new")
     owner = path.parent.stat()
-    fresh.unlink(missing_ok=True)
-    write_new(fresh, text, mode)
-    os.chown(fresh, owner.st_uid, owner.st_gid)
-    fresh.replace(path)
+    temporary.unlink(missing_ok=True)
+    write_new(temporary, text, mode)
+    os.chown(temporary, owner.st_uid, owner.st_gid)
+    temporary.replace(path)
     sync_folder(path.parent)
 
 
-def check_free(target: Path, command: str) -> None:
+def require_unused_path(target: Path, command: str) -> None:
     """Raise Failure unless the path is missing, or an empty folder other than the working directory."""
     try:
         if target.exists() and (not target.is_dir() or any(target.iterdir())):
@@ -72,22 +74,22 @@ def check_free(target: Path, command: str) -> None:
             raise Failure(
                 f"{target}: this is the current folder, which {command} would replace; run it from another one"
             )
-    except OSError as fault:
-        raise Failure(f"{target}: cannot be accessed: {fault.strerror}") from fault
+    except OSError as error:
+        raise Failure(f"{target}: cannot be accessed: {error.strerror}") from error
 
 
 def rename_into_place(draft: Path, target: Path, command: str) -> None:
     """Durably rename a finished folder to its final path. Raises Failure if that is in use or unwritable."""
     try:
         draft.rename(target)
-    except OSError as fault:
-        if fault.errno in _IN_USE:
-            raise _exists_error(target, command) from fault
-        raise Failure(f"{target}: cannot be created: {fault.strerror}") from fault
+    except OSError as error:
+        if error.errno in _IN_USE:
+            raise _exists_error(target, command) from error
+        raise Failure(f"{target}: cannot be created: {error.strerror}") from error
     try:
         sync_folder(target.parent)
-    except OSError as fault:
-        raise Failure(f"{target}: created, but it may not survive a power failure: {fault.strerror}") from fault
+    except OSError as error:
+        raise Failure(f"{target}: created, but it may not survive a power failure: {error.strerror}") from error
 
 
 def _exists_error(target: Path, command: str) -> Failure:

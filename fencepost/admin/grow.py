@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from fencepost.admin.atomic_files import check_free, rename_into_place, replace_file, write_new
+from fencepost.admin.atomic_files import rename_into_place, replace_file, require_unused_path, write_new
 from fencepost.admin.grown_config import GrownConfig, Placement
 from fencepost.admin.init import write_certificates
 from fencepost.admin.requirements import require_sqlite
@@ -46,15 +46,15 @@ class Host:
 
     Attributes:
         token_hex: like `secrets.token_hex`.
-        is_free: whether a port can be bound.
+        is_port_free: whether a port can be bound.
     """
 
     now_ms: int
     token_hex: Callable[[int], str]
-    is_free: Callable[[int], bool]
+    is_port_free: Callable[[int], bool]
 
 
-def grow(folder: Path, hosts: Sequence[tuple[str, str]], here: Host) -> str:
+def grow(folder: Path, hosts: Sequence[tuple[str, str]], host: Host) -> str:
     """Convert one voter to three, or resume an interrupted conversion. Return instructions for the operator.
 
     Args:
@@ -75,7 +75,7 @@ def grow(folder: Path, hosts: Sequence[tuple[str, str]], here: Host) -> str:
     try:
         if node is not None:
             with _os_errors_as_failure("nothing has changed"):
-                _stage_and_commit(folder, node, _place_voters(node, hosts, here), here)
+                _stage_and_commit(folder, node, _place_voters(node, hosts, host), host)
         with _os_errors_as_failure("repeat `fencepost grow` after fixing this"):
             _install_staged(old / GROWN, folder, data_dir)
     finally:
@@ -113,43 +113,43 @@ def _os_errors_as_failure(advice: str) -> Iterator[None]:
     """Re-raise an OSError as a Failure that gives the path, the cause and `advice`."""
     try:
         yield
-    except OSError as fault:
-        raise Failure(f"{fault.filename}: {fault.strerror}; {advice}") from fault
+    except OSError as error:
+        raise Failure(f"{error.filename}: {error.strerror}; {advice}") from error
 
 
-def _place_voters(node: NodeConfig, hosts: Sequence[tuple[str, str]], here: Host) -> dict[str, Placement]:
+def _place_voters(node: NodeConfig, hosts: Sequence[tuple[str, str]], host: Host) -> dict[str, Placement]:
     """Name the new voters, and choose a host and a non-overlapping port offset for each of the three."""
     names = [node.name, *islice((name for n in count(1) if (name := f"node{n}") != node.name), VOTERS - 1)]
     if hosts and sorted(name for name, _ in hosts) != sorted(names):
         raise Mistake(f"--host: name each of {', '.join(names)} once, or none if all stay on this machine")
     ports = {address.port for address in node.listen.addresses.values()}
-    taken, found = set(ports), [0]
+    taken, offsets = set(ports), [0]
     for offset in range(1, HIGHEST_PORT - max(ports) + 1):
         wanted = {port + offset for port in ports}
-        if not wanted & taken and (hosts or all(map(here.is_free, wanted))):
+        if not wanted & taken and (hosts or all(map(host.is_port_free, wanted))):
             taken |= wanted
-            found.append(offset)
-            if len(found) == VOTERS:
+            offsets.append(offset)
+            if len(offsets) == VOTERS:
                 break
     else:
         raise Failure(f"no ports above {max(ports)} are free for two more voters; give {node.name} lower ones")
-    return {name: Placement(dict(hosts).get(name), offset) for name, offset in zip(names, found, strict=True)}
+    return {name: Placement(dict(hosts).get(name), offset) for name, offset in zip(names, offsets, strict=True)}
 
 
 # ---- before the commit point: nothing changes
 
 
-def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, Placement], here: Host) -> None:
+def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, Placement], host: Host) -> None:
     """Stage all new files in the old voter's data folder, then commit, which retires that folder permanently."""
     identity = read_identity(node.data_dir)
     check_identity(identity, node.data_dir, name=node.name, cluster_id=node.cluster_id, members=node.voters.keys())
     others = placements.keys() - {node.name}
     for name in others:
-        check_free(node.data_dir.with_name(name), "grow")
+        require_unused_path(node.data_dir.with_name(name), "grow")
     files = [TomlFile.read(path) for path in sorted(folder.glob("*.toml"))]
     (own,) = (file for file in files if "voters" in file.table)
     growth = GrownConfig(node, own, placements)
-    new = [*(f"{name}.toml" for name in others), *((CA, CA_KEY) if growth.gets_tls else ())]
+    new = [*(f"{name}.toml" for name in others), *((CA, CA_KEY) if growth.enables_tls else ())]
     for name in new:
         if (folder / name).exists():
             raise Failure(f"{folder / name}: already exists; grow overwrites nothing, so move it away")
@@ -159,15 +159,15 @@ def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, P
         tables = fully_applied_tables(node.data_dir, identity, Checkpoint(node.cluster_id))
         draft.mkdir(mode=0o700)
         disks = {name: draft / (_OWN if name == node.name else name) for name in placements}
-        create_disks(disks, tables, node.cluster_id, identity.generation, here.token_hex)
+        create_disks(disks, tables, node.cluster_id, identity.generation, host.token_hex)
         (draft / _FILES / "credentials").mkdir(mode=0o700, parents=True)
         for name, text in _config_texts(growth, files).items():
             write_new(draft / _FILES / name, text, 0o644)
-        if growth.gets_tls:
+        if growth.enables_tls:
             workers = [file.table["name"] for file in files if "admission_urls" in file.table]
-            write_certificates(draft / _FILES, node.cluster_id, workers, here.now_ms)
-        for made, _, _ in os.walk(draft):
-            sync_folder(Path(made))
+            write_certificates(draft / _FILES, node.cluster_id, workers, host.now_ms)
+        for directory, _, _ in os.walk(draft):
+            sync_folder(Path(directory))
         draft.rename(node.data_dir / GROWN)
     finally:
         shutil.rmtree(draft, ignore_errors=True)  # gone by now if it was renamed
@@ -195,9 +195,9 @@ def _install_staged(grown: Path, folder: Path, data_dir: Path) -> None:
     for part in sorted(grown.iterdir()):
         if part.name not in {_OWN, _FILES}:
             rename_into_place(part, data_dir.with_name(part.name), "grow")
-    for above, _, names in os.walk(grown / _FILES, topdown=False):  # credentials before the files that use them
+    for directory, _, names in os.walk(grown / _FILES, topdown=False):  # credentials before the files that use them
         for name in names:
-            file = Path(above, name)
+            file = Path(directory, name)
             target = folder / file.relative_to(grown / _FILES)
             mode = (target if target.exists() else file).stat().st_mode & 0o777
             replace_file(target, file.read_text(encoding="utf-8"), mode)

@@ -45,10 +45,10 @@ class GrownConfig:
     placements: Mapping[str, Placement]
 
     @property
-    def gets_tls(self) -> bool:
+    def enables_tls(self) -> bool:
         """Whether growing enables TLS, and therefore needs a new CA."""
-        is_spread = any(placement.host is not None for placement in self.placements.values())
-        return is_spread and not {"tls", "insecure_network"} & self.file.table.keys()
+        is_multi_host = any(placement.host is not None for placement in self.placements.values())
+        return is_multi_host and not {"tls", "insecure_network"} & self.file.table.keys()
 
     def voter_text(self, name: str) -> str:
         """Return a voter's configuration, derived from the original voter's."""
@@ -58,12 +58,12 @@ class GrownConfig:
         behind_proxy = self.node.tls is not None and not self.node.tls.admission
         lines = {
             ("name",): f"name = {json.dumps(name)}",
-            ("listen", "cluster"): f"cluster = {_listen_value(listen.cluster, placement, moves=True)}",
+            ("listen", "cluster"): f"cluster = {_listen_value(listen.cluster, placement, change_host=True)}",
             (
                 "listen",
                 "admission",
-            ): f"admission = {_listen_value(listen.admission, placement, moves=not behind_proxy)}",
-            ("listen", "management"): f"management = {_listen_value(listen.management, placement, moves=False)}",
+            ): f"admission = {_listen_value(listen.admission, placement, change_host=not behind_proxy)}",
+            ("listen", "management"): f"management = {_listen_value(listen.management, placement, change_host=False)}",
             ("voters", self.node.name): "\n".join(
                 f"{json.dumps(each) if '.' in each else each} = {json.dumps(self._url(own_url, each))}"
                 for each in self.placements
@@ -74,8 +74,8 @@ class GrownConfig:
             folder = PurePath(file.table["data_dir"]).with_name(name)
             lines["data_dir",] = f"data_dir = {json.dumps(str(folder), ensure_ascii=False)}"
         if listen.probes is not None:
-            lines["listen", "probes"] = f"probes = {_listen_value(listen.probes, placement, moves=True)}"
-        if self.gets_tls:
+            lines["listen", "probes"] = f"probes = {_listen_value(listen.probes, placement, change_host=True)}"
+        if self.enables_tls:
             token = json.dumps(file.table["credentials"]["cluster"], ensure_ascii=False)
             lines["credentials", "cluster"] = f'cluster = {token}\n\n[tls]\nca = "{CA}"\nkey = "{CA_KEY}"'
         return file.with_lines(lines)
@@ -83,7 +83,7 @@ class GrownConfig:
     def worker_text(self, file: TomlFile) -> str:
         """Return a worker's configuration with every voter's URL, and TLS if it is being enabled."""
         lines: dict[tuple[str, ...], str] = {("admission_urls",): f"admission_urls = {self._admission_urls()}"}
-        if self.gets_tls and "tls" not in file.table:
+        if self.enables_tls and "tls" not in file.table:
             own = json.dumps(file.table["credential"], ensure_ascii=False)
             lines["credential",] = f"credential = {own}\n{tls_line(file.table['name'])}"
         return file.with_lines(lines)
@@ -104,11 +104,13 @@ class GrownConfig:
         """Translate a URL of the original voter into the corresponding URL of voter `name`."""
         parts, placement = urlsplit(url), self.placements[name]
         port = "" if parts.port is None else f":{parts.port + placement.port_offset}"
-        scheme = "https" if self.gets_tls else parts.scheme
+        scheme = "https" if self.enables_tls else parts.scheme
         return f"{scheme}://{bracketed(placement.host or parts.hostname or '')}{port}"
 
 
-def _listen_value(address: Address, placement: Placement, *, moves: bool) -> str:
-    """Return a voter's listen address as a TOML string. The host changes only with `moves`, and never a wildcard."""
-    host = placement.host if moves and placement.host is not None and address.host not in _ANY_HOST else address.host
+def _listen_value(address: Address, placement: Placement, *, change_host: bool) -> str:
+    """Return a voter's listen address as a TOML string. The host changes only with `change_host`, and never a wildcard."""
+    host = (
+        placement.host if change_host and placement.host is not None and address.host not in _ANY_HOST else address.host
+    )
     return json.dumps(str(Address(host, address.port + placement.port_offset)))

@@ -51,13 +51,13 @@ def _populate_folder(draft: Path, layout: Layout, token_hex: Callable[[int], str
 
 def write_certificates(draft: Path, cluster_id: str, workers: Iterable[str], now_ms: int) -> None:
     """Write a new CA, its key, and a certificate and key for each worker. Voters issue their own."""
-    from fencepost.tls.authority import Authority, new_request  # noqa: PLC0415 - a cluster on one machine needs none
+    from fencepost.tls.authority import Authority, new_key_and_csr  # noqa: PLC0415 - a cluster on one machine needs none
 
     ca, ca_key = Authority.create(cluster_id, now_ms=now_ms)
     write_new(draft / CA, ca.decode("ascii"), 0o644)
     write_new(draft / CA_KEY, ca_key.decode("ascii"), 0o600)
     authority = Authority(ca, ca_key)
     for worker in workers:
-        key, request = new_request()
+        key, request = new_key_and_csr()
         certificate = authority.issue(request, name=worker, role="worker", now_ms=now_ms)
         write_new(draft / certificate_file(worker), (certificate + key).decode("ascii"), 0o600)

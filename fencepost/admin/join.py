@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from fencepost.admin.atomic_files import check_free, create_folder, rename_into_place, replace_file, write_new
+from fencepost.admin.atomic_files import create_folder, rename_into_place, replace_file, require_unused_path, write_new
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.invitation import Invitation
 from fencepost.config.layout import CA, SLOTS, certificate_file, tls_line
@@ -49,7 +49,7 @@ def join(folder: Path, invitation: Invitation, register: RegisterToken, token_he
         _rotate_token(target, invitation, register)
         is_app = (target / f"{APP}.toml").exists()
         return folder / f"{APP if is_app else invitation.role}.toml"
-    check_free(target, "join")
+    require_unused_path(target, "join")
     fingerprint = hashlib.sha256(invitation.secret.encode()).hexdigest()[:16]
     draft = target.parent / f".{target.name}.join-{fingerprint}"
     is_new = not draft.exists()
@@ -58,7 +58,7 @@ def join(folder: Path, invitation: Invitation, register: RegisterToken, token_he
             draft, "join", lambda inner: _populate_folder(inner, invitation, token_hex(SEED_BYTES)), token_hex
         )
     try:
-        certificate = register(_digest(_derive_token(draft, invitation)))
+        certificate = register(_sha256_hex(_derive_token(draft, invitation)))
     except Failure:
         if is_new:  # an earlier draft may hold the seed of a token that is already registered
             shutil.rmtree(draft, ignore_errors=True)
@@ -74,10 +74,10 @@ def _rotate_token(target: Path, invitation: Invitation, register: RegisterToken)
     if invitation.role == "worker":
         text = _updated_worker_config(TomlFile.read(target / "worker.toml"), invitation)
     value = _derive_token(target, invitation)
-    _write_certificates(target, invitation, register(_digest(value)))
-    _replace(target / _token_path(invitation), value + "\n", 0o600)
+    _write_certificates(target, invitation, register(_sha256_hex(value)))
+    _replace_or_fail(target / _token_path(invitation), value + "\n", 0o600)
     if text is not None:
-        _replace(target / "worker.toml", text, 0o644)
+        _replace_or_fail(target / "worker.toml", text, 0o644)
 
 
 def _updated_worker_config(file: TomlFile, invitation: Invitation) -> str:
@@ -94,16 +94,16 @@ def _updated_worker_config(file: TomlFile, invitation: Invitation) -> str:
 def _write_certificates(folder: Path, invitation: Invitation, certificate: str | None) -> None:
     """Write the CA and worker certificates; do nothing for other roles or without TLS."""
     if invitation.ca is not None and certificate is not None and invitation.role == "worker":
-        _replace(folder / CA, invitation.ca, 0o644)
-        _replace(folder / certificate_file(invitation.name), certificate, 0o600)
+        _replace_or_fail(folder / CA, invitation.ca, 0o644)
+        _replace_or_fail(folder / certificate_file(invitation.name), certificate, 0o600)
 
 
-def _replace(file: Path, text: str, mode: int) -> None:
+def _replace_or_fail(file: Path, text: str, mode: int) -> None:
     """Replace a file atomically. Raises Failure with advice to retry."""
     try:
         replace_file(file, text, mode)
-    except OSError as fault:
-        raise Failure(f"{file}: cannot be written: {fault.strerror}; repeat this with the same invitation") from fault
+    except OSError as error:
+        raise Failure(f"{file}: cannot be written: {error.strerror}; repeat this with the same invitation") from error
 
 
 def _populate_folder(draft: Path, invitation: Invitation, seed: str) -> None:
@@ -143,12 +143,12 @@ def _derive_token(folder: Path, invitation: Invitation) -> str:
     """Read the folder's seed and return the token: its HMAC of the invitation's secret. Raises Failure."""
     try:
         seed = (folder / _seed_path(invitation)).read_bytes()
-    except OSError as fault:
-        raise Failure(f"{folder / _seed_path(invitation)}: cannot be read: {fault.strerror}") from fault
+    except OSError as error:
+        raise Failure(f"{folder / _seed_path(invitation)}: cannot be read: {error.strerror}") from error
     return hmac.new(seed, invitation.secret.encode(), hashlib.sha256).hexdigest()
 
 
-def _digest(value: str) -> str:
+def _sha256_hex(value: str) -> str:
     """Return the SHA-256 of the text, in hex."""
     return hashlib.sha256(value.encode()).hexdigest()
 

@@ -50,8 +50,8 @@ def open_legacy(path: Path) -> Iterator[sqlite3.Connection]:
     try:
         with open_unmodified(path) as db:
             yield db
-    except (*UNREADABLE, msgspec.MsgspecError) as fault:
-        raise Failure(f"{path}: cannot be read ({' '.join(str(fault).split())}); {REPAIR}") from fault
+    except (*UNREADABLE, msgspec.MsgspecError) as error:
+        raise Failure(f"{path}: cannot be read ({' '.join(str(error).split())}); {REPAIR}") from error
 
 
 def is_legacy(folder: Path) -> bool:

@@ -53,8 +53,8 @@ def replay(
         try:
             old = msgspec.msgpack.decode(entry.command[len(REGULAR) :], type=Row)
             command = msgspec.convert(old | {"ops": [_translate(db, op, digests) for op in old["ops"]]}, ops.Command)
-        except (msgspec.MsgspecError, ValueError, KeyError, TypeError) as fault:
-            raise Failure(f"log entry {entry.index} cannot be converted ({fault}); {CATCH_UP}") from fault
+        except (msgspec.MsgspecError, ValueError, KeyError, TypeError) as error:
+            raise Failure(f"log entry {entry.index} cannot be converted ({error}); {CATCH_UP}") from error
         head = queries.head(db)
         if (command.expect_epoch, command.expect_revision) != (head.epoch, head.revision):
             continue  # the compare-and-set failed in that release too

@@ -72,26 +72,26 @@ def convert_tables(old: sqlite3.Connection, new: sqlite3.Connection, digests: Ta
         sqlite3.Error, ValueError, KeyError, TypeError: the old tables are damaged, or the new ones cannot be written.
     """
 
-    def copy(table: str, changes: Callable[[Row], Row] = lambda _: {}, query: str | None = None) -> None:
+    def copy_table(table: str, changes: Callable[[Row], Row] = lambda _: {}, query: str | None = None) -> None:
         """Replace the new table's rows with the old table's, or `query`'s, overriding columns with `changes(row)`."""
         new.execute(f"DELETE FROM {table}")
         _insert(new, table, (row | changes(row) for row in _rows(old, query or f"SELECT * FROM {table}")))
 
-    def digest(row: Row) -> Row:
+    def convert_digest(row: Row) -> Row:
         """Return the column override that converts the row's target digest to the current format."""
         return {"digest": digests.convert(row["digest"])}
 
     skip_events = _skip_events(old)
     # That release pruned request keys by age without recording how far.
-    copy("head", lambda row: {"forgotten_ms": max(row["now_ms"] - KEPT_MS, 0)})
-    copy("payloads", lambda row: _payload(row, digests))
-    copy("schedules", lambda row: digest(row) | _schedule(row))
-    copy("runs", digest)
-    copy("attempts", lambda row: digest(row) | _attempt(row), _ATTEMPTS)
-    copy("skips", lambda row: _skip(row, skip_events))
-    copy("operations", query=_OPERATIONS)
+    copy_table("head", lambda row: {"forgotten_ms": max(row["now_ms"] - KEPT_MS, 0)})
+    copy_table("payloads", lambda row: _convert_payload(row, digests))
+    copy_table("schedules", lambda row: convert_digest(row) | _convert_schedule(row))
+    copy_table("runs", convert_digest)
+    copy_table("attempts", lambda row: convert_digest(row) | _new_attempt_columns(row), _ATTEMPTS)
+    copy_table("skips", lambda row: _skip_event_columns(row, skip_events))
+    copy_table("operations", query=_OPERATIONS)
     for table in ("pools", "retired", "events", "tallies"):  # tallies after skips, whose triggers write to it
-        copy(table)
+        copy_table(table)
     new.execute(
         "UPDATE schedules SET kept_runs ="
         " (SELECT COUNT(scheduled_for_ms) FROM runs WHERE runs.schedule_id = schedules.schedule_id)"
@@ -116,24 +116,24 @@ def _insert(db: sqlite3.Connection, table: str, rows: Iterator[Row]) -> None:
     db.executemany(statement, rows)
 
 
-def _payload(row: Row, digests: TargetDigests) -> Row:
+def _convert_payload(row: Row, digests: TargetDigests) -> Row:
     """Return a payload row in the current format, and add its target to `digests`."""
     target = msgspec.json.decode(row["target"], type=CommandTarget)
     digests.add(target)
     return {"digest": digests.convert(row["digest"]), "target": target_bytes(target)}
 
 
-def _schedule(row: Row) -> Row:
+def _convert_schedule(row: Row) -> Row:
     """Return the `spec` column of a legacy schedule row in the current format."""
     return {"spec": _encode(msgspec.convert(convert_spec(msgspec.json.decode(row["spec"], type=Row)), ScheduleSpec))}
 
 
-def _attempt(row: Row) -> Row:
+def _new_attempt_columns(row: Row) -> Row:
     """Return the columns that a legacy attempt row lacks."""
-    return {"released": 0, "kind": "command", "last_word": _last_word(row["evidence"])}
+    return {"released": 0, "kind": "command", "last_word": _last_worker_report(row["evidence"])}
 
 
-def _last_word(evidence: str) -> str | None:
+def _last_worker_report(evidence: str) -> str | None:
     """Derive what the attempt's own worker last reported, which `attest` and `rerun` check."""
     for line in reversed(evidence.split("\n")):
         if _ATTESTATION.match(line):
@@ -151,7 +151,7 @@ def _skip_events(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
     return {" ".join(str(why).split()[:3]): (revision, ordinal) for why, revision, ordinal in db.execute(query)}
 
 
-def _skip(row: Row, events: dict[str, tuple[int, int]]) -> Row:
+def _skip_event_columns(row: Row, events: dict[str, tuple[int, int]]) -> Row:
     """Return the columns that link a skip range to its audit event, if any, so that retention prunes both."""
     first = instant_text(row["first_ms"]).replace("000Z", "Z")  # that release wrote three fractional digits
     revision, ordinal = events.get(f"{row['reason']} {row['namespace']}/{row['schedule']} {first}", _NO_EVENT)

@@ -73,13 +73,13 @@ class _Voter:
         return not self.data_dir.exists() or not any(self.data_dir.iterdir())
 
 
-def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], answers: Callable[[str], bool]) -> str:
+def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], is_reachable: Callable[[str], bool]) -> str:
     """Migrate the cluster whose configuration is in a folder, and return a report for the operator. Idempotent.
 
     Args:
         now_ms: time of the audit event, milliseconds since the epoch.
         token_hex: returns that many random bytes as hex.
-        answers: returns whether a base URL accepts connections.
+        is_reachable: returns whether a base URL accepts connections.
 
     Raises:
         Failure, Mistake, Unfit: a voter is running, or a folder is missing or unusable. No data is lost.
@@ -95,22 +95,22 @@ def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], answers:
     try:
         with _migration_lock(folder), ExitStack() as locks:
             if any(is_legacy(voter.data_dir) for voter in voters):
-                disks = _read_disks(voters, config, answers, locks)
+                disks = _read_disks(voters, config, is_reachable, locks)
                 summary = _build_drafts(voters, disks, now_ms, token_hex)
                 for voter in voters:
                     if not voter.is_vacant:
-                        _rename(voter.data_dir, voter.archive)
+                        _rename_durably(voter.data_dir, voter.archive)
             elif any(voter.draft.exists() for voter in voters):
                 summary = "completed an interrupted migration"
             else:
                 read_identity(next((voter.data_dir for voter in voters if not voter.is_vacant), config.data_dir))
                 return f"{folder}: already in the current format; nothing to migrate"
             _install_drafts(voters)
-    except OSError as fault:
+    except OSError as error:
         raise Failure(
-            f"{fault.filename or folder}: {fault.strerror}; fix this and run `fencepost migrate` again. No data is lost"
-        ) from fault
-    return _report(folder, voters, summary)
+            f"{error.filename or folder}: {error.strerror}; fix this and run `fencepost migrate` again. No data is lost"
+        ) from error
+    return _success_message(folder, voters, summary)
 
 
 @contextmanager
@@ -128,10 +128,10 @@ def _migration_lock(folder: Path) -> Iterator[None]:
 
 
 def _read_disks(
-    voters: Sequence[_Voter], config: NodeConfig, answers: Callable[[str], bool], locks: ExitStack
+    voters: Sequence[_Voter], config: NodeConfig, is_reachable: Callable[[str], bool], locks: ExitStack
 ) -> list[LegacyDisk]:
     """Lock, read and verify each legacy disk, leaving the locks in `locks`; fail if a voter is running."""
-    if running := [f"{name} ({url})" for name, url in sorted(config.voters.items()) if answers(url)]:
+    if running := [f"{name} ({url})" for name, url in sorted(config.voters.items()) if is_reachable(url)]:
         raise Failure(f"still running: {', '.join(running)}; stop all voters first")
     disks = []
     for voter in voters:
@@ -182,7 +182,7 @@ def _build_drafts(
         _check_free_space(scratch.parent, disks)
         scratch.mkdir(mode=0o700)
         tables = Tables(scratch / "tables.db", BASE_VERSION)
-        summary = _convert(disks, tables.path, now_ms)
+        summary = _write_converted_db(disks, tables.path, now_ms)
         create_disks(drafts, tables, identity.cluster_id, identity.generation, token_hex)
         shutil.rmtree(scratch)
         for voter, disk in zip(voters, disks, strict=True):
@@ -203,7 +203,7 @@ def _check_free_space(parent: Path, disks: Sequence[LegacyDisk]) -> None:
         raise Failure(f"{parent}: migration needs {needed >> 20} MiB, but only {free >> 20} MiB are free")
 
 
-def _convert(disks: Sequence[LegacyDisk], path: Path, now_ms: int) -> str:
+def _write_converted_db(disks: Sequence[LegacyDisk], path: Path, now_ms: int) -> str:
     """Write the converted tables, replayed log and a `migrate` audit event to a new database; return a summary."""
     base, tail = select_history(disks)
     machine, digests = Checkpoint(disks[0].identity.cluster_id, disks[0].identity.generation), TargetDigests()
@@ -227,10 +227,10 @@ def _convert(disks: Sequence[LegacyDisk], path: Path, now_ms: int) -> str:
             db.execute("COMMIT")
             (schedules,) = db.execute("SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL").fetchone()
             tallies = db.execute("SELECT count, state FROM tallies WHERE count > 0 ORDER BY state").fetchall()
-    except (sqlite3.Error, msgspec.MsgspecError, ValueError, KeyError, TypeError) as fault:
+    except (sqlite3.Error, msgspec.MsgspecError, ValueError, KeyError, TypeError) as error:
         raise Failure(
-            f"{base.path or path}: cannot be converted ({' '.join(str(fault).split())}); if the file is damaged, {REPAIR}"
-        ) from fault
+            f"{base.path or path}: cannot be converted ({' '.join(str(error).split())}); if the file is damaged, {REPAIR}"
+        ) from error
     runs = ", ".join(f"{count} {state}" for count, state in tallies) or "none"
     return f"schedules: {schedules}; runs: {runs}; log entries replayed: {len(tail)}"
 
@@ -245,19 +245,19 @@ def _install_drafts(voters: Sequence[_Voter]) -> None:
             raise Failure(f"{voter.archive}: missing; put the old folder of {voter.name} back where it was")
     for voter in voters:
         if (voter.archive / RAFT).exists():
-            _rename(voter.archive / RAFT, voter.archive / RETIRED_RAFT)
+            _rename_durably(voter.archive / RAFT, voter.archive / RETIRED_RAFT)
     for voter in voters:
         if voter.draft.exists():
-            _rename(voter.draft, voter.data_dir)
+            _rename_durably(voter.draft, voter.data_dir)
 
 
-def _rename(source: Path, target: Path) -> None:
+def _rename_durably(source: Path, target: Path) -> None:
     """Rename a path and fsync its new parent directory."""
     source.rename(target)
     sync_folder(target.parent)
 
 
-def _report(folder: Path, voters: Sequence[_Voter], summary: str) -> str:
+def _success_message(folder: Path, voters: Sequence[_Voter], summary: str) -> str:
     """Return the success message, with the archive paths and next steps."""
     lines = [
         f"migrated {folder} from release 052dd86",

@@ -34,7 +34,7 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
         cluster_id=config.cluster_id, name=config.name, disk_id=disk_id, members=members, generation=generation
     )
 
-    def fill(draft: Path) -> None:
+    def populate(draft: Path) -> None:
         """Create the voter's files in `draft` and sync the directory."""
         create_disk(draft, identity)
         sync_folder(draft)
@@ -44,9 +44,9 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
         try:
             parent.mkdir(mode=0o700, parents=True)
             sync_folder(parent.parent)
-        except OSError as fault:
-            raise Failure(f"{parent}: cannot be created: {fault.strerror}") from fault
-    create_folder(config.data_dir, "prepare", fill, token_hex)
+        except OSError as error:
+            raise Failure(f"{parent}: cannot be created: {error.strerror}") from error
+    create_folder(config.data_dir, "prepare", populate, token_hex)
     return disk_id
 
 

@@ -73,7 +73,7 @@ class LoadedBackup(NamedTuple):
     """The backup's header, the restore operation applied to its tables, and statistics for the report."""
 
     origin: image.Origin
-    declared: Restore
+    operation: Restore
     changed_ms: int
     schedules: int
     runs: Mapping[str, int]
@@ -126,27 +126,29 @@ def restore_backup(
     drafts = {
         name: data_dir.with_name(f".{data_dir.name}.restore-{token_hex(4)}") for name, data_dir in data_dirs.items()
     }
-    with ExitStack() as undo:
+    with ExitStack() as cleanup:
         for data_dir in data_dirs.values():
             if (data_dir / RAFT).is_file():
-                undo.callback(FolderLock.take(data_dir).release)
+                cleanup.callback(FolderLock.take(data_dir).release)
         _require_voters_unreachable(any_node.voters, is_reachable)
         for draft in drafts.values():
-            undo.callback(shutil.rmtree, draft, ignore_errors=True)  # gone by then if it was renamed
+            cleanup.callback(shutil.rmtree, draft, ignore_errors=True)  # gone by then if it was renamed
         try:
             any_node.data_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             _require_disk_space(any_node.data_dir.parent, request.backup, len(data_dirs))
-            scratch = undo.enter_context(tempfile.TemporaryDirectory(prefix=".restore-", dir=any_node.data_dir.parent))
+            scratch = cleanup.enter_context(
+                tempfile.TemporaryDirectory(prefix=".restore-", dir=any_node.data_dir.parent)
+            )
             loaded = _load_backup(request, any_node, tuple(data_dirs.values()), Path(scratch) / "tables.db", now_ms)
-            origin, declared = loaded.origin, loaded.declared
+            origin, operation = loaded.origin, loaded.operation
             tables = Tables(Path(scratch) / "tables.db", origin.cluster_version)
-            create_disks(drafts, tables, origin.cluster_id, declared.generation, token_hex)
+            create_disks(drafts, tables, origin.cluster_id, operation.generation, token_hex)
             aside = _swap_folders(drafts, data_dirs)
-        except OSError as fault:
-            raise Failure(f"{fault.filename or request.folder}: cannot be restored: {fault.strerror}") from fault
+        except OSError as error:
+            raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
     elsewhere = tuple(name for name in data_dirs if name not in nodes)
-    held = origin.taken_ms, loaded.changed_ms, loaded.schedules
-    return Restored(*held, declared.now_ms, declared.generation, loaded.runs, data_dirs, elsewhere, aside)
+    backup_stats = origin.taken_ms, loaded.changed_ms, loaded.schedules
+    return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, data_dirs, elsewhere, aside)
 
 
 def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> tuple[Path, ...]:
@@ -160,15 +162,15 @@ def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> 
         moved = tuple(move_aside(old) for old in moves)
         for name, draft in drafts.items():
             rename_into_place(draft, data_dirs[name], "restore")
-    except (OSError, Failure) as fault:
-        cause = str(fault)
-        if isinstance(fault, OSError):
-            cause = f"{fault.filename or 'an old data folder'}: cannot be moved aside: {fault.strerror}"
+    except (OSError, Failure) as error:
+        cause = str(error)
+        if isinstance(error, OSError):
+            cause = f"{error.filename or 'an old data folder'}: cannot be moved aside: {error.strerror}"
         locations = ", ".join(str(aside if os.path.lexists(aside) else old) for old, aside in moves.items())
         kept = f" The old data folders are at {locations}." if moves else ""
         raise Failure(
             f"{cause}.{kept} The restore is incomplete: fix the cause and repeat it before starting any voter"
-        ) from fault
+        ) from error
     return moved
 
 
@@ -209,10 +211,10 @@ def _load_backup(
             schema.complete(db)  # an older version may have written it
             newest = next(iter(queries.events(db, run_id=None, limit=1)), None)
             old = [*_old_voters(origin, {data_dir.parent for data_dir in data_dirs}, newest)]
-            near = (each.active_until_ms for each in old if each.active_until_ms < now_ms + MAX_SKEW_MS)
-            declared = Restore(
+            plausible_times = (each.active_until_ms for each in old if each.active_until_ms < now_ms + MAX_SKEW_MS)
+            operation = Restore(
                 _next_generation(request, origin, old, data_dirs),
-                max(now_ms, *near, 0),
+                max(now_ms, *plausible_times, 0),
                 request.attester,
                 request.statement,
                 origin.cluster_version,
@@ -221,14 +223,14 @@ def _load_backup(
             (schedules,) = db.execute(
                 "SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL AND listens >= 0"
             ).fetchone()
-            loaded = LoadedBackup(origin, declared, changed_ms, schedules, restore(db, declared))
+            loaded = LoadedBackup(origin, operation, changed_ms, schedules, restore(db, operation))
             db.execute("COMMIT")
-    except InvalidCopy as fault:
-        raise Failure(f"{request.backup}: {fault}; nothing was restored, take another backup") from fault
-    except sqlite3.Error as fault:
+    except InvalidCopy as error:
+        raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
+    except sqlite3.Error as error:
         raise Failure(
-            f"{request.backup}: its tables cannot be used ({fault}); use the version that wrote it"
-        ) from fault
+            f"{request.backup}: its tables cannot be used ({error}); use the version that wrote it"
+        ) from error
     return loaded
 
 
@@ -280,10 +282,10 @@ def _old_voters(origin: image.Origin, parents: set[Path], newest: Event | None) 
             continue
         checkpoint = file.with_name(CHECKPOINT)
         if identity.cluster_id == origin.cluster_id and (identity.generation > 1 or checkpoint.exists()):
-            yield OldVoter(file.parent, identity.generation, *_read_tables(checkpoint, origin, newest))
+            yield OldVoter(file.parent, identity.generation, *_inspect_old_checkpoint(checkpoint, origin, newest))
 
 
-def _read_tables(checkpoint: Path, origin: image.Origin, newest: Event | None) -> tuple[int, bool]:
+def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Event | None) -> tuple[int, bool]:
     """Return `active_until_ms` and `proves_generation` of an `OldVoter`; (0, False) if its tables are unreadable."""
     with suppress(Unfit, sqlite3.Error), open_unmodified(checkpoint) as db:
         head = queries.head(db)

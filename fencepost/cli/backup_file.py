@@ -58,7 +58,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
     except OSError as error:
         raise Failure(f"no backup was written: {folder}: {error.strerror or type(error).__name__}") from error
     if arguments.keep is not None and is_sound:  # otherwise an older backup may be better
-        _delete_older(path, _stem(origin), arguments.keep, shell)
+        _delete_older(path, _name_prefix(origin), arguments.keep, shell)
     done = {"file": str(path), "voter": origin.voter, "applied_index": origin.applied_index}
     message = Good(f"{path}: verified backup of {origin.voter} as of {instant_text(origin.taken_ms)}")
     try:
@@ -92,18 +92,18 @@ def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, 
         voter, tables = read_identity(data_dir).name, data_dir / checkpoint_db_schema.FILE_NAME
         with open_unmodified(tables) as db:
             path, origin = _write_backup(folder, db, voter, _newest_change_ms(db, shell.now_ms()))
-        log, committed, doubt = data_dir / raft_db_schema.FILE_NAME, origin.applied_index + 1, None
+        log, committed, corruption = data_dir / raft_db_schema.FILE_NAME, origin.applied_index + 1, None
         with suppress(Unfit), open_unmodified(log) as db:
-            _, _, committed, _, doubt = raft_db_schema.read_raft_state(log, db)
-        if doubt is None and not PageChecksums(tables).matches_file():
-            doubt = "page checksum mismatch"
+            _, _, committed, _, corruption = raft_db_schema.read_raft_state(log, db)
+        if corruption is None and not PageChecksums(tables).matches_file():
+            corruption = "page checksum mismatch"
     finally:
         lock.release()
     if committed > origin.applied_index:
         shell.warn(f"the log of {voter} holds later changes: if it can start, even alone, back it up while it runs")
-    if doubt is not None:
-        shell.warn(f"use this backup only as a last resort: the database of {voter} may be corrupt ({doubt})")
-    return path, origin, doubt is None and committed <= origin.applied_index
+    if corruption is not None:
+        shell.warn(f"use this backup only as a last resort: the database of {voter} may be corrupt ({corruption})")
+    return path, origin, corruption is None and committed <= origin.applied_index
 
 
 def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
@@ -156,7 +156,7 @@ def _write_backup(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int)
             file.seek(0)
             for _ in image.read(file):
                 pass
-        while (path := folder / f"{_stem(origin)}{_stamp(now_ms)}.backup").exists():
+        while (path := folder / f"{_name_prefix(origin)}{_file_timestamp(now_ms)}.backup").exists():
             now_ms += 1
         unfinished.rename(path)
     except BaseException:
@@ -183,10 +183,10 @@ def _record_backup(shell: Shell, origin: image.Origin) -> None:
         shell.warn(f"the backup is written, but `fencepost status` may not show it: {error}")
 
 
-def _delete_older(newest: Path, stem: str, keep: int, shell: Shell) -> None:
+def _delete_older(newest: Path, prefix: str, keep: int, shell: Shell) -> None:
     """Delete all but this cluster's latest `keep` backups, warning on failure; other files are untouched."""
-    own = re.compile(rf"{re.escape(stem)}\d{{8}}T\d{{6}}\.\d{{3}}Z\.backup")
-    older = [each for each in newest.parent.iterdir() if own.fullmatch(each.name) and each != newest]
+    pattern = re.compile(rf"{re.escape(prefix)}\d{{8}}T\d{{6}}\.\d{{3}}Z\.backup")
+    older = [each for each in newest.parent.iterdir() if pattern.fullmatch(each.name) and each != newest]
     for each in sorted(older, reverse=True)[keep - 1 :]:
         try:
             if each.is_file() and not each.is_symlink():
@@ -195,12 +195,12 @@ def _delete_older(newest: Path, stem: str, keep: int, shell: Shell) -> None:
             shell.warn(f"cannot delete old backup {each}: {error.strerror}")
 
 
-def _stem(origin: image.Origin) -> str:
+def _name_prefix(origin: image.Origin) -> str:
     """Return the file name prefix of a cluster's backups. A timestamp follows, so that names sort by age."""
     return f"fencepost-{origin.cluster_id[:8]}-"
 
 
-def _stamp(ms: int) -> str:
+def _file_timestamp(ms: int) -> str:
     """Format Unix milliseconds for a file name, as in `20260101T120000.000Z`."""
     return f"{datetime.fromtimestamp(ms // 1000, UTC):%Y%m%dT%H%M%S}.{ms % 1000:03}Z"
 
@@ -215,19 +215,19 @@ def _delete_abandoned(folder: Path, now_s: float) -> None:
 
 def verify(arguments: Namespace, shell: Shell) -> Exit:
     """Verify every backup file and print its summary, then raise `Failure` if any was unusable."""
-    found, errors = [], []
+    summaries, errors = [], []
     for path in arguments.files:
         try:
             with path.open("rb") as file:
-                found.append({"file": str(path), **summarize(file)})
+                summaries.append({"file": str(path), **summarize(file)})
         except (KeyError, ValueError, TypeError, OverflowError):
             errors.append(f"{path} is intact, but this version cannot list it; use the one that wrote it")
         except InvalidCopy as error:
             errors.append(f"{path} is unusable: {error}")
         except OSError as error:
             errors.append(f"{path} cannot be read: {error.strerror}")
-    if found:
-        shell.show_local(arguments, found, [part for each in found for part in _summary_page(each)])
+    if summaries:
+        shell.show_local(arguments, summaries, [part for each in summaries for part in _summary_page(each)])
     for line in errors[:-1]:
         shell.warn(line)
     if errors:
@@ -237,25 +237,25 @@ def verify(arguments: Namespace, shell: Shell) -> Exit:
 
 def summarize(backup: IO[bytes]) -> dict[str, Any]:
     """Return a backup's origin, schedule names and row counts, but no definitions; raises InvalidCopy."""
-    found: dict[str, Any] = {}
+    summary: dict[str, Any] = {}
     schedules: list[str] = []
     table = image.Table("", (), ())
     for record in image.read(backup):
         match record:
             case image.Origin():
-                found = {**msgspec.structs.asdict(record), "taken": instant_text(record.taken_ms)}
-                del found["taken_ms"]
+                summary = {**msgspec.structs.asdict(record), "taken": instant_text(record.taken_ms)}
+                del summary["taken_ms"]
             case image.Table():
                 table = record
             case image.End(rows=rows):
-                found |= {"schedules": sorted(schedules), "rows": rows}
+                summary |= {"schedules": sorted(schedules), "rows": rows}
             case list() if table.name == "head":
                 head = dict(zip(table.columns, record[0], strict=True))
-                found |= {"revision": head["revision"], "now": instant_text(head["now_ms"])}
+                summary |= {"revision": head["revision"], "now": instant_text(head["now_ms"])}
             case list() if table.name == "schedules":
                 named = (dict(zip(table.columns, row, strict=True)) for row in record)
                 schedules += [f"{each['namespace']}/{each['name']}" for each in named if each["deleted_ms"] is None]
-    return found
+    return summary
 
 
 def _summary_page(result: Mapping[str, Any]) -> Sequence[Part]:

@@ -53,10 +53,10 @@ def _field_lines(result: Result[Struct]) -> Iterator[str]:
     for name, raw in result.json.items() if isinstance(result.json, dict) else ():
         field = decoded.get(name, raw)
         if name not in _UNLISTED and field is not None:
-            yield from (f"{name}: {_describe(item)}" for item in (field if isinstance(field, list) else [field]))
+            yield from (f"{name}: {_describe_item(item)}" for item in (field if isinstance(field, list) else [field]))
 
 
-def _describe(item: object) -> str:
+def _describe_item(item: object) -> str:
     """Return a short phrase for one list item in the result of a change."""
     match item:
         case AppliedSchedule():
@@ -107,7 +107,7 @@ def backfill_preview(preview: BackfillForm) -> Page:
     """Format the result of `backfill --dry-run`."""
     lines = [
         *(f"would create {at}" for at in preview.creates),
-        *(f"would leave {_describe(item)}" for item in (*preview.left, *(preview.unresolved or ()))),
+        *(f"would leave {_describe_item(item)}" for item in (*preview.left, *(preview.unresolved or ()))),
         *(Bad(f"warning: {warning}") for warning in preview.warnings or ()),
         *_backfill_hints(preview.left),
     ]

@@ -31,10 +31,13 @@ def differences(preview: PreviewForm, applied: ApplyBody, client: Client) -> Ite
             with suppress(Failure):
                 stored = client.read(api.definition(name)).value
                 if isinstance(new, ScheduleBody):  # fill in the defaults, as the server does
-                    before, after = _lines(schedules=stored.schedules), _lines(schedules=(_as_stored(new, calendars),))
+                    before, after = (
+                        _definition_lines(schedules=stored.schedules),
+                        _definition_lines(schedules=(_as_stored(new, calendars),)),
+                    )
                 else:
                     same = tuple(each for each in stored.endpoints if each.name == new.name)
-                    before, after = _lines(endpoints=same), _lines(endpoints=(new,))
+                    before, after = _definition_lines(endpoints=same), _definition_lines(endpoints=(new,))
                 yield f"{cell(name)}:"
                 yield from (_SIGNS[line[0]](f"  {cell(line)}") for line in ndiff(before, after) if line[0] in _SIGNS)
 
@@ -44,6 +47,6 @@ def _as_stored(schedule: ScheduleBody, calendars: Calendars) -> ScheduleBody:
     return body_of(spec_of(schedule, calendars, ""))
 
 
-def _lines(**part: Any) -> list[str]:  # noqa: ANN401  # fields of ApplyBody
+def _definition_lines(**part: Any) -> list[str]:  # noqa: ANN401  # fields of ApplyBody
     """Render definitions as schedule file lines, with variables and headers sorted."""
     return file_text(msgspec.to_builtins(ApplyBody(**part), order="deterministic")).splitlines()

@@ -8,7 +8,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from fencepost.admin import join
-from fencepost.admin.atomic_files import check_free
+from fencepost.admin.atomic_files import require_unused_path
 from fencepost.cli.parser import Parser
 from fencepost.cli.shell import Shell
 from fencepost.client.sync import http_client
@@ -40,7 +40,7 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
     client = shell.client
     if client.derive_secret is None:
         raise Mistake("this command writes a token to a directory: run it in a shell")
-    check_free(arguments.folder.resolve(), "credential issue")
+    require_unused_path(arguments.folder.resolve(), "credential issue")
     ca = None if arguments.ca is None else _read_ca(arguments.ca)
     key = shell.key(arguments)
     secret = client.derive_secret(f"invitation {key}")

@@ -20,21 +20,21 @@ TRIES: Final = 3
 class JoinUncertain(Uncertain):
     """No voter confirmed whether the token was registered."""
 
-    def repeat_with(self) -> str:
+    def retry_flags(self) -> str:
         """Return the phrase "the same invitation", for the advice on how to retry."""
         return "the same invitation"
 
 
 def _prepare_tls(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
     """Return a new private key, its signing request and a context that trusts only `ca`; raises Mistake."""
-    from fencepost.tls.authority import Unusable, new_request  # noqa: PLC0415 - slow import, needed only with TLS
-    from fencepost.tls.contexts import Contexts  # noqa: PLC0415 - the same
+    from fencepost.tls.authority import CertificateError, new_key_and_csr  # noqa: PLC0415 - slow import, needed only with TLS
+    from fencepost.tls.contexts import TlsContexts  # noqa: PLC0415 - the same
 
     try:
-        context = Contexts(ca.encode()).calling
-    except Unusable as error:
+        context = TlsContexts(ca.encode()).client
+    except CertificateError as error:
         raise Mistake(f"the invitation cannot be used: {error}") from None
-    key, request = new_request()
+    key, request = new_key_and_csr()
     return key, request.decode("ascii"), context
 
 
@@ -42,7 +42,7 @@ def redeem_invitation(
     folder: Path,
     invitation: Invitation,
     retry: RetryPolicy,
-    fresh_key: Callable[[], str],
+    new_key: Callable[[], str],
     token_hex: Callable[[int], str],
 ) -> str:
     """Join the cluster, write this host's configuration to `folder` and return the next step to print."""
@@ -58,15 +58,15 @@ def redeem_invitation(
         Raises Failure if it is refused, and JoinUncertain if the outcome is still unknown after `TRIES` tries.
         """
         call = JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname(), request))
-        for left in reversed(range(TRIES)):
+        for tries_left in reversed(range(TRIES)):
             try:
-                sender = replace(client, is_retry=left < TRIES - 1)
-                joined = sender.change(call, fresh_key()).value
+                sender = replace(client, is_retry=tries_left < TRIES - 1)
+                joined = sender.change(call, new_key()).value
             except Unrecognised as error:
                 message = f"the invitation was replaced or revoked; create a new one with `fencepost credential rotate {invitation.name}`"
                 raise Failure(message) from error
             except Uncertain as error:
-                if not left:
+                if not tries_left:
                     raise JoinUncertain(error.key, str(error)) from error
             else:
                 if request is not None and not joined.certificate:

@@ -61,10 +61,10 @@ def watch(
     Thread(target=poller.run, daemon=True).start()
     with (
         suppress(KeyboardInterrupt),
-        _keys() as pressed,
+        _key_reader() as read_key,
         Live(console=console, screen=True, auto_refresh=False) as live,
     ):
-        while pressed(REDRAW_S) != "q":
+        while read_key(REDRAW_S) != "q":
             height = console.height
             page = layout(poller.value, poller.error, height)
             terminal = Terminal(console, datetime.fromtimestamp(now_ms() / 1_000, UTC), local)
@@ -74,17 +74,17 @@ def watch(
 
 
 @contextmanager
-def _keys() -> Iterator[Callable[[float], str]]:
+def _key_reader() -> Iterator[Callable[[float], str]]:
     """Disable echo and line buffering. Yield a function that reads one key: "" on timeout, "q" at end of input."""
     terminal = sys.stdin.fileno()
-    before = termios.tcgetattr(terminal)
+    saved_mode = termios.tcgetattr(terminal)
 
-    def pressed(within_s: float) -> str:
-        """Wait up to `within_s` for a key and return it; return "" on timeout and "q" at end of input."""
-        return (sys.stdin.read(1) or "q") if select.select([terminal], [], [], within_s)[0] else ""
+    def read_key(timeout_s: float) -> str:
+        """Wait up to `timeout_s` for a key and return it; return "" on timeout and "q" at end of input."""
+        return (sys.stdin.read(1) or "q") if select.select([terminal], [], [], timeout_s)[0] else ""
 
     try:
         tty.setcbreak(terminal)
-        yield pressed
+        yield read_key
     finally:
-        termios.tcsetattr(terminal, termios.TCSADRAIN, before)
+        termios.tcsetattr(terminal, termios.TCSADRAIN, saved_mode)

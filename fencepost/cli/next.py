@@ -26,30 +26,30 @@ def parse_timing(
 ) -> Timing:
     """Return the `Timing` of a cron expression and its options; raises Mistake if any is invalid."""
     timezone = canonical_name(timezone)
-    with _as_mistake():
-        found = Timing(
+    with _as_input_error():
+        timing = Timing(
             Cron(expression), timezone, policy=dst_policy(dst_gap, dst_fold), exclusions=exclusions_of(tuple(exclude))
         )
-        check_trigger(found.trigger, timezone)
-    return found
+        check_trigger(timing.trigger, timezone)
+    return timing
 
 
-def next_occurrences(when: Timing, after_ms: int, count: int) -> list[PlannedForm]:
+def next_occurrences(timing: Timing, after_ms: int, count: int) -> list[PlannedForm]:
     """Return the occurrences that run strictly after `after_ms`; raises Mistake if none ever does."""
-    rows = list(islice(next_instants.following(when, after_ms), count))
+    rows = list(islice(next_instants.following(timing, after_ms), count))
     if not rows:
-        with _as_mistake():
-            check_timing(when, after_ms)
+        with _as_input_error():
+            check_timing(timing, after_ms)
     return rows
 
 
-def explain_occurrences(when: Timing, after_ms: int, count: int) -> list[PlannedForm]:
+def explain_occurrences(timing: Timing, after_ms: int, count: int) -> list[PlannedForm]:
     """Return the occurrences strictly after `after_ms`, including skipped ones, each with its reason."""
-    return list(islice(next_instants.explained(when, after_ms), count))
+    return list(islice(next_instants.explained(timing, after_ms), count))
 
 
 @contextmanager
-def _as_mistake() -> Iterator[None]:
+def _as_input_error() -> Iterator[None]:
     """Re-raise BadExpression as Mistake."""
     try:
         yield

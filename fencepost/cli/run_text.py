@@ -37,14 +37,14 @@ def run_row(row: AnyRun) -> tuple[object, ...]:
     return (
         schedule_of(row),
         first_due(row),
-        _state(row),
+        _styled_state(row),
         _duration(last_attempt(row)),
         row.run_id,
         "; ".join(_notes(row)),
     )
 
 
-def _state(row: AnyRun) -> str:
+def _styled_state(row: AnyRun) -> str:
     """Return the run's state styled for the terminal, as stuck if the run is unresolved."""
     return state(row.state, stuck=row.reason == "unresolved")
 
@@ -143,11 +143,11 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
         first, *more = details.uncertainty or [details.unknown_because]
         page += ["", Bad(f"Unknown because: {first}") if details.state == "Unknown" else f"Unconfirmed: {first}", *more]
     if details.attempts:
-        page += ["", _attempts(details.attempts)]
+        page += ["", _attempts_table(details.attempts)]
     for attempt in details.attempts:
         if not is_attestable(attempt):  # otherwise the explanation above quotes it
-            page += _quote(f"Evidence for attempt {attempt.n}", attempt.evidence)
-        page += _quote(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
+            page += _quoted_block(f"Evidence for attempt {attempt.n}", attempt.evidence)
+        page += _quoted_block(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
     for attempt in filter(is_attestable, details.attempts):
         page += ["", f"After verifying that attempt {attempt.n} has stopped:"]
         page += [attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)]
@@ -158,7 +158,7 @@ def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
     """Yield the (label, value) rows that summarize a run."""
     yield "schedule", schedule_of(details)
     yield "run", Verbatim(details.run_id)
-    yield "state", _state(details)
+    yield "state", _styled_state(details)
     if notes := "; ".join(_notes(details)):
         yield "why", notes
     yield ("triggered" if is_manual(details) else "planned for"), first_due(details)
@@ -167,10 +167,10 @@ def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
     if details.endpoint:
         yield "endpoint", details.endpoint
         yield "key", details.idempotency_key
-    yield "retry", _retry_policy(details.retry)
+    yield "retry", _describe_retry_policy(details.retry)
 
 
-def _attempts(attempts: Sequence[AttemptInFull]) -> Table:
+def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:
     """Return a table with one row per attempt."""
     cells = [
         (
@@ -192,13 +192,13 @@ def _attempt_state(attempt: AttemptInFull) -> str:
     )
 
 
-def _quote(title: str, text: str) -> list[Part]:
+def _quoted_block(title: str, text: str) -> list[Part]:
     """Indent untrusted lines under a title; return nothing for an empty text."""
     lines = [Verbatim(f"  {cell(line)}") for line in text.rstrip("\n").split("\n")]
     return ["", f"{title}:", *lines] if text else []
 
 
-def _retry_policy(retry: RetryBody) -> str:
+def _describe_retry_policy(retry: RetryBody) -> str:
     """Describe the attempt limit and, if it allows retries, the backoff and exit codes."""
     if retry.attempts == 1:
         return "1 attempt"

@@ -17,7 +17,7 @@ _NO_BACKUP: Final = "No backup recorded. See docs/how-to/backup.md to schedule o
 
 def status(view: StatusForm) -> Page:
     """Format one voter's view of the cluster."""
-    voters = [(each.name, each.connected, _voting(each), each.applied_index, each.disk_id) for each in view.voters]
+    voters = [(each.name, each.connected, _voting_cell(each), each.applied_index, each.disk_id) for each in view.voters]
     runs = ", ".join(f"{count} {state}" for state, count in sorted(view.runs.items()) if count)
     details = (
         f"cluster id {view.cluster_id}, generation {view.generation}, cluster version {view.cluster_version},"
@@ -30,7 +30,7 @@ def status(view: StatusForm) -> Page:
         "",
         Table(("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK"), voters, spare=("DISK",)),
         "",
-        *_workers(view),
+        *_workers_section(view),
         "",
         f"Recorded runs: {runs or 'none'}.",
         f"Last backup: {view.backup}." if view.backup else _NO_BACKUP,
@@ -50,7 +50,7 @@ def headline(view: StatusForm) -> list[Part]:
     return [summary, *(problems or [Good("No action needed.")])]
 
 
-def _voting(voter: VoterForm) -> str | None:
+def _voting_cell(voter: VoterForm) -> str | None:
     """Return the table cell that shows whether the voter votes; a full disk overrides its suffrage."""
     return "no, disk full" if voter.disk_full else _SUFFRAGE.get(voter.suffrage or "", voter.suffrage)
 
@@ -71,7 +71,7 @@ def _version_warnings(view: StatusForm) -> Iterator[Warn]:
         )
 
 
-def _workers(view: StatusForm) -> Iterator[Part]:
+def _workers_section(view: StatusForm) -> Iterator[Part]:
     """Yield the workers table and a line about workers that the owner has not seen."""
     if view.workers is None:
         yield "Workers: unknown, because no owner is reachable."

@@ -35,14 +35,16 @@ class AsyncClient:
 
     async def read(self, call: Read[T], token: bytes, timeout_s: float | None = None) -> Result[T]:
         """Send a query or dry run, allowing each voter `timeout_s`."""
-        return await self._run(read_steps(self._order, call), token, timeout_s)
+        return await self._run(read_steps(self._voter_order, call), token, timeout_s)
 
     async def change(self, call: Change[T], token: bytes, key: str, because: str | None = None) -> Result[T]:
         """Send a change under an idempotency key; `because` goes into the audit log."""
-        return await self._run(change_steps(self._order, call.with_query(because=because), key, self.mono_s), token)
+        return await self._run(
+            change_steps(self._voter_order, call.with_query(because=because), key, self.mono_s), token
+        )
 
     @property
-    def _order(self) -> Sequence[str]:
+    def _voter_order(self) -> Sequence[str]:
         """The voter URLs in the order to try them, unresponsive ones last."""
         return sorted(self.urls, key=self.unresponsive.__contains__)
 

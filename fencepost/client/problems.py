@@ -32,7 +32,16 @@ def cluster_problems(status: StatusForm) -> Iterator[HealthProblem]:
         )
     if status.trouble:
         yield HealthProblem("not_ready", f"{status.node} is not ready: {status.trouble}")
-    for check in (_rejected_disks, _unreachable_voters, _certificates, _clocks, _disk_space, _workers, _pools, _tasks):
+    for check in (
+        _rejected_disks,
+        _unreachable_voters,
+        _certificate_problems,
+        _clock_problems,
+        _disk_space_problems,
+        _worker_problems,
+        _pool_problems,
+        _task_problems,
+    ):
         yield from check(status)
     if status.overloaded:
         names = abbreviate([f"{name} (since {since})" for name, since in status.overloaded.items()])
@@ -104,7 +113,7 @@ def _unreachable_voters(status: StatusForm) -> Iterator[HealthProblem]:
     yield HealthProblem("voter_unreachable", f"Voter unreachable: {names}.{impact} {fix}")
 
 
-def _certificates(status: StatusForm) -> Iterator[HealthProblem]:
+def _certificate_problems(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield a problem for each certificate that has expired or expires soon."""
     for holder, days in status.certificates.items():
         if days >= health.CERTIFICATE_WARNING_DAYS:
@@ -117,7 +126,7 @@ def _certificates(status: StatusForm) -> Iterator[HealthProblem]:
         yield HealthProblem("certificate", message)
 
 
-def _clocks(status: StatusForm) -> Iterator[HealthProblem]:
+def _clock_problems(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield a problem if scheduling is paused because the clocks jumped or are behind."""
     if status.clock == "clock_stepped":
         yield HealthProblem(
@@ -133,7 +142,7 @@ def _clocks(status: StatusForm) -> Iterator[HealthProblem]:
         )
 
 
-def _disk_space(status: StatusForm) -> Iterator[HealthProblem]:
+def _disk_space_problems(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield a problem for voters with full disks and another for those with nearly full disks, if any."""
     if full := ", ".join(voter.name for voter in status.voters if voter.disk_full):
         yield HealthProblem(
@@ -144,7 +153,7 @@ def _disk_space(status: StatusForm) -> Iterator[HealthProblem]:
         yield HealthProblem("disk_low", f"Disk nearly full: {low}.{impact if health.disks_block_work(status) else ''}")
 
 
-def _workers(status: StatusForm) -> Iterator[HealthProblem]:
+def _worker_problems(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield problems if there are no workers, or some are out of contact, refused or without capacity."""
     if status.workers == []:
         yield HealthProblem("no_workers", f"No workers are connected, so no job can run.{_unseen_hint(status)}")
@@ -168,7 +177,7 @@ def _workers(status: StatusForm) -> Iterator[HealthProblem]:
             )
 
 
-def _pools(status: StatusForm) -> Iterator[HealthProblem]:
+def _pool_problems(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield problems for pools that a worker's credential denies, and for pools whose runs cannot start."""
     denied = set[str]()
     for name, instances in health.workers_by_credential(status).items():
@@ -188,7 +197,7 @@ def _pools(status: StatusForm) -> Iterator[HealthProblem]:
         yield HealthProblem("pool_stalled", f"Runs are waiting, but {problem}.{fix}")
 
 
-def _tasks(status: StatusForm) -> Iterator[HealthProblem]:
+def _task_problems(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield problems for schedules whose task no worker can call, summarizing those beyond `MAX_LISTED`."""
     schedules = status.uncalled or []
     for schedule in schedules[:MAX_LISTED]:

@@ -30,7 +30,7 @@ def init_cluster(arguments: Namespace) -> Exit:
         voters=arguments.voters,
         workers=arguments.workers,
         base_port=arguments.base_port,
-        hosts=_hosts(arguments),
+        hosts=_parse_hosts(arguments),
         tls_from_ms=time.time_ns() // 1_000_000 if arguments.host else None,
         name=display_name(arguments.folder.absolute().name),
     )
@@ -43,7 +43,7 @@ def init_cluster(arguments: Namespace) -> Exit:
     )
 
 
-def _hosts(arguments: Namespace) -> dict[str, str]:
+def _parse_hosts(arguments: Namespace) -> dict[str, str]:
     """Return the --host addresses by voter; raise `Mistake` for an unknown or repeated voter."""
     known = {f"node{i}" for i in range(1, arguments.voters + 1)}
     hosts: dict[str, str] = {}
@@ -114,10 +114,10 @@ def restore_cluster(arguments: Namespace) -> Exit:
 def grow_cluster(arguments: Namespace) -> Exit:
     """Convert a stopped single voter into three, and print the next steps."""
     from fencepost.admin import grow  # noqa: PLC0415 - keeps other commands fast
-    from fencepost.process.one_machine import is_free  # noqa: PLC0415 - the same
+    from fencepost.process.one_machine import is_port_free  # noqa: PLC0415 - the same
 
-    here = grow.Host(time.time_ns() // 1_000_000, secrets.token_hex, is_free)
-    next_steps = grow.grow(arguments.folder, arguments.host, here)
+    host = grow.Host(time.time_ns() // 1_000_000, secrets.token_hex, is_port_free)
+    next_steps = grow.grow(arguments.folder, arguments.host, host)
     return report_done(next_steps, f"{arguments.folder} has three voters now")
 
 
@@ -138,8 +138,8 @@ def run_doctor(arguments: Namespace) -> Exit:
 
     config = os.environ.get("FENCEPOST_CONFIG")
     installed = [each for each in ETC if any(each.glob("*.toml"))] or [*ETC[:1]]
-    named = arguments.config or ([Path(config).parent] if config else installed)
-    findings = evaluate(collect_facts(named, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)))
+    paths = arguments.config or ([Path(config).parent] if config else installed)
+    findings = evaluate(collect_facts(paths, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)))
     write_stdout(
         as_json([asdict(each) for each in findings]) if arguments.json else render_page(as_page(findings), False)  # noqa: FBT003 -- signature of `Render`
     )

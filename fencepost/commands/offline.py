@@ -64,8 +64,8 @@ def import_jobs(arguments: Namespace) -> Exit:
     if arguments.into is not None:
         files.write_into(arguments.into, written.files)
     elif len(written.files) > 1:
-        most = f"{written.active} schedules exceed the limits of one `fencepost apply`"
-        raise Mistake(f"{arguments.file}: {most}; --into DIR writes {len(written.files)} files to a new directory")
+        problem = f"{written.active} schedules exceed the limits of one `fencepost apply`"
+        raise Mistake(f"{arguments.file}: {problem}; --into DIR writes {len(written.files)} files to a new directory")
     else:
         if isinstance(sys.stdout, io.TextIOWrapper):
             sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # TOML is UTF-8 in any locale

@@ -13,9 +13,9 @@ from urllib.parse import urlsplit
 from fencepost.cli.job_output import redirected_streams
 from fencepost.cli.shell import Shell
 from fencepost.client.sync import Client, RetryPolicy, http_client
-from fencepost.commands.stdio import ask, is_terminal, render_page, warn, write_line, write_stdout
+from fencepost.commands.stdio import ask_yes_no, is_terminal, render_page, warn, write_line, write_stdout
 from fencepost.config.client_file import ClientConfig, load_client
-from fencepost.config.files import recovery_beside
+from fencepost.config.files import sibling_recovery_config
 from fencepost.config.layout import FOLDER, LOOPBACK
 from fencepost.errors import Exit, Mistake
 
@@ -26,21 +26,21 @@ ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
 def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
     """Run an API command with this process's streams, clock and configuration."""
     shell = Shell(
-        connect=cache(lambda: _client(find_config(arguments, environ))),
+        connect=cache(lambda: _client_from_config(find_config(arguments, environ))),
         write=lambda text, _: write_stdout(text),
         write_error=lambda text: write_line(text, sys.stderr),
         warn=warn,
         deprecated=warn,
         now_ms=lambda: time.time_ns() // 1_000_000,
         render=render_page,
-        confirm=ask if is_terminal() else None,
+        confirm=ask_yes_no if is_terminal() else None,
         sleep=time.sleep,
         streams=True,
         pipes=redirected_streams,
-        recovery=lambda: recovery_beside(find_config(arguments, environ)),
+        recovery=lambda: sibling_recovery_config(find_config(arguments, environ)),
     )
-    done: Exit = arguments.do(arguments, shell)
-    return done
+    exit_code: Exit = arguments.do(arguments, shell)
+    return exit_code
 
 
 def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
@@ -57,8 +57,8 @@ def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
         installed = ETC[0] / found.name
         if os.access(installed, os.R_OK):  # normally only for root
             return installed
-        there = _suggest_config() or "DIR/operator.toml"
-        raise Mistake(f"no configuration: give --config {there}, or set FENCEPOST_CONFIG to it")
+        suggested = _suggest_config() or "DIR/operator.toml"
+        raise Mistake(f"no configuration: give --config {suggested}, or set FENCEPOST_CONFIG to it")
     if found.stat().st_uid != os.geteuid() or not _is_loopback_only(load_client(found)):
         raise Mistake(f"{found} is another user's, or names another machine; if you trust it, pass --config {found}")
     return found
@@ -76,7 +76,7 @@ def _is_loopback_only(config: ClientConfig) -> bool:
     return all(urlsplit(url).hostname == LOOPBACK for url in config.management_urls)
 
 
-def _client(path: Path) -> Client:
+def _client_from_config(path: Path) -> Client:
     """Return a retrying HTTP client for the configuration file at `path`."""
     config = load_client(path)
     return http_client(config, RetryPolicy(mono_s=time.monotonic, pause=time.sleep), config.tls)

@@ -29,7 +29,7 @@ def is_terminal() -> bool:
     return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout))
 
 
-def ask(question: str) -> bool:
+def ask_yes_no(question: str) -> bool:
     """Ask a yes/no question; the default is no."""
     write_stdout(question)
     return sys.stdin.readline().strip().lower() in {"y", "yes"}

@@ -46,16 +46,16 @@ def parse_base_url(text: str) -> str:
     Raises:
         BadAddress: not http or https, no host, a user name, a path, a query, or a port out of range.
     """
-    wrong = BadAddress('expected http:// or https://, a host and a port, such as "http://127.0.0.1:7101"')
+    invalid = BadAddress('expected http:// or https://, a host and a port, such as "http://127.0.0.1:7101"')
     if not text.isprintable() or " " in text:  # urlsplit silently drops some of these
-        raise wrong
+        raise invalid
     try:
         parts = urlsplit(text)
         bare = parts.scheme in {"http", "https"} and parts.path in {"", "/"} and not parts.query + parts.fragment
         if not bare or parts.hostname is None or "@" in parts.netloc or not is_host(parts.hostname) or parts.port == 0:
-            raise wrong
+            raise invalid
     except ValueError:  # from urlsplit (unbalanced brackets), from .port (out of range), or our own
-        raise wrong from None
+        raise invalid from None
     return f"{parts.scheme}://{parts.netloc}"
 
 

@@ -70,13 +70,15 @@ def load_console(path: Path) -> ConsoleConfig:
     form = file.convert(_ConsoleForm)
     for key, text in (("cluster", form.cluster), ("stage", "-" if form.stage is None else form.stage)):
         if not text.strip() or len(text) > MAX_DISPLAY_CHARS or not text.isprintable():
-            raise file.mistake((key,), f"{key} = {quoted(text)} is not one line of 1 to {MAX_DISPLAY_CHARS} characters")
+            raise file.error_at(
+                (key,), f"{key} = {quoted(text)} is not one line of 1 to {MAX_DISPLAY_CHARS} characters"
+            )
     try:
         listen = parse_listen_address(form.listen)
-    except BadAddress as fault:
-        raise file.mistake(("listen",), f"listen: {fault}") from None
+    except BadAddress as error:
+        raise file.error_at(("listen",), f"listen: {error}") from None
     if not is_loopback(listen.host) and form.tls is None:
-        raise file.mistake(
+        raise file.error_at(
             ("listen",),
             "credentials would cross the network in clear text: add tls = { certificate = …, key = … },"
             ' or listen on 127.0.0.1 behind a reverse proxy and set its URL: url = "https://…"',
@@ -97,17 +99,17 @@ def load_console(path: Path) -> ConsoleConfig:
 
 def _public_host(file: TomlFile, url: str) -> str:
     """Validate the console's public HTTPS URL and return its host and port as in a Host header."""
-    wrong = file.mistake(
+    invalid = file.error_at(
         ("url",), f'url = {quoted(url)} is invalid; expected an HTTPS URL such as "https://jobs.example.org/fencepost/"'
     )
     try:
         parts = urlsplit(url)
         port = parts.port
     except ValueError:
-        raise wrong from None
-    right = parts.scheme == "https" and "@" not in parts.netloc and not parts.query + parts.fragment
-    if not right or parts.hostname is None or not is_host(parts.hostname) or not _PATH.fullmatch(parts.path):
-        raise wrong
+        raise invalid from None
+    is_valid = parts.scheme == "https" and "@" not in parts.netloc and not parts.query + parts.fragment
+    if not is_valid or parts.hostname is None or not is_host(parts.hostname) or not _PATH.fullmatch(parts.path):
+        raise invalid
     return parts.netloc.lower().removesuffix(f":{443 if port == 443 else ''}")  # noqa: PLR2004 -- the port of https
 
 
@@ -119,8 +121,8 @@ def _load_tls_context(file: TomlFile, form: _TlsForm) -> ssl.SSLContext:
     )
     try:
         context.load_cert_chain(certificate, key)
-    except OSError as fault:  # includes SSLError
-        raise file.mistake(
-            ("tls",), f"{certificate} and {key} are not a valid certificate and key: {fault.strerror or fault}"
+    except OSError as error:  # includes SSLError
+        raise file.error_at(
+            ("tls",), f"{certificate} and {key} are not a valid certificate and key: {error.strerror or error}"
         ) from None
     return context

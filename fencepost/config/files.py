@@ -210,7 +210,7 @@ def load_node(path: Path) -> NodeConfig:
     _check_name(file, ("name",), form.name)
     _check_cluster_id(file, form.cluster_id)
     if form.name not in form.voters:
-        raise file.mistake(
+        raise file.error_at(
             ("name",), f"name = {quoted(form.name)} is not listed in [voters]: {', '.join(sorted(form.voters))}"
         )
     for name in form.voters:
@@ -220,15 +220,15 @@ def load_node(path: Path) -> NodeConfig:
     _check_unique_principals(file, form, cluster_tokens, principals)
     raft = parse_timing(file, form.timing, RaftTiming, RunnerTiming)
     if not raft.heartbeat_s < raft.raft_min_s < raft.raft_max_s:
-        raise file.mistake(("timing",), "[timing] must satisfy heartbeat_s < raft_min_s < raft_max_s")
+        raise file.error_at(("timing",), "[timing] must satisfy heartbeat_s < raft_min_s < raft_max_s")
     listen = _parse_listen(file, form.listen)
     voters = {name: parse_url(file, ("voters", name), url) for name, url in form.voters.items()}
     admission_urls = parse_urls(file, ("admission", "urls"), form.admission.urls)
     if form.log_url is not None:
         try:
             check_log_url(form.log_url)
-        except ValueError as fault:
-            raise file.mistake(("log_url",), f"invalid log_url: {fault}") from None
+        except ValueError as error:
+            raise file.error_at(("log_url",), f"invalid log_url: {error}") from None
     return NodeConfig(
         name=form.name,
         cluster_id=form.cluster_id,
@@ -240,7 +240,7 @@ def load_node(path: Path) -> NodeConfig:
         principals=tuple((principal, token) for principal, tokens in principals for token in tokens),
         raft=raft,
         timing=parse_timing(file, form.timing, RunnerTiming, RaftTiming),
-        tls=_node_tls(file, form, listen, voters, admission_urls),
+        tls=_load_node_tls(file, form, listen, voters, admission_urls),
         log_url=form.log_url,
     )
 
@@ -251,21 +251,21 @@ def load_worker(path: Path) -> WorkerConfig:
     form = file.convert(_WorkerForm)
     _check_name(file, ("name",), form.name)
     if not form.pools:
-        raise file.mistake(("pools",), 'pools is empty; name at least one, such as ["default"]')
+        raise file.error_at(("pools",), 'pools is empty; name at least one, such as ["default"]')
     if len(form.pools) > MAX_POOLS:
-        raise file.mistake(("pools",), f"pools has {len(form.pools)} entries; a worker serves at most {MAX_POOLS}")
+        raise file.error_at(("pools",), f"pools has {len(form.pools)} entries; a worker serves at most {MAX_POOLS}")
     for i, pool in enumerate(form.pools):
         _check_name(file, ("pools", i), pool)
     serves = served_kinds(file, form.serves, form.kubernetes)
     places = parse_slots(file, form.slots, form.pools, serves)
     timing = parse_timing(file, form.timing, WorkerTiming)
     if timing.poll_wait_s > MAX_POLL_S:
-        raise file.mistake(("timing", "poll_wait_s"), f"timing.poll_wait_s must be at most {MAX_POLL_S:g}")
+        raise file.error_at(("timing", "poll_wait_s"), f"timing.poll_wait_s must be at most {MAX_POLL_S:g}")
     if timing.grant_expiry_s > GRANT_EXPIRY_S:
         message = (
             f"timing.grant_expiry_s must be at most {GRANT_EXPIRY_S:g}: voters then treat an unused permit as expired"
         )
-        raise file.mistake(("timing", "grant_expiry_s"), message)
+        raise file.error_at(("timing", "grant_expiry_s"), message)
     credential = resolve_path(file, ("credential",), form.credential)
     urls = parse_urls(file, ("admission_urls",), form.admission_urls)
     return WorkerConfig(
@@ -285,17 +285,17 @@ def load_worker(path: Path) -> WorkerConfig:
         networks=tuple(_parse_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),
         proxy=None if form.proxy is None else load_proxy(file, form.proxy),
         kubernetes=None if form.kubernetes is None else load_kubernetes(file, form.kubernetes),
-        tls=_worker_tls(file, form, urls),
+        tls=_load_worker_tls(file, form, urls),
     )
 
 
-def recovery_beside(path: Path) -> str | None:
+def sibling_recovery_config(path: Path) -> str | None:
     """Return the shell-quoted absolute path of the recovery.toml next to `path`; None if there is none."""
     found = path.absolute().with_name("recovery.toml")
     return shlex.quote(str(found)) if found.exists() else None
 
 
-def _node_tls(
+def _load_node_tls(
     file: TomlFile, form: _NodeForm, listen: Listen, voters: Mapping[str, str], admission_urls: tuple[str, ...]
 ) -> NodeTls | None:
     """Load a voter's TLS files, if any. Raises Mistake if a listener would be exposed without encryption."""
@@ -319,32 +319,32 @@ def _node_tls(
     )
 
 
-def _worker_tls(file: TomlFile, form: _WorkerForm, urls: tuple[str, ...]) -> WorkerTls | None:
+def _load_worker_tls(file: TomlFile, form: _WorkerForm, urls: tuple[str, ...]) -> WorkerTls | None:
     """Read the CA file and return the worker's TLS settings, if any. With TLS, all URLs must be HTTPS."""
     if form.tls is None:
         return None
     require_https(file, {("admission_urls", i): url for i, url in enumerate(urls)})
-    own = form.tls.certificate
+    certificate = form.tls.certificate
     return WorkerTls(
         ca=read_pem(resolve_path(file, ("tls", "ca"), form.tls.ca)),
-        certificate=None if own is None else resolve_path(file, ("tls", "certificate"), own),
+        certificate=None if certificate is None else resolve_path(file, ("tls", "certificate"), certificate),
     )
 
 
 def _check_name(file: TomlFile, keys: Keys, name: str) -> None:
     """Raise Mistake, pointing at the line of `keys`, unless `name` matches `NAME`."""
     if NAME.fullmatch(name) is None:
-        raise file.mistake(keys, f"{quoted(name)} is not a valid name: {NAME_FORM}")
+        raise file.error_at(keys, f"{quoted(name)} is not a valid name: {NAME_FORM}")
 
 
 def _check_cluster_id(file: TomlFile, text: str) -> None:
     """Raise a configuration error unless `text` is a UUID in canonical lower-case form."""
     try:
-        right = str(uuid.UUID(text)) == text
+        is_valid = str(uuid.UUID(text)) == text
     except ValueError:
-        right = False
-    if not right:
-        raise file.mistake(("cluster_id",), f"cluster_id = {quoted(text)} is not a UUID in lower case")
+        is_valid = False
+    if not is_valid:
+        raise file.error_at(("cluster_id",), f"cluster_id = {quoted(text)} is not a UUID in lower case")
 
 
 def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
@@ -353,7 +353,7 @@ def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
         return ip_network(text)
     except ValueError:
         message = f"{quoted(text)} is not a valid network; examples: 10.0.0.0/8, 192.0.2.7 or fd00::/8"
-        raise file.mistake(keys, message) from None
+        raise file.error_at(keys, message) from None
 
 
 def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
@@ -364,25 +364,25 @@ def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
         "management": form.management,
         "probes": form.probes,
     }
-    found = {}
+    addresses = {}
     for name, text in texts.items():
         if text is None:
             continue
         try:
-            found[name] = parse_listen_address(text)
-        except BadAddress as fault:
-            raise file.mistake(("listen", name), f"listen.{name}: {fault}") from None
-    if not is_loopback(found["management"].host):
-        raise file.mistake(
+            addresses[name] = parse_listen_address(text)
+        except BadAddress as error:
+            raise file.error_at(("listen", name), f"listen.{name}: {error}") from None
+    if not is_loopback(addresses["management"].host):
+        raise file.error_at(
             ("listen", "management"),
             "listen.management must be a loopback address; use a reverse proxy for remote access",
         )
     for i, host in enumerate(form.hosts):
         if not is_host(host):
-            raise file.mistake(
+            raise file.error_at(
                 ("listen", "hosts", i), f'{quoted(host)} is not a valid host name; example: "jobs.example.org"'
             )
-    return Listen(**found, hosts=frozenset(each.lower() for each in form.hosts))
+    return Listen(**addresses, hosts=frozenset(each.lower() for each in form.hosts))
 
 
 def _load_principal(file: TomlFile, index: int, form: _PrincipalForm) -> tuple[Principal, tuple[bytes, ...]]:
@@ -390,7 +390,7 @@ def _load_principal(file: TomlFile, index: int, form: _PrincipalForm) -> tuple[P
     at: Keys = ("principal", index)
     _check_name(file, (*at, "name"), form.name)
     if form.pools is not None and form.role != "worker":
-        raise file.mistake((*at, "pools"), f"principal {form.name}: only a worker has pools")
+        raise file.error_at((*at, "pools"), f"principal {form.name}: only a worker has pools")
     for key, names in (("namespaces", form.namespaces), ("pools", form.pools)):
         for i, name in enumerate(names or ()):
             _check_name(file, (*at, key, i), name)
@@ -415,7 +415,7 @@ def _check_unique_principals(
     holders = {hashlib.sha256(token).digest(): "the cluster" for token in cluster_tokens}
     for i, (principal, tokens) in enumerate(principals):
         if principal.name in names:
-            raise file.mistake(("principal", i, "name"), f"two principals are named {principal.name}; rename one")
+            raise file.error_at(("principal", i, "name"), f"two principals are named {principal.name}; rename one")
         names.add(principal.name)
         for token in tokens:
             holder = holders.setdefault(hashlib.sha256(token).digest(), principal.name)
@@ -423,4 +423,4 @@ def _check_unique_principals(
                 message = (
                     f"the credential of {principal.name} ({quoted(form.principal[i].file)}) equals that of {holder}"
                 )
-                raise file.mistake(("principal", i, "file"), f"{message}; generate a new one")
+                raise file.error_at(("principal", i, "file"), f"{message}; generate a new one")

@@ -9,7 +9,7 @@ import msgspec
 from fencepost.errors import Mistake
 from fencepost.models.common import Name
 
-BEGINS: Final = "fencepost-invitation-"
+PREFIX: Final = "fencepost-invitation-"
 MAX_CHARS: Final = 1 << 16
 """Maximum length of an encoded invitation."""
 
@@ -39,7 +39,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
 
     def line(self) -> str:
         """Encode the invitation as one word; the inverse of `read`."""
-        return BEGINS + base64.urlsafe_b64encode(msgspec.msgpack.encode(self)).decode("ascii").rstrip("=")
+        return PREFIX + base64.urlsafe_b64encode(msgspec.msgpack.encode(self)).decode("ascii").rstrip("=")
 
     @classmethod
     def read(cls, text: str) -> Self:
@@ -49,9 +49,9 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
             Mistake: the text is invalid. The message never includes it.
         """
         word = "".join(text.split())
-        if not word.startswith(BEGINS):
-            raise Mistake(f"invalid invitation; it must begin with {BEGINS}, as `fencepost worker add` printed it")
-        packed = word.removeprefix(BEGINS)
+        if not word.startswith(PREFIX):
+            raise Mistake(f"invalid invitation; it must begin with {PREFIX}, as `fencepost worker add` printed it")
+        packed = word.removeprefix(PREFIX)
         try:
             return msgspec.msgpack.decode(base64.urlsafe_b64decode(packed + "=" * (-len(packed) % 4)), type=cls)
         except (binascii.Error, ValueError, RecursionError, msgspec.MsgspecError):

@@ -29,23 +29,23 @@ def served_kinds(file: TomlFile, serves: Sequence[Kind] | None, form: Kubernetes
         return None if form is None else (*KINDS, "pod")
     if not serves:
         kinds = '"command", "webhook", "task", "remote" and "pod"'
-        raise file.mistake(("serves",), f"serves is empty; name some of {kinds}, or leave it out")
+        raise file.error_at(("serves",), f"serves is empty; name some of {kinds}, or leave it out")
     if "pod" in serves and form is None:
-        raise file.mistake(("serves",), 'serves lists "pod", which needs a [kubernetes] table')
+        raise file.error_at(("serves",), 'serves lists "pod", which needs a [kubernetes] table')
     return tuple(serves)
 
 
 def load_kubernetes(file: TomlFile, form: KubernetesForm) -> KubernetesSettings:
     """Validate the table and resolve its paths, without reading any credentials. Raises Mistake."""
     if form.in_cluster == (form.kubeconfig is not None):
-        raise file.mistake(
+        raise file.error_at(
             ("kubernetes",), '[kubernetes] needs exactly one of in_cluster = true and kubeconfig = "PATH"'
         )
     unused, mode = ("context", "kubeconfig") if form.in_cluster else ("service_account_dir", "in_cluster")
     if getattr(form, unused) is not None:
-        raise file.mistake(("kubernetes", unused), f"kubernetes.{unused} applies only with {mode}")
+        raise file.error_at(("kubernetes", unused), f"kubernetes.{unused} applies only with {mode}")
     if not form.allow:
-        raise file.mistake(("kubernetes", "allow"), "kubernetes.allow is empty; add a [[kubernetes.allow]] entry")
+        raise file.error_at(("kubernetes", "allow"), "kubernetes.allow is empty; add a [[kubernetes.allow]] entry")
     for index, rule in enumerate(form.allow):
         _check_rule(file, index, rule)
     folder = file.path.absolute().parent
@@ -61,7 +61,7 @@ def _check_rule(file: TomlFile, index: int, rule: AllowRule) -> None:
     """Raise Mistake if an allow rule has an invalid name or no service account."""
     keys = ("kubernetes", "allow", index)
     if not rule.service_accounts:
-        raise file.mistake((*keys, "service_accounts"), 'service_accounts is empty; name one, such as ["default"]')
+        raise file.error_at((*keys, "service_accounts"), 'service_accounts is empty; name one, such as ["default"]')
     names = [("kubernetes_namespace", rule.kubernetes_namespace, NAMESPACE_NAME)]
     names += [("service_accounts", account, ACCOUNT_NAME) for account in rule.service_accounts]
     if rule.namespace != ANY_NAMESPACE:
@@ -71,4 +71,4 @@ def _check_rule(file: TomlFile, index: int, rule: AllowRule) -> None:
             problem = (
                 f"kubernetes.allow: invalid name {quoted(name)} in {key}; use lowercase letters, digits and hyphens"
             )
-            raise file.mistake((*keys, key), problem)
+            raise file.error_at((*keys, key), problem)

@@ -10,17 +10,17 @@ MAX_QUOTED_CHARS: Final = 80
 def suggestion(word: str, choices: Iterable[str]) -> str:
     """Return "did you mean …?" with the closest valid word, or a list of the valid words if none is close."""
     known = sorted(choices)
-    by_letters = {_letters(each): each for each in known}
-    close = difflib.get_close_matches(_letters(word), by_letters, n=1, cutoff=0.65)
-    return f"did you mean {quoted(by_letters[close[0]])}?" if close else f"expected one of: {', '.join(known)}"
+    by_normalized = {_normalize(each): each for each in known}
+    close = difflib.get_close_matches(_normalize(word), by_normalized, n=1, cutoff=0.65)
+    return f"did you mean {quoted(by_normalized[close[0]])}?" if close else f"expected one of: {', '.join(known)}"
 
 
-def _letters(word: str) -> str:
+def _normalize(word: str) -> str:
     """Drop case and leading dashes, which would make `--env` resemble `--key`."""
     return word[:MAX_QUOTED_CHARS].lstrip("-").lower()
 
 
 def quoted(word: str) -> str:
     """Quote untrusted text for a message: truncated, and with unprintable characters replaced."""
-    shown = "".join(each if each.isprintable() else "\N{REPLACEMENT CHARACTER}" for each in word[:MAX_QUOTED_CHARS])
-    return f'"{shown}"' if len(word) <= MAX_QUOTED_CHARS else f'"{shown}…"'
+    safe = "".join(each if each.isprintable() else "\N{REPLACEMENT CHARACTER}" for each in word[:MAX_QUOTED_CHARS])
+    return f'"{safe}"' if len(word) <= MAX_QUOTED_CHARS else f'"{safe}…"'

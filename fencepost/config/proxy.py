@@ -29,33 +29,33 @@ def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
     """Validate the table and read its credential. Raises Mistake."""
     try:
         url = split_url(form.url)
-    except Unsendable as fault:
-        raise file.mistake(("proxy", "url"), f"proxy.url: {fault}") from None
+    except Unsendable as error:
+        raise file.error_at(("proxy", "url"), f"proxy.url: {error}") from None
     if url.userinfo is not None or url.target not in {"", "/"}:
         problem = "proxy.url must be http://HOST:PORT; put USER:PASSWORD in the file named by proxy.credential"
-        raise file.mistake(("proxy", "url"), problem)
-    userinfo = "" if form.credential is None else _userinfo(file, file.path.parent / form.credential)
+        raise file.error_at(("proxy", "url"), problem)
+    userinfo = "" if form.credential is None else _read_userinfo(file, file.path.parent / form.credential)
     return Proxy(
         f"{url.scheme}://{userinfo}{url.authority}",
-        hosts=tuple(_pattern(file, "hosts", i, text) for i, text in enumerate(form.hosts)),
-        bypass=tuple(_pattern(file, "bypass", i, text) for i, text in enumerate(form.bypass)),
+        hosts=tuple(_parse_host_pattern(file, "hosts", i, text) for i, text in enumerate(form.hosts)),
+        bypass=tuple(_parse_host_pattern(file, "bypass", i, text) for i, text in enumerate(form.bypass)),
     )
 
 
-def _userinfo(file: TomlFile, path: Path) -> str:
+def _read_userinfo(file: TomlFile, path: Path) -> str:
     """Read a private file and return its `USER:PASSWORD@`, percent-encoded for a URL. Raises Mistake."""
     try:
         text = read_secret(path).removeprefix("\ufeff").strip()
-    except (Refused, ValueError) as fault:
-        raise file.mistake(("proxy", "credential"), f"proxy.credential: {fault}") from None
+    except (Refused, ValueError) as error:
+        raise file.error_at(("proxy", "credential"), f"proxy.credential: {error}") from None
     if re.fullmatch(r"[!-~]+:[ -~]*", text) is None:
         problem = f"proxy.credential: {path} must contain one line, USER:PASSWORD, in ASCII"
-        raise file.mistake(("proxy", "credential"), problem)
+        raise file.error_at(("proxy", "credential"), problem)
     user, _, password = text.partition(":")
     return f"{quote(user, safe='')}:{quote(password, safe='')}@"
 
 
-def _pattern(file: TomlFile, key: str, index: int, text: str) -> str:
+def _parse_host_pattern(file: TomlFile, key: str, index: int, text: str) -> str:
     """Validate and normalize an entry of `proxy.KEY`: a host name, `*.DOMAIN`, or for `bypass` an IP address."""
     with suppress(ValueError):
         if key == "bypass":
@@ -65,4 +65,4 @@ def _pattern(file: TomlFile, key: str, index: int, text: str) -> str:
     if HOSTNAME.fullmatch(pattern.removeprefix("*.")) and pattern.rpartition(".")[2][:1].isalpha():
         return pattern
     problem = f'proxy.{key}: invalid host name {quoted(text)}; expected "api.example.com" or "*.example.com"'
-    raise file.mistake(("proxy", key, index), problem)
+    raise file.error_at(("proxy", key, index), problem)

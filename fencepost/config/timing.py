@@ -34,16 +34,16 @@ def parse_timing(
     for key, value in seconds.items():
         current = deprecated.TIMING_KEYS.get(key, key)
         if current != key and current in configured:
-            raise file.mistake(("timing", key), f"timing.{key} is the deprecated name of {current}; remove it")
+            raise file.error_at(("timing", key), f"timing.{key} is the deprecated name of {current}; remove it")
         if current not in valid:
-            raise file.mistake(("timing", key), f"unknown key {quoted(key)} in [timing]; {suggestion(key, valid)}")
+            raise file.error_at(("timing", key), f"unknown key {quoted(key)} in [timing]; {suggestion(key, valid)}")
         if not (math.isfinite(value) and 0 < value <= MAX_DURATION_S):
-            raise file.mistake(
+            raise file.error_at(
                 ("timing", key), f"timing.{key} must be a number of seconds, more than 0, at most {MAX_DURATION_S:.0f}"
             )
-    mine = {each.name for each in dataclasses.fields(record)}
+    own_fields = {each.name for each in dataclasses.fields(record)}
     renamed = {deprecated.TIMING_KEYS.get(key, key): value for key, value in seconds.items()}
-    return record(**{key: value for key, value in renamed.items() if key in mine})
+    return record(**{key: value for key, value in renamed.items() if key in own_fields})
 
 
 def _to_seconds(file: TomlFile, key: str, value: float | str) -> float:
@@ -51,4 +51,4 @@ def _to_seconds(file: TomlFile, key: str, value: float | str) -> float:
     try:
         return parse_duration_ms(value) / 1000 if isinstance(value, str) else value
     except BadDuration as error:
-        raise file.mistake(("timing", key), f"{quoted(key)} in [timing]: {error}") from error
+        raise file.error_at(("timing", key), f"{quoted(key)} in [timing]: {error}") from error

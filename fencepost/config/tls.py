@@ -76,8 +76,8 @@ def read_pem(path: Path, *, secret: bool = False) -> bytes:
         with os.fdopen(os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0)), "rb") as file:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
             content = file.read(MAX_PEM_BYTES)
-    except OSError as fault:
-        raise Unfit(f"{path} cannot be read ({fault.strerror}); copy it from where `fencepost init` ran") from None
+    except OSError as error:
+        raise Unfit(f"{path} cannot be read ({error.strerror}); copy it from where `fencepost init` ran") from None
     if secret and mode & _OTHERS:
         raise Unfit(f"{path} is open to other users (mode {mode:04o}); run: chmod 600 {path}")
     return content
@@ -87,14 +87,14 @@ def require_https(file: TomlFile, urls: Mapping[Keys, str]) -> None:
     """Raise Mistake unless every URL uses HTTPS, as `[tls]` requires."""
     for keys, url in urls.items():
         if not url.startswith("https://"):
-            raise file.mistake(keys, f"{quoted(url)}: with [tls] it must begin with https://")
+            raise file.error_at(keys, f"{quoted(url)}: with [tls] it must begin with https://")
 
 
 def require_dns_names(file: TomlFile, voters: Mapping[str, str]) -> None:
     """Raise Mistake unless every voter name can serve as a DNS name in a certificate."""
     for name in voters:
         if not all(0 < len(label) <= MAX_LABEL_CHARS for label in name.split(".")):
-            raise file.mistake(
+            raise file.error_at(
                 ("voters", name),
                 f"with [tls] a voter's name must be a host name, with labels of 1 to {MAX_LABEL_CHARS} characters",
             )
@@ -103,7 +103,7 @@ def require_dns_names(file: TomlFile, voters: Mapping[str, str]) -> None:
 def require_encryption(file: TomlFile, name: str, host: str, insecure_network: InsecureNetwork | None) -> None:
     """Raise Mistake if a plain HTTP listener is not on loopback, unless `insecure_network` is set."""
     if not is_loopback(host) and insecure_network is None:
-        raise file.mistake(
+        raise file.error_at(
             ("listen", name),
             f"listen.{name} would be exposed to the network in clear text; "
             "`fencepost init --host …` makes a cluster with TLS, and docs/how-to/tls.md shows how to add [tls] to this one. "

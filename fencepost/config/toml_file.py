@@ -102,10 +102,10 @@ class TomlFile:
         if missing:
             *table, key = missing[0]
             where = f" below [{'.'.join(table)}]" if table else ""
-            raise self.mistake(missing[0], f"cannot update this key; write `{key} = …` on a line of its own{where}")
+            raise self.error_at(missing[0], f"cannot update this key; write `{key} = …` on a line of its own{where}")
         return text
 
-    def mistake(self, keys: Keys, message: str) -> TomlError:
+    def error_at(self, keys: Keys, message: str) -> TomlError:
         """Return an error that points at the line of a key path."""
         return TomlError(self.path, self.line_of(keys) if keys else None, message, keys)
 
@@ -129,4 +129,4 @@ class TomlFile:
             return msgspec.convert(self.table if value is None else value, struct)
         except msgspec.ValidationError as error:
             keys, message = (context or TypeContext(struct)).explain(str(error))
-            raise self.mistake(keys, label(keys) + message) from error
+            raise self.error_at(keys, label(keys) + message) from error

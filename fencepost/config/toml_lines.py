@@ -93,7 +93,7 @@ def _statements(text: str) -> Iterator[tuple[int, int, str]]:
     """Split at newlines outside strings and brackets; yield each statement's last line number, offset and text."""
     line, depth, start = 1, 0, 0
 
-    def cut(end: int) -> Iterator[tuple[int, int, str]]:
+    def statement_until(end: int) -> Iterator[tuple[int, int, str]]:
         """Yield the line, offset and text of the statement that ends at `end`, unless it is blank or a comment."""
         if (statement := text[start:end].strip()) and not statement.startswith("#"):
             yield line, text.index(statement, start), statement
@@ -104,10 +104,10 @@ def _statements(text: str) -> Iterator[tuple[int, int, str]]:
             line += token[0].count("\n")
             continue
         if depth == 0:
-            yield from cut(token.start())
+            yield from statement_until(token.start())
             start = token.end()
         line += token[0].count("\n")
-    yield from cut(len(text))
+    yield from statement_until(len(text))
 
 
 def _header_path(header: Any) -> list[str]:  # noqa: ANN401  # any TOML value

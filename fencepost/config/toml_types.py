@@ -61,7 +61,7 @@ class TypeContext:
             key = named["key"]
             if named["kind"] == "missing required":
                 return keys, f"{quoted(self.file_keys.get(key, key))} is missing"
-            advice = self._advise(key, (*within, "") if in_mapping else within)
+            advice = self._unknown_key_hint(key, (*within, "") if in_mapping else within)
             return keys if in_mapping else (*keys, key), f"unknown key {quoted(key)}; {advice}"
         last = next((key for key in reversed(keys) if isinstance(key, str)), "")
         expected = self._type_at(within)
@@ -92,7 +92,7 @@ class TypeContext:
             locations |= dict.fromkeys(self._keys_at(within[:depth]), location)
         return locations
 
-    def _advise(self, key: str, within: Keys) -> str:
+    def _unknown_key_hint(self, key: str, within: Keys) -> str:
         """Return a hint for an unknown key: a predefined one, the table it belongs in, or a similar key."""
         if not within and key in self.hints:
             return self.hints[key]

@@ -10,7 +10,7 @@ from fencepost.config.toml_lines import Keys
 def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:
     """Resolve a path value relative to the file's folder. `keys` locates the value for error messages."""
     if not text or "\0" in text:
-        raise file.mistake(keys, f"{keys[-1]} is not a path")
+        raise file.error_at(keys, f"{keys[-1]} is not a path")
     return file.path.parent / text
 
 
@@ -18,12 +18,12 @@ def parse_url(file: TomlFile, keys: Keys, text: str) -> str:
     """Return an HTTP(S) base URL without its trailing slash; raise Mistake, located at `keys`, if invalid."""
     try:
         return parse_base_url(text)
-    except BadAddress as fault:
-        raise file.mistake(keys, f"{'.'.join(str(key) for key in keys)}: {fault}") from None
+    except BadAddress as error:
+        raise file.error_at(keys, f"{'.'.join(str(key) for key in keys)}: {error}") from None
 
 
 def parse_urls(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
     """Validate a list of base URLs. Raises Mistake if it is empty or one is invalid."""
     if not texts:
-        raise file.mistake(keys, f"{keys[-1]} is empty; name at least one")
+        raise file.error_at(keys, f"{keys[-1]} is empty; name at least one")
     return tuple(parse_url(file, (*keys, i), text) for i, text in enumerate(texts))

@@ -32,39 +32,39 @@ def parse_slots(
     kinds: dict[str, int] = {
         kind: _check_slot_count(file, ("slots", kind), limit) for kind, limit in configured.items() if limit is not None
     }
-    taken = KINDS if serves is None else serves
+    served = KINDS if serves is None else serves
     for kind in kinds:
-        if kind not in taken:
-            raise file.mistake(("slots", kind), f'slots.{kind} has no effect, because serves does not list "{kind}"')
-    unlisted = [kind for kind in taken if kind not in kinds]
+        if kind not in served:
+            raise file.error_at(("slots", kind), f'slots.{kind} has no effect, because serves does not list "{kind}"')
+    unlisted = [kind for kind in served if kind not in kinds]
     if unlisted and slots.other is None:
-        raise file.mistake(
+        raise file.error_at(
             ("slots",),
             f"slots has no entry for {' and '.join(unlisted)}: add other = 8 for all unlisted kinds, or restrict"
             " this worker with serves",
         )
     other = 0 if slots.other is None else _check_slot_count(file, ("slots", "other"), slots.other)
-    places = Places(
+    limits = Places(
         other,
         kinds,
         {pool: _check_slot_count(file, ("slots", "pool", pool), limit) for pool, limit in slots.pool.items()},
     )
-    if places.in_all > MAX_PLACES:
-        raise file.mistake(("slots",), f"slots has {places.in_all} in total; {MAX_PLACES} is the maximum")
-    for pool, limit in places.pools.items():
+    if limits.in_all > MAX_PLACES:
+        raise file.error_at(("slots",), f"slots has {limits.in_all} in total; {MAX_PLACES} is the maximum")
+    for pool, limit in limits.pools.items():
         if pool not in pools:
-            raise file.mistake(
+            raise file.error_at(
                 ("slots", "pool", pool), f"slots.pool.{pool} has no effect, because pools does not list it"
             )
-        if limit > places.in_all:
-            message = f"slots.pool.{pool} = {limit}, but there are only {places.in_all} slots in total"
-            raise file.mistake(("slots", "pool", pool), message)
-    return places
+        if limit > limits.in_all:
+            message = f"slots.pool.{pool} = {limit}, but there are only {limits.in_all} slots in total"
+            raise file.error_at(("slots", "pool", pool), message)
+    return limits
 
 
 def _check_slot_count(file: TomlFile, keys: Keys, number: int) -> int:
     """Return `number`; raise a configuration error unless it is from 1 to MAX_PLACES."""
     if not 1 <= number <= MAX_PLACES:
         name = ".".join(map(str, keys))
-        raise file.mistake(keys, f"{name} = {number}; it must be from 1 to {MAX_PLACES}")
+        raise file.error_at(keys, f"{name} = {number}; it must be from 1 to {MAX_PLACES}")
     return number

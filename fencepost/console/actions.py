@@ -108,11 +108,11 @@ async def _load_matching_runs(ctx: PageContext, states: Sequence[str], *, with_d
     for state in [query["state"]] if query.get("state") in states else states:
         fetched = await ctx.fetch(api.runs(limit=MAX_BULK + 1).with_query(**query | {"state": state}))
         if fetched.value is None:
-            return _bulk("run_id", [], more=False, error=fetched.error)
+            return _bulk_dialog_data("run_id", [], more=False, error=fetched.error)
         runs = (row for row in fetched.rows if isinstance(row, RunForm))
         run_ids += [run.run_id for run in runs if with_deliveries or run.endpoint is None]
         more = more or fetched.next_page is not None
-    return _bulk("run_id", run_ids, more=more)
+    return _bulk_dialog_data("run_id", run_ids, more=more)
 
 
 async def _load_schedules(ctx: PageContext) -> DialogData:
@@ -120,10 +120,13 @@ async def _load_schedules(ctx: PageContext) -> DialogData:
     match, only = ctx.param("match"), ctx.param("only")
     fetched = await ctx.fetch(api.schedules(match=match, only=only, limit=MAX_BULK + 1))
     names = [f"{row.namespace}/{row.name}" for row in fetched.rows if row.enabled is (only != "disabled")]
-    return {**_bulk("schedule", names, more=fetched.next_page is not None, error=fetched.error), "match": match}
+    return {
+        **_bulk_dialog_data("schedule", names, more=fetched.next_page is not None, error=fetched.error),
+        "match": match,
+    }
 
 
-def _bulk(field: str, values: Sequence[str], *, more: bool, error: str | None = None) -> DialogData:
+def _bulk_dialog_data(field: str, values: Sequence[str], *, more: bool, error: str | None = None) -> DialogData:
     """Return a bulk action's dialog data, with the first `MAX_BULK` values joined in one form field."""
     batch = values[:MAX_BULK]
     return {

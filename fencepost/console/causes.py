@@ -45,7 +45,7 @@ def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
     for row in sorted(rows, key=last_due, reverse=True):
         if row.reason not in INTENTIONAL:
             groups.setdefault(_group_key(row), []).append(row)
-    return sorted(map(_cause, groups.values()), key=lambda cause: cause.state != "Failed")
+    return sorted(map(_summarize_cause, groups.values()), key=lambda cause: cause.state != "Failed")
 
 
 def count_intentional(rows: Iterable[AnyRun]) -> int:
@@ -66,7 +66,7 @@ def _group_key(row: AnyRun) -> tuple[object, ...]:
     return (row.state, row.schedule_id, row.reason if row.state == "Skipped" else None)
 
 
-def _cause(group: Sequence[AnyRun]) -> Cause:
+def _summarize_cause(group: Sequence[AnyRun]) -> Cause:
     """Summarize runs that share a cause, given newest first, as one row."""
     newest, reason = group[0], group[0].reason or ""
     count = sum(map(occurrence_count, group))

@@ -60,10 +60,10 @@ class Change:
     by_voter: bool
 
 
-def changes(rows: Iterable[EventForm]) -> list[Change]:
+def group_changes(rows: Iterable[EventForm]) -> list[Change]:
     """Merge consecutive events with the same revision, actor and operation."""
-    found = groupby(rows, key=lambda row: (row.revision, actor_name(row), row.op))
-    return [_change(list(group)) for _, group in found]
+    groups = groupby(rows, key=lambda row: (row.revision, actor_name(row), row.op))
+    return [_summarize_change(list(group)) for _, group in groups]
 
 
 def actor_name(event: EventForm) -> str:
@@ -71,7 +71,7 @@ def actor_name(event: EventForm) -> str:
     return f"{event.fact.attester} ({event.actor})" if event.fact and event.fact.attester else event.actor
 
 
-def _change(group: Sequence[EventForm]) -> Change:
+def _summarize_change(group: Sequence[EventForm]) -> Change:
     """Summarize a group of related audit events as one row."""
     first, count = group[0], len(group)
     op, is_about_runs = first.op, first.op in _RUN_OPERATIONS

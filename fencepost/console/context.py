@@ -32,7 +32,7 @@ class PageContext:
     @property
     def times(self) -> Times:
         """The time formatter for this user's zone."""
-        return Times(self.now, self.session.zone, self.session.own_zone)
+        return Times(self.now, self.session.zone, self.session.browser_zone)
 
     async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
         """Query the API as this user, through the cache; see `Account.read`."""
@@ -56,4 +56,6 @@ class PageContext:
     def may(self, method: str, path: str) -> bool:
         """Return whether the user may call a route. This only hides controls; the voters enforce access."""
         access = MANAGEMENT[method, path]
-        return self.session.role in access.roles and not (access.reach is Reach.NOTHING and self.session.bounded)
+        return self.session.role in access.roles and not (
+            access.reach is Reach.NOTHING and self.session.is_namespace_scoped
+        )

@@ -7,7 +7,7 @@ from types import MappingProxyType
 from typing import Final
 
 from fencepost.console.causes import run_time
-from fencepost.console.changes import changes
+from fencepost.console.changes import group_changes
 from fencepost.console.times import duration
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.runs import EventForm
@@ -38,7 +38,7 @@ class Edit:
 def edits(events: Sequence[EventForm], run_events: Sequence[EventForm] = ()) -> list[Edit]:
     """Merge the events of a schedule's definition and of its runs, newest first."""
     found = [Edit(each.at, each.actor, _describe_edit(each), each.evidence) for each in events]
-    for each in changes(run_events):
+    for each in group_changes(run_events):
         what = f"its run of {run_time(each.run_id)}" if each.run_id else each.what
         found.append(Edit(each.at, each.who, f"{each.verb} {what}", each.because))
     return sorted(found, key=lambda edit: edit.at, reverse=True)

@@ -45,7 +45,7 @@ class EndpointRow:
 
 def endpoint_rows(rows: Iterable[EndpointForm], now: datetime) -> list[EndpointRow]:
     """Return the rows, failing and disabled endpoints first, then by name."""
-    found = [_endpoint(row, now) for row in rows]
+    found = [_endpoint_row(row, now) for row in rows]
     return sorted(found, key=lambda each: (each.is_accepting, each.name))
 
 
@@ -61,16 +61,16 @@ def future_retry(row: DeliveryOrRange | EndpointForm, now: datetime) -> str | No
     return next_try if next_try is not None and datetime.fromisoformat(next_try) > now else None
 
 
-def _endpoint(row: EndpointForm, now: datetime) -> EndpointRow:
+def _endpoint_row(row: EndpointForm, now: datetime) -> EndpointRow:
     """Build an endpoint's display row, explaining if it is off, failing or unused. A secret URL is only named."""
     label, mark = _LABELS.get(row.state, (row.state, "failed"))
     url = row.url if isinstance(row.url, str) else f"secret {row.url.secret}"
     name = f"{row.namespace}/{row.name}"
-    detail, how = row.says, f"HTTP {row.http_status}" if row.http_status else "no response"
+    detail, failure = row.says, f"HTTP {row.http_status}" if row.http_status else "no response"
     if row.state == "off":
         detail = OFF
     elif detail is None and row.failures:
-        detail = f"the last try failed with {how}"
+        detail = f"the last try failed with {failure}"
     elif row.state == "well" and not row.used:
         label, mark, detail = "Unused", "pending", UNUSED
     return EndpointRow(name, url, label, mark, detail, row.under_way, row.waiting, future_retry(row, now))

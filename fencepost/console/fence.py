@@ -12,9 +12,9 @@ from fencepost.models.runs import SpanForm
 Kind = Literal["well", "failed", "unknown", "skipped", "stopped", "going"]
 POST_PITCH: Final = 10
 HIGH: Final = 44
-_GROUND: Final = 38
-_LOW: Final = 8
-_HIGHER: Final = 16
+_BASELINE_Y: Final = 38
+_MIN_HEIGHT: Final = 8
+_HEIGHT_RANGE: Final = 16
 _KINDS: Final[Mapping[str, Kind]] = {
     "Failed": "failed",
     "Unknown": "unknown",
@@ -41,16 +41,16 @@ class Post:
 
 def history_posts(spans: Sequence[SpanForm]) -> list[Post]:
     """Draw each time bucket: low if healthy, full height for failures, split in two for Unknown runs."""
-    most = max((_healthy_count(span) for span in spans), default=0) or 1
+    max_healthy = max((_healthy_count(span) for span in spans), default=0) or 1
     return [
         post
         for n, span in enumerate(spans)
-        for post in _posts(span.states, n * POST_PITCH + 2, _healthy_count(span) / most)
+        for post in _bucket_posts(span.states, n * POST_PITCH + 2, _healthy_count(span) / max_healthy)
     ]
 
 
 @lru_cache(maxsize=4_096)  # most schedules are healthy and have the same history
-def paths(states: tuple[str, ...]) -> list[tuple[Kind, str]]:
+def recent_run_paths(states: tuple[str, ...]) -> list[tuple[Kind, str]]:
     """Return one SVG path per kind of outcome for a schedule's recent states."""
     drawn: dict[Kind, str] = {}
     for n, state in enumerate(states, RECENT_COUNT - len(states)):
@@ -80,19 +80,19 @@ def _small_posts(kind: Kind, x: int) -> Iterator[Post]:
             yield Post(kind, x, 9, 7)
 
 
-def _posts(states: Mapping[str, int], x: int, share: float) -> Iterator[Post]:
+def _bucket_posts(states: Mapping[str, int], x: int, healthy_share: float) -> Iterator[Post]:
     """Yield the rectangles for one history bucket: its most severe state, and a mark if runs were skipped."""
     kinds = {_KINDS.get(state) for state in states}
     if "unknown" in kinds:
         yield Post("unknown", x, 0, 17)
         yield Post("failed" if "failed" in kinds else "unknown", x, 21, 17)
     elif "failed" in kinds:
-        yield Post("failed", x, 0, _GROUND)
-    elif share:
-        height = _LOW + round(_HIGHER * sqrt(share))
-        yield Post("well", x, _GROUND - height, height)
+        yield Post("failed", x, 0, _BASELINE_Y)
+    elif healthy_share:
+        height = _MIN_HEIGHT + round(_HEIGHT_RANGE * sqrt(healthy_share))
+        yield Post("well", x, _BASELINE_Y - height, height)
     elif "stopped" in kinds:
-        yield Post("stopped", x, _GROUND - _LOW, _LOW)
+        yield Post("stopped", x, _BASELINE_Y - _MIN_HEIGHT, _MIN_HEIGHT)
     if "Skipped" in states:
         yield Post("skipped", x, 40, 4)
 
@@ -104,8 +104,8 @@ def _healthy_count(span: SpanForm) -> int:
 
 def describe_counts(spans: Sequence[SpanForm]) -> str:
     """Return the text alternative for `history_posts`."""
-    sums: dict[str, int] = {}
+    totals: dict[str, int] = {}
     for span in spans:
         for state, count in span.states.items():
-            sums[state] = sums.get(state, 0) + count
-    return ", ".join(f"{count} {state}" for state, count in sorted(sums.items())) or "nothing was due"
+            totals[state] = totals.get(state, 0) + count
+    return ", ".join(f"{count} {state}" for state, count in sorted(totals.items())) or "nothing was due"

@@ -5,25 +5,25 @@ from typing import Final
 
 from fencepost.cluster.http.allowed_hosts import host_of, is_allowed_host
 
-SAFE: Final = frozenset({"GET", "HEAD"})
+SAFE_METHODS: Final = frozenset({"GET", "HEAD"})
 """Methods that change nothing."""
 
 
-def rejection_reason(method: str, headers: Mapping[str, str], public: str | None) -> str | None:
+def rejection_reason(method: str, headers: Mapping[str, str], public_host: str | None) -> str | None:
     """Return why a request is rejected, or None.
 
     IP addresses are always allowed as the host, because DNS rebinding needs a name.
 
     Args:
         headers: a case-insensitive mapping.
-        public: the lower-case host and port of the reverse proxy, if any.
+        public_host: the lower-case host and port of the reverse proxy, if any.
     """
     host = headers.get("Host", "").lower()
-    if host != public and not is_allowed_host(host_of(f"//{host}"), ()):
+    if host != public_host and not is_allowed_host(host_of(f"//{host}"), ()):
         return f'{host[:80]!r} is not an allowed host. If it is yours, set it in console.toml: url = "https://…".'
-    if method in SAFE:
+    if method in SAFE_METHODS:
         return None
     site, origin = headers.get("Sec-Fetch-Site"), headers.get("Origin", "").lower().partition("://")[2]
-    if site == "same-origin" or (site is None and origin and origin in {host, public}):
+    if site == "same-origin" or (site is None and origin and origin in {host, public_host}):
         return None
     return "Cross-site request rejected. Nothing was changed."

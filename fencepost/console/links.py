@@ -14,19 +14,19 @@ class SignInLinks:
 
     mono_s: Callable[[], float]
     token_hex: Callable[[int], str]
-    _open: dict[str, tuple[str, float]] = field(default_factory=dict, repr=False)
+    _unused: dict[str, tuple[str, float]] = field(default_factory=dict, repr=False)
 
-    def make(self, token: str) -> str:
+    def create_code(self, token: str) -> str:
         """Create a code that can be exchanged for a verified `token` once. Drops expired and surplus codes."""
         now_s = self.mono_s()
-        self._open = {code: link for code, link in self._open.items() if now_s - link[1] <= LIFETIME_S}
+        self._unused = {code: link for code, link in self._unused.items() if now_s - link[1] <= LIFETIME_S}
         code = self.token_hex(16)
-        self._open[code] = token, now_s
-        for oldest in [each for each, (holder, _) in self._open.items() if holder == token][:-MAX_LINKS]:
-            del self._open[oldest]
+        self._unused[code] = token, now_s
+        for oldest in [each for each, (holder, _) in self._unused.items() if holder == token][:-MAX_LINKS]:
+            del self._unused[oldest]
         return code
 
-    def take(self, code: str) -> str | None:
+    def redeem_code(self, code: str) -> str | None:
         """Consume a code and return its token; None if it is unknown, used or expired."""
-        token, made_s = self._open.pop(code, (None, 0.0))
-        return token if self.mono_s() - made_s <= LIFETIME_S else None
+        token, created_s = self._unused.pop(code, (None, 0.0))
+        return token if self.mono_s() - created_s <= LIFETIME_S else None

@@ -64,17 +64,17 @@ class WorkerRow:
 def voter_rows(status: StatusForm) -> list[VoterRow]:
     """Return the voters as the responding voter sees them."""
     latest_index = max(voter.applied_index for voter in status.voters)
-    return [_voter(voter, status, latest_index - voter.applied_index) for voter in status.voters]
+    return [_voter_row(voter, status, latest_index - voter.applied_index) for voter in status.voters]
 
 
 def worker_rows(status: StatusForm) -> list[WorkerRow]:
     """Return all workers with a valid credential, those that are not ready first."""
-    rows = [_worker(worker, status) for worker in status.workers or ()]
+    rows = [_worker_row(worker, status) for worker in status.workers or ()]
     rows += [WorkerRow(name, WorkerState.NOT_SEEN) for name in status.unheard or ()]
     return sorted(rows, key=lambda row: (row.ready, row.name))
 
 
-def _voter(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
+def _voter_row(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
     """Build the display row of a voter that is `lag` log entries behind."""
     if not voter.connected:
         return VoterRow(voter.name, "Unreachable", "unknown", "unknown")
@@ -93,7 +93,7 @@ def _voter(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
     )
 
 
-def _worker(worker: WorkerForm, status: StatusForm) -> WorkerRow:
+def _worker_row(worker: WorkerForm, status: StatusForm) -> WorkerRow:
     """Build a worker's display row; `silent_s` is set only if it is out of contact."""
     return WorkerRow(
         name=worker.name,

@@ -36,12 +36,12 @@ async def perform(action: Action[Any, Any], fields: Mapping[str, str], key: str,
         return await _perform_one(action, fields, key, account)
     semaphore, bulk_field = asyncio.Semaphore(CONCURRENCY), action.bulk_field
 
-    async def each(value: str) -> Outcome:
+    async def perform_item(value: str) -> Outcome:
         """Perform the action on one selected item, with its own idempotency key, within the concurrency limit."""
         async with semaphore:
             return await _perform_one(action, {**fields, bulk_field: value}, derive_key(key, value), account)
 
-    return combine(await asyncio.gather(*map(each, fields.get(bulk_field, "").split(","))))
+    return combine_outcomes(await asyncio.gather(*map(perform_item, fields.get(bulk_field, "").split(","))))
 
 
 def derive_key(key: str, value: str) -> str:
@@ -50,11 +50,11 @@ def derive_key(key: str, value: str) -> str:
     return f"{key[:15]}{digest[:3]}{key[18:20]}{digest[3:6]}-{digest[6:18]}"  # replaces only random bits
 
 
-def combine(outcomes: Sequence[Outcome]) -> Outcome:
+def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:
     """Summarize a bulk action. One unknown outcome makes the whole unknown."""
     kinds = Counter(each.kind for each in outcomes)
-    why = Counter(each.detail for each in outcomes if each.kind == "not_done").most_common(MAX_REASONS)
-    detail = " ".join(f"{count} not done: {reason}" for reason, count in why)
+    reasons = Counter(each.detail for each in outcomes if each.kind == "not_done").most_common(MAX_REASONS)
+    detail = " ".join(f"{count} not done: {reason}" for reason, count in reasons)
     if len(outcomes) == 1:
         return outcomes[0]
     if kinds["unknown"]:

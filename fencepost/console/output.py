@@ -21,7 +21,7 @@ END: Final = 10**15 - 1
 MAX_FAILURE_LINES: Final = 10
 """Each costs a request."""
 FINISHED_REFRESH_S: Final = 600.0
-LONGEST: Final = 16_384
+MAX_PARTIAL_LINE_BYTES: Final = 16_384
 """A longer line is shown without waiting for its end."""
 _LINE: Final = re.compile(rb"[^\n]*\n|[^\n]+")
 _COLOURS: Final = re.compile(r"\x1b\[[0-9;:?]*[@-~]")
@@ -49,14 +49,14 @@ class Excerpt:
 def read_backward(chunk: OutputForm, before: int, max_lines: int) -> Excerpt:
     """Return the last complete lines of a chunk that was requested with `before`."""
     offset, data = chunk.offset, b64decode(chunk.data)
-    lines, rest = _split(data, may_grow=before == END and chunk.may_grow)
+    lines, rest = _split_lines(data, may_grow=before == END and chunk.may_grow)
     cut = 1 if offset and len(lines) > 1 else 0  # the first line may be partial
     first = max(cut, len(lines) - max_lines)
     return Excerpt(
         begins=offset + sum(map(len, lines[:first])),
         next=offset + len(data) - len(rest),
-        lines=[_text(each) for each in lines[first:]],
-        unfinished=_text(rest),
+        lines=[_decode_line(each) for each in lines[first:]],
+        unfinished=_decode_line(rest),
         lost=0 if before == END else before - offset - len(data),
         may_grow=chunk.may_grow,
     )
@@ -65,12 +65,12 @@ def read_backward(chunk: OutputForm, before: int, max_lines: int) -> Excerpt:
 def read_forward(chunk: OutputForm, offset: int) -> Excerpt:
     """Return the lines of a chunk that was requested at `offset`."""
     data = b64decode(chunk.data)
-    lines, rest = _split(data, may_grow=chunk.may_grow)
+    lines, rest = _split_lines(data, may_grow=chunk.may_grow)
     return Excerpt(
         begins=chunk.offset,
         next=chunk.offset + len(data) - len(rest),
-        lines=[_text(each) for each in lines],
-        unfinished=_text(rest),
+        lines=[_decode_line(each) for each in lines],
+        unfinished=_decode_line(rest),
         lost=chunk.offset - offset,
         may_grow=chunk.may_grow or bool(data),  # only an empty chunk marks the end
     )
@@ -93,7 +93,7 @@ async def download(ctx: PageContext) -> AsyncIterator[bytes]:
         offset = chunk.next
 
 
-async def failure_lines(ctx: PageContext, runs: Sequence[AnyRun | Cause]) -> dict[str, str]:
+async def fetch_failure_lines(ctx: PageContext, runs: Sequence[AnyRun | Cause]) -> dict[str, str]:
     """Fetch the first few failed runs and return the last line of each one's stored output, by run ID."""
     failed = [run.run_id for run in runs if run.state == "Failed" and run.run_id][:MAX_FAILURE_LINES]
     details = await asyncio.gather(*(ctx.read(api.run(run_id), fresh_s=FINISHED_REFRESH_S) for run_id in failed))
@@ -116,13 +116,13 @@ def last_line(tail: str) -> str:
     return plain(tail.strip().rpartition("\n")[2])
 
 
-def _split(data: bytes, *, may_grow: bool) -> tuple[list[bytes], bytes]:
+def _split_lines(data: bytes, *, may_grow: bool) -> tuple[list[bytes], bytes]:
     """Return the complete lines with their terminators, and the partial last line if it may still grow."""
     lines = _LINE.findall(data)
-    is_partial = may_grow and lines and not lines[-1].endswith(b"\n") and len(lines[-1]) <= LONGEST
+    is_partial = may_grow and lines and not lines[-1].endswith(b"\n") and len(lines[-1]) <= MAX_PARTIAL_LINE_BYTES
     return (lines[:-1], lines[-1]) if is_partial else (lines, b"")
 
 
-def _text(line: bytes) -> str:
+def _decode_line(line: bytes) -> str:
     """Decode a line of job output, replacing invalid UTF-8, and reduce it to plain text."""
     return plain(line.decode(errors="replace"))

@@ -50,22 +50,22 @@ class Renderer:
             shared, duration=duration, static=static, run_time=run_time, replay_command=replay_command, plural=plural
         )
 
-    def page(self, template: str, data: Mapping[str, object]) -> str:
+    def render(self, template: str, data: Mapping[str, object]) -> str:
         """Render a template, which may be a whole page or a fragment, to HTML."""
         return self._templates.get_template(template).render(data, keep=_pass_through)
 
-    def parts(self, template: str, data: Mapping[str, object]) -> dict[str, str]:
+    def render_regions(self, template: str, data: Mapping[str, object]) -> dict[str, str]:
         """Render a page and return its live regions by element ID."""
-        kept: dict[str, str] = {}
+        regions: dict[str, str] = {}
 
-        def keep(name: str, text: Markup) -> Markup:
+        def record_region(name: str, text: Markup) -> Markup:
             """Record a live part's HTML in `kept` under its unique name, and return it unchanged."""
-            assert name not in kept, f"{template}: two live parts are named {name}"
-            kept[name] = str(text)
+            assert name not in regions, f"{template}: two live parts are named {name}"
+            regions[name] = str(text)
             return text
 
-        self._templates.get_template(template).render(data, keep=keep)
-        return kept
+        self._templates.get_template(template).render(data, keep=record_region)
+        return regions
 
 
 def sse_message(parts: Mapping[str, str]) -> bytes:

@@ -72,7 +72,7 @@ class RunRow:
 
 def run_rows(rows: Iterable[AnyRun], status: StatusForm | None = None) -> list[RunRow]:
     """Convert runs to rows. With `status`, a Pending run names its pool's problem."""
-    return [_row(row, status) for row in rows]
+    return [_run_row(row, status) for row in rows]
 
 
 def merge_skips(rows: Iterable[RunRow]) -> list[RunRow]:
@@ -80,7 +80,7 @@ def merge_skips(rows: Iterable[RunRow]) -> list[RunRow]:
     merged: list[RunRow] = []
     for row in rows:
         last = merged[-1] if merged else None
-        if last and row.run_id is None is last.run_id and _cause(row) == _cause(last):
+        if last and row.run_id is None is last.run_id and _cause_key(row) == _cause_key(last):
             merged[-1] = replace(last, count=last.count + row.count, since=row.since or row.at)
         else:
             merged.append(row)
@@ -129,7 +129,7 @@ def upcoming_rows(rows: Sequence[ExplainedForm], limit: int | None) -> list[Upco
     return merged[::-1]
 
 
-def _cause(row: RunRow) -> tuple[str | None, str | None, str]:
+def _cause_key(row: RunRow) -> tuple[str | None, str | None, str]:
     """Return the reason code, blocking run and explanation, for comparing rows."""
     return row.code, row.blocked_by, row.why
 
@@ -143,7 +143,7 @@ def describe_failure(run: AnyRun) -> str | None:
     return f"HTTP {attempt.http_status}" if attempt.http_status else None
 
 
-def _row(run: AnyRun, status: StatusForm | None) -> RunRow:
+def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
     """Build the display row of a run or skipped range, omitting a delay below `LATE_S`."""
     attempt, count = last_attempt(run), occurrence_count(run)
     late_s = 0.0 if isinstance(run, RangeForm) else run.late_s or 0.0

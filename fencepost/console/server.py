@@ -52,13 +52,13 @@ async def _serve(config: ConsoleConfig) -> None:
             api_proxy(config.management_urls) as proxy,
         ):
             encrypted = config.encrypted or config.tls is not None
-            known = Sessions(clock.mono_s, secrets.token_hex), SignInLinks(clock.mono_s, secrets.token_hex)
+            stores = Sessions(clock.mono_s, secrets.token_hex), SignInLinks(clock.mono_s, secrets.token_hex)
             site = Site(
                 config=config,
-                auth=Authenticator(voters, *known, clock.wall_ms, f"fencepost-{port}", encrypted),
+                auth=Authenticator(voters, *stores, clock.wall_ms, f"fencepost-{port}", encrypted),
                 renderer=Renderer({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
                 wall_ms=clock.wall_ms,
-                fresh_key=lambda: uuid7(clock.wall_ms(), randomness),
+                new_key=lambda: uuid7(clock.wall_ms(), randomness),
                 proxy=proxy if config.api else None,
             )
             runner = web.AppRunner(site.app(), access_log=None, shutdown_timeout=SHUTDOWN_S)
@@ -66,12 +66,12 @@ async def _serve(config: ConsoleConfig) -> None:
             try:
                 await web.SockSite(runner, socket, ssl_context=config.tls).start()
                 on_signal(stopping.set)
-                _log.info("serving", address=address(config, port))
+                _log.info("serving", address=local_url(config, port))
                 await stopping.wait()
             finally:
                 await runner.cleanup()
 
 
-def address(config: ConsoleConfig, port: int) -> str:
+def local_url(config: ConsoleConfig, port: int) -> str:
     """Return the console's URL on this host."""
     return f"{'http' if config.tls is None else 'https'}://{bracketed(config.listen.host)}:{port}/"

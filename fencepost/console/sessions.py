@@ -20,18 +20,18 @@ class Session:
 
     Attributes:
         name: the credential's name.
-        bounded: the credential is restricted to some namespaces.
+        is_namespace_scoped: the credential is restricted to some namespaces.
         zone: display time zone: `utc`, `mine` for the browser's, or `own` for each schedule's.
-        own_zone: the browser's IANA time zone.
+        browser_zone: the browser's IANA time zone.
         seen_s: monotonic time of the last request.
     """
 
     account: Account
     name: str
     role: str
-    bounded: bool
+    is_namespace_scoped: bool
     zone: str = ZONES[0]
-    own_zone: str = "UTC"
+    browser_zone: str = "UTC"
     seen_s: float = 0.0
 
     def choose_zone(self, zone: str) -> None:
@@ -40,7 +40,7 @@ class Session:
 
     def set_browser_zone(self, name: str) -> None:
         """Store the browser's time zone, or UTC if it is unknown."""
-        self.own_zone = name if name in names() else "UTC"
+        self.browser_zone = name if name in names() else "UTC"
 
 
 @dataclass(slots=True, eq=False)

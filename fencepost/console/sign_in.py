@@ -8,7 +8,7 @@ from aiohttp import web
 
 from fencepost.client import api
 from fencepost.client.aio import AsyncClient
-from fencepost.config.invitation import BEGINS, Invitation
+from fencepost.config.invitation import PREFIX, Invitation
 from fencepost.console.account import VOTER_TIMEOUT_S, Account
 from fencepost.console.links import SignInLinks
 from fencepost.console.sessions import IDLE_S, Session, Sessions
@@ -45,7 +45,7 @@ class Authenticator:
     """Signs users in and out.
 
     Attributes:
-        name: the cookie's name; unique per console, because browsers share cookies between ports.
+        cookie_name: the cookie's name; unique per console, because browsers share cookies between ports.
         encrypted: the console is served over HTTPS, so the cookie is Secure.
     """
 
@@ -53,20 +53,20 @@ class Authenticator:
     sessions: Sessions
     links: SignInLinks
     wall_ms: Callable[[], int]
-    name: str
+    cookie_name: str
     encrypted: bool
 
     def session(self, request: web.Request) -> Session | None:
         """Return the request's session and reset its idle timer; None if it is not signed in."""
-        return self.sessions.get(request.cookies.get(self.name, ""))
+        return self.sessions.get(request.cookies.get(self.cookie_name, ""))
 
     def is_signed_in(self, request: web.Request) -> bool:
         """Return whether the request's session is still valid, without resetting its idle timer."""
-        return self.sessions.peek(request.cookies.get(self.name, "")) is not None
+        return self.sessions.peek(request.cookies.get(self.cookie_name, "")) is not None
 
     def expiry_message(self, request: web.Request) -> str:
         """For a request without a session, return the expiry message if it still has a cookie."""
-        return SESSION_EXPIRED if request.cookies.get(self.name) else ""
+        return SESSION_EXPIRED if request.cookies.get(self.cookie_name) else ""
 
     def account(self, token: str) -> Account | None:
         """Return an unverified account for a token; None if the token is malformed."""
@@ -81,11 +81,11 @@ class Authenticator:
         if isinstance(session, SignInResult):
             return session
         session.set_browser_zone(zone)
-        return SignInResult(self._cookie(self.sessions.create(session)))
+        return SignInResult(self._set_cookie_header(self.sessions.create(session)))
 
     async def verify(self, token: str) -> Session | SignInResult:
         """Check a token with the voters; return an unsaved session or the error. An invitation is never sent."""
-        if token.strip().startswith(BEGINS):
+        if token.strip().startswith(PREFIX):
             return _reject_invitation(token)
         account = self.account(token)
         if account is None:
@@ -103,20 +103,20 @@ class Authenticator:
 
     def sign_out(self, request: web.Request) -> str:
         """Delete the session and return the Set-Cookie header that clears its cookie."""
-        self.sessions.delete(request.cookies.get(self.name, ""))
-        return f"{self._cookie('')}; Max-Age=0"
+        self.sessions.delete(request.cookies.get(self.cookie_name, ""))
+        return f"{self._set_cookie_header('')}; Max-Age=0"
 
-    def _cookie(self, value: str) -> str:
+    def _set_cookie_header(self, value: str) -> str:
         """Return a Set-Cookie header. Without a Path, it is scoped to the console's URL prefix."""
-        return f"{self.name}={value}; HttpOnly; SameSite=Lax{'; Secure' if self.encrypted else ''}"
+        return f"{self.cookie_name}={value}; HttpOnly; SameSite=Lax{'; Secure' if self.encrypted else ''}"
 
 
 def _reject_invitation(line: str) -> SignInResult:
     """Return the sign-in error for an invitation entered in place of a token."""
     try:
         invitation = Invitation.read(line)
-    except Mistake as fault:
-        return SignInResult(error=f"{str(fault).capitalize()}.")
+    except Mistake as error:
+        return SignInResult(error=f"{str(error).capitalize()}.")
     if invitation.role == "worker":
         return SignInResult(error=MACHINE_CREDENTIAL)
     return SignInResult(error="That is an invitation. Redeem it first to get a token.", invited=invitation.name)

@@ -55,13 +55,13 @@ _SessionHandler = Callable[[web.Request, Session], Awaitable[web.StreamResponse]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Site:
-    """The web application. `fresh_key` generates idempotency keys; `proxy`, if set, serves `/v1`."""
+    """The web application. `new_key` generates idempotency keys; `proxy`, if set, serves `/v1`."""
 
     config: ConsoleConfig
     auth: Authenticator
     renderer: Renderer
     wall_ms: Callable[[], int]
-    fresh_key: Callable[[], str]
+    new_key: Callable[[], str]
     proxy: ApiProxy | None = None
 
     def app(self) -> web.Application:
@@ -70,57 +70,57 @@ class Site:
         app.on_response_prepare.append(_add_security_headers)
         add = app.router.add_route
         add("*", "/v1/{route:.*}", api_disabled if self.proxy is None else self.proxy.handle)
-        add("GET", "/static/{name}", self._guarded(_static))
+        add("GET", "/static/{name}", self._guarded(_serve_static))
         add("POST", "/sign-in", self._guarded(self._sign_in))
         add("POST", "/sign-out", self._guarded(self._sign_out))
-        add("POST", "/link", self._link)
-        add("GET", "/enter", self._guarded(self._enter))
-        add("POST", "/zone", self._authenticated(self._zone))
+        add("POST", "/link", self._create_sign_in_link)
+        add("GET", "/enter", self._guarded(self._redeem_sign_in_link))
+        add("POST", "/zone", self._authenticated(self._set_zone))
         for page in PAGES:
-            add("GET", f"/{page.path}", self._authenticated(partial(self._page, page)))
+            add("GET", f"/{page.path}", self._authenticated(partial(self._serve_page, page)))
         for file in FILES:
-            add("GET", f"/{file.path}", self._authenticated(partial(self._file, file)))
+            add("GET", f"/{file.path}", self._authenticated(partial(self._stream_download, file)))
         for action in ACTIONS:
-            add("GET", f"/act/{action.name}", self._authenticated(partial(self._dialog, action)))
+            add("GET", f"/act/{action.name}", self._authenticated(partial(self._serve_dialog, action)))
             add("POST", f"/act/{action.name}", self._authenticated(partial(self._submit, action)))
         add("*", "/{nothing:.*}", self._guarded(self._not_found))
         return app
 
-    def _guarded(self, answer: _Handler) -> _Handler:
+    def _guarded(self, handler: _Handler) -> _Handler:
         """Wrap a handler to answer 403 for a wrong host or origin, and to log exceptions and show an error page."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
-            """Reject a disallowed request with 403, or call `answer`; log an unexpected error and respond 500."""
-            why = rejection_reason(request.method, request.headers, self.config.public)
-            if why is not None:
-                return web.Response(status=403, text=why)
+            """Reject a disallowed request with 403, or call `handler`; log an unexpected error and respond 500."""
+            reason = rejection_reason(request.method, request.headers, self.config.public)
+            if reason is not None:
+                return web.Response(status=403, text=reason)
             try:
-                return await answer(request)
+                return await handler(request)
             except ConnectionError:
                 raise  # the browser disconnected
             except Exception as error:  # noqa: BLE001 - a bug in one page must not stop the console
-                where = [
+                frames = [
                     f"{each.filename}:{each.lineno}"
                     for each in traceback.extract_tb(error.__traceback__)[-LOGGED_FRAMES:]
                 ]
-                _log.error("page failed", path=request.path, error=type(error).__name__, where=where)
+                _log.error("page failed", path=request.path, error=type(error).__name__, where=frames)
                 return self._error_page(request, 500, "Internal error. See the console’s log.")
 
         return handle
 
-    def _authenticated(self, answer: _SessionHandler) -> _Handler:
+    def _authenticated(self, handler: _SessionHandler) -> _Handler:
         """Wrap a handler with the cross-site checks and pass it the session.
 
         Shows the sign-in page if there is no session. If the voters reject the credential, signs the user out first.
         """
 
         async def handle(request: web.Request) -> web.StreamResponse:
-            """Call `answer` with the session, or show the sign-in page; sign out if the cluster rejects the token."""
+            """Call `handler` with the session, or show the sign-in page; sign out if the cluster rejects the token."""
             session = self.auth.session(request)
             if session is None:
                 return self._sign_in_page(request, _relative_url(request), self.auth.expiry_message(request))
             try:
-                return await answer(request, session)
+                return await handler(request, session)
             except Unrecognised as error:
                 self.auth.sign_out(request)
                 return self._sign_in_page(request, _relative_url(request), str(error))
@@ -129,15 +129,15 @@ class Site:
 
     # ---- pages
 
-    async def _page(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
+    async def _serve_page(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
         """Render a page, or serve its live updates if the query requests them."""
         if LIVE in request.query:
-            return await self._live(page, request, session)
-        return _html(self.renderer.page(page.template, await self._page_data(page, request, session)))
+            return await self._stream_updates(page, request, session)
+        return _html_response(self.renderer.render(page.template, await self._page_data(page, request, session)))
 
-    async def _live(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
+    async def _stream_updates(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
         """Stream a page's changed regions until the browser disconnects or the session is no longer valid."""
-        before = self.renderer.parts(page.template, await self._page_data(page, request, session))
+        before = self.renderer.render_regions(page.template, await self._page_data(page, request, session))
         stream = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await stream.prepare(request)
         new: Mapping[str, str] = before
@@ -145,11 +145,11 @@ class Site:
             while self.auth.is_signed_in(request):
                 await stream.write(sse_message(new))
                 await asyncio.sleep(UPDATE_INTERVAL_S)
-                parts = self.renderer.parts(page.template, await self._page_data(page, request, session))
+                parts = self.renderer.render_regions(page.template, await self._page_data(page, request, session))
                 new, before = changed_regions(before, parts, always=("fresh",)), parts
         return stream  # the browser reconnects, and is then asked to sign in
 
-    async def _file(self, file: File, request: web.Request, session: Session) -> web.StreamResponse:
+    async def _stream_download(self, file: File, request: web.Request, session: Session) -> web.StreamResponse:
         """Stream a download. A failure aborts the connection, so that a partial file never looks complete."""
         chunks = file.chunks(self._context(request, session))
         try:
@@ -161,23 +161,23 @@ class Site:
             "Content-Type": "text/plain; charset=utf-8",
             "Content-Disposition": f'attachment; filename="{name}.txt"',
         }
-        answer = web.StreamResponse(headers=headers)
-        await answer.prepare(request)
-        await answer.write(first)
+        response = web.StreamResponse(headers=headers)
+        await response.prepare(request)
+        await response.write(first)
         try:
             async for chunk in chunks:
-                await answer.write(chunk)
+                await response.write(chunk)
         except Failure as error:
             raise ConnectionAbortedError(str(error)) from error
-        return answer
+        return response
 
     async def _page_data(self, page: Page, request: web.Request, session: Session) -> dict[str, object]:
         """Load a page's template data, including the frame."""
         ctx = self._context(request, session)
         data, status = await asyncio.gather(page.load(ctx), ctx.read(api.status()))
         now = self._now()
-        around = {"ctx": ctx, "frame": build_frame(status, now), "here": page.path, "query": request.query}
-        return {**self._common_data(request), **around, **data, "times": ctx.times}
+        frame_data = {"ctx": ctx, "frame": build_frame(status, now), "here": page.path, "query": request.query}
+        return {**self._common_data(request), **frame_data, **data, "times": ctx.times}
 
     def _context(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> PageContext:
         """Build the page context; form fields override path parameters, which override the query."""
@@ -186,7 +186,7 @@ class Site:
 
     def _common_data(self, request: web.Request) -> dict[str, object]:
         """Return the template data that needs no session."""
-        return {"root": _root(request), "pages": PAGES, "back": _relative_url(request)}
+        return {"root": _root_url(request), "pages": PAGES, "back": _relative_url(request)}
 
     def _now(self) -> datetime:
         """Return the injected wall clock's time, in UTC."""
@@ -194,23 +194,25 @@ class Site:
 
     # ---- changes
 
-    async def _dialog(self, action: Action[Any, Any], request: web.Request, session: Session) -> web.StreamResponse:
+    async def _serve_dialog(
+        self, action: Action[Any, Any], request: web.Request, session: Session
+    ) -> web.StreamResponse:
         """Render the confirmation dialog with a new idempotency key."""
         ctx = self._context(request, session)
-        data = {"action": action, "ctx": ctx, "times": ctx.times, "key": self.fresh_key(), "fields": ctx.params}
+        data = {"action": action, "ctx": ctx, "times": ctx.times, "key": self.new_key(), "fields": ctx.params}
         data |= await action.load(ctx) if action.load else {}
-        return _html(self.renderer.page(f"actions/{action.name}.html", self._common_data(request) | data))
+        return _html_response(self.renderer.render(f"actions/{action.name}.html", self._common_data(request) | data))
 
     async def _submit(self, action: Action[Any, Any], request: web.Request, session: Session) -> web.StreamResponse:
         """Perform a submitted action and render its outcome.
 
         After a definite failure, the page gets a new idempotency key; otherwise a retry reuses the key.
         """
-        form = await _form(request)
+        form = await _read_form(request)
         key, credential = form.pop("key", ""), form.pop("credential", None)
-        outcome = await self._outcome(action, form, key, session, credential)
+        outcome = await self._perform_action(action, form, key, session, credential)
         if outcome.kind == "not_done":
-            key = self.fresh_key()  # the old key could replay the refusal
+            key = self.new_key()  # the old key could replay the refusal
         data = {
             "action": action,
             "fields": form,
@@ -219,9 +221,9 @@ class Site:
             "with_credential": credential is not None,
         }
         data["ctx"] = self._context(request, session)
-        return _html(self.renderer.page("outcome.html", {**self._common_data(request), **data}))
+        return _html_response(self.renderer.render("outcome.html", {**self._common_data(request), **data}))
 
-    async def _outcome(
+    async def _perform_action(
         self, action: Action[Any, Any], form: Mapping[str, str], key: str, session: Session, credential: str | None
     ) -> Outcome:
         """Perform an action as the signed-in user, or with a `credential` that is used once and not stored."""
@@ -239,10 +241,10 @@ class Site:
 
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
         """Verify the form's token, start a session and redirect back; on failure, show the sign-in page."""
-        form = await _form(request)
+        form = await _read_form(request)
         return await self._start_session(request, form.get("token", ""), form.get("zone", ""), form.get("back", ""))
 
-    async def _link(self, request: web.Request) -> web.StreamResponse:
+    async def _create_sign_in_link(self, request: web.Request) -> web.StreamResponse:
         """Exchange a bearer token that the voters accept for a single-use sign-in link.
 
         A cross-site request with this header needs a CORS preflight, which the console never grants.
@@ -253,11 +255,11 @@ class Site:
         verified = await self.auth.verify(token)
         if isinstance(verified, SignInResult):
             return web.Response(status=503 if verified.retryable else 401, text=verified.error)
-        return web.Response(text=f"enter?code={self.auth.links.make(token.strip())}")
+        return web.Response(text=f"enter?code={self.auth.links.create_code(token.strip())}")
 
-    async def _enter(self, request: web.Request) -> web.StreamResponse:
+    async def _redeem_sign_in_link(self, request: web.Request) -> web.StreamResponse:
         """Consume a single-use sign-in link and start a session, or show the sign-in page with an error."""
-        token = self.auth.links.take(request.query.get("code", ""))
+        token = self.auth.links.redeem_code(request.query.get("code", ""))
         if token is None:
             return self._sign_in_page(request, "", "This link was already used or has expired.")
         return await self._start_session(request, token, "", "")
@@ -275,9 +277,9 @@ class Site:
         """Delete the session, clear its cookie and redirect to the console's root."""
         return web.Response(status=303, headers={"Location": "./", "Set-Cookie": self.auth.sign_out(request)})
 
-    async def _zone(self, request: web.Request, session: Session) -> web.StreamResponse:
+    async def _set_zone(self, request: web.Request, session: Session) -> web.StreamResponse:
         """Store the submitted time zone choice in the session and redirect back."""
-        form = await _form(request)
+        form = await _read_form(request)
         session.choose_zone(form.get("zone", ""))
         return web.Response(status=303, headers={"Location": f"./{quote(form.get('back', ''), safe=_URL_SAFE)}"})
 
@@ -285,16 +287,18 @@ class Site:
         """Render the sign-in page, with status 401 for background requests and 200 otherwise."""
         data = {**self._common_data(request), "back": back, "detail": detail, "invited": invited}
         is_background = LIVE in request.query or "HX-Request" in request.headers
-        return _html(self.renderer.page("sign_in.html", data), status=401 if is_background else 200)
+        return _html_response(self.renderer.render("sign_in.html", data), status=401 if is_background else 200)
 
     async def _not_found(self, request: web.Request) -> web.StreamResponse:
         return self._error_page(request, 404, "Page not found.")
 
     def _error_page(self, request: web.Request, status: int, detail: str) -> web.Response:
-        return _html(self.renderer.page("error.html", {**self._common_data(request), "detail": detail}), status=status)
+        return _html_response(
+            self.renderer.render("error.html", {**self._common_data(request), "detail": detail}), status=status
+        )
 
 
-async def _static(request: web.Request) -> web.StreamResponse:
+async def _serve_static(request: web.Request) -> web.StreamResponse:
     """Serve a bundled static file with long-lived caching, or respond 404."""
     name = request.match_info["name"]
     if name not in {each.name for each in STATIC.iterdir()}:
@@ -312,7 +316,7 @@ async def _add_security_headers(_: web.Request, response: web.StreamResponse) ->
     response.headers.setdefault("Cache-Control", "no-store")
 
 
-def _root(request: web.Request) -> str:
+def _root_url(request: web.Request) -> str:
     """Return the relative URL from the displayed page to the console's root, which may be behind a proxy prefix.
 
     A fragment is inserted into another page, whose script sends that page's value in a header.
@@ -326,10 +330,10 @@ def _relative_url(request: web.Request) -> str:
     return str(request.rel_url.without_query_params(LIVE)).removeprefix("/")
 
 
-async def _form(request: web.Request) -> dict[str, str]:
+async def _read_form(request: web.Request) -> dict[str, str]:
     """Return the fields of a form, as text."""
     return {name: value for name, value in (await request.post()).items() if isinstance(value, str)}
 
 
-def _html(text: str, status: int = 200) -> web.Response:
+def _html_response(text: str, status: int = 200) -> web.Response:
     return web.Response(text=text, status=status, content_type="text/html")

@@ -23,23 +23,23 @@ def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
     tls = asyncio.run(load_voter_tls(config, now_ms))
     if tls is None:
         return None, {}
-    return tls.contexts.calling, {"the authority": (tls.ends_ms()["authority"] - now_ms()) // DAY_MS}
+    return tls.contexts.client, {"the authority": (tls.expiry_times_ms()["authority"] - now_ms()) // DAY_MS}
 
 
 def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
     """Return a worker's client TLS context and its certificate's days left; raises Unfit for unusable files."""
     if config.tls is None:
         return None, {}
-    from fencepost.tls.authority import Unusable, certificates_in  # noqa: PLC0415 - only where there is TLS
-    from fencepost.tls.contexts import Contexts  # noqa: PLC0415 - the same
+    from fencepost.tls.authority import CertificateError, parse_certificates  # noqa: PLC0415 - only where there is TLS
+    from fencepost.tls.contexts import TlsContexts  # noqa: PLC0415 - the same
 
     try:
-        contexts = Contexts(config.tls.ca)
+        contexts = TlsContexts(config.tls.ca)
         if config.tls.certificate is None:
-            return contexts.calling, {}
+            return contexts.client, {}
         own = read_pem(config.tls.certificate, secret=True)
-        contexts.present(own, b"")
-        certificate = certificates_in(own)[0]
-    except Unusable as fault:
+        contexts.load_certificate(own, b"")
+        certificate = parse_certificates(own)[0]
+    except CertificateError as fault:
         raise Unfit(f"tls of {config.name}: {fault}; take its files from where `fencepost init` ran") from None
-    return contexts.calling, {certificate.name: (certificate.ends_ms - now_ms()) // DAY_MS}
+    return contexts.client, {certificate.name: (certificate.ends_ms - now_ms()) // DAY_MS}

@@ -20,7 +20,7 @@ from fencepost.doctor.certificates import voter_tls, worker_tls
 from fencepost.doctor.facts import ClientFacts, Facts, NodeFacts, Unreadable, WorkerFacts
 from fencepost.doctor.probes import probe_all
 from fencepost.errors import Mistake
-from fencepost.process.host_limits import listener_connections
+from fencepost.process.host_limits import reserve_listener_connections
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
 """The first of these keys that a file has determines its kind."""
@@ -124,7 +124,7 @@ def _node(file: Path, clocks: Clocks) -> NodeFacts:
         stopped=not runs and host.has_stopped(config.data_dir, checkpoint_db_schema.FILE_NAME),
         program=version("fencepost"),
         sqlite_problem=sqlite_problem(),
-        connections=listener_connections(),
+        connections=reserve_listener_connections(),
         certificates=certificates,
     )
 

@@ -15,7 +15,7 @@ from fencepost.client.results import Result as ApiResult
 from fencepost.client.results import UnexpectedResponse
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.mcp.paging import REST, Result, ResultPager
-from fencepost.mcp.tools import ATTESTING, PROPOSE, Tool
+from fencepost.mcp.tools import ATTEST_TOOL, PROPOSE, Tool
 from fencepost.mcp.untrusted import mark_untrusted
 from fencepost.models.runs import ShowForm
 from fencepost.process.line_commands import LineCommands
@@ -34,18 +34,18 @@ class Dispatcher:
     def __init__(
         self,
         lines: LineCommands,
-        top: Parser,
+        root_parser: Parser,
         tools: Sequence[Tool],
         recovery: Path | None,
         recovery_hint: str | None = None,
     ) -> None:
-        """Derive the tool definitions from the CLI parser `top`.
+        """Derive the tool definitions from the CLI parser `root_parser`.
 
         Args:
             recovery: the configuration that the `attest` tool uses.
             recovery_hint: the configuration path to print in proposed attest commands, if known.
         """
-        self.definitions = [tool.definition(top) for tool in tools]
+        self.definitions = [tool.definition(root_parser) for tool in tools]
         self._schemas = {each.name: each.input_schema for each in self.definitions}
         self._tools = {tool.name: tool for tool in tools}
         self._lines = lines
@@ -62,24 +62,24 @@ class Dispatcher:
 
         Untrusted text is marked. A long result is stored and returned in parts; `REST` selects one without running.
         """
-        error = _check_arguments(self._schemas[name], arguments)
+        error = _argument_error(self._schemas[name], arguments)
         if error is not None:
-            return _refused(error)
+            return _not_done_result(error)
         if REST in arguments:
-            rest = self._pager.rest(str(arguments[REST]))
-            return rest or _refused(f"{REST} has expired; repeat the call without it")
+            rest = self._pager.part_at(str(arguments[REST]))
+            return rest or _not_done_result(f"{REST} has expired; repeat the call without it")
         tool = self._tools[name]
         if tool.required is not None and "/" in str(arguments["run"]):
             # With NS/NAME, `show` would reveal a definition's secrets, and `attest` could hit a run that was not checked.
-            return _refused("run must be a run ID; `runs` lists them")
+            return _not_done_result("run must be a run ID; `runs` lists them")
         if name == PROPOSE:
-            shown = self._execute("show", {"run": arguments["run"]})
-            return self._pager.first_part(_proposal(shown, arguments["attempt"], self._recovery_hint))
-        credential = {"config": str(self._recovery)} if tool is ATTESTING else {}
+            show_result = self._execute("show", {"run": arguments["run"]})
+            return self._pager.first_part(_attestation_proposal(show_result, arguments["attempt"], self._recovery_hint))
+        credential = {"config": str(self._recovery)} if tool is ATTEST_TOOL else {}
         result = self._execute(tool.command, {**arguments, **credential})
         if name == "why" and len(result.get("answer", ())) > MAX_UNGROUPED_ROWS:
             result["answer"] = _group_occurrences(result["answer"])
-        return self._pager.first_part(_marked(result))
+        return self._pager.first_part(_with_untrusted_marked(result))
 
     def _execute(self, command: str, arguments: Mapping[str, Any]) -> Result:
         """Run a command as a JSON input line; return its response without `line`, `command` and `text`."""
@@ -94,7 +94,7 @@ def _group_occurrences(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]
     return [{**same[0], "until": same[-1]["at"], "times": len(same)} for same in groups]
 
 
-def _check_arguments(schema: Mapping[str, Any], arguments: Mapping[str, Any]) -> str | None:
+def _argument_error(schema: Mapping[str, Any], arguments: Mapping[str, Any]) -> str | None:
     """Return an error for an unknown or missing argument. The command's parser validates the values."""
     known = schema["properties"]
     for name in arguments:
@@ -104,24 +104,24 @@ def _check_arguments(schema: Mapping[str, Any], arguments: Mapping[str, Any]) ->
     return f"{missing[0]} is missing" if missing and REST not in arguments else None
 
 
-def _refused(detail: str) -> Result:
+def _not_done_result(detail: str) -> Result:
     """Return a tool result reporting that the call was definitely not performed."""
     return {"certainty": "not_done", "problem": {"detail": detail}}
 
 
-def _proposal(shown: Result, n: object, recovery_hint: str | None) -> Result:
+def _attestation_proposal(show_result: Result, n: object, recovery_hint: str | None) -> Result:
     """Turn the result of `show` into the evidence and the command for attesting attempt `n`."""
-    if shown["certainty"] != "done":
-        return _marked(shown)
+    if show_result["certainty"] != "done":
+        return _with_untrusted_marked(show_result)
     try:
-        run = ApiResult(shown["answer"], ShowForm).value
+        run = ApiResult(show_result["answer"], ShowForm).value
     except UnexpectedResponse as error:
-        return _refused(str(error))
+        return _not_done_result(str(error))
     attempt = next((each for each in run.attempts if str(each.n) == str(n)), None)
     if attempt is None:
-        return _refused(f"run {run.run_id} has no attempt {n}")
+        return _not_done_result(f"run {run.run_id} has no attempt {n}")
     if not is_attestable(attempt):
-        return _refused(f"attempt {n} of run {run.run_id} is {attempt.state}: there is nothing to attest")
+        return _not_done_result(f"attempt {n} of run {run.run_id} is {attempt.state}: there is nothing to attest")
     evidence = {
         "namespace": run.namespace,
         "schedule": run.schedule,
@@ -132,9 +132,12 @@ def _proposal(shown: Result, n: object, recovery_hint: str | None) -> Result:
         "attempt": json.loads(msgspec.json.encode(attempt)),
     }
     command = attest_command(run.run_id, attempt.n, attempt.row_revision, recovery_hint).strip()
-    return {**shown, "answer": {"for_a_person": VERIFICATION_NOTICE, "command": command, **mark_untrusted(evidence)}}
+    return {
+        **show_result,
+        "answer": {"for_a_person": VERIFICATION_NOTICE, "command": command, **mark_untrusted(evidence)},
+    }
 
 
-def _marked(result: Result) -> Result:
+def _with_untrusted_marked(result: Result) -> Result:
     """Return the result with the untrusted strings in its `answer` and `problem` marked."""
     return result | {name: mark_untrusted(result[name]) for name in ("answer", "problem") if name in result}

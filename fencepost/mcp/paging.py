@@ -8,25 +8,25 @@ from typing import Any, Final
 
 MAX_CHARS: Final = 24_000
 """About 8,000 tokens. Clients truncate or reject much longer results."""
-KEPT: Final = 8
+MAX_STORED_RESULTS: Final = 8
 REST: Final = "rest"
-_SMALLEST: Final = 100
+_MIN_LIMIT: Final = 100
 
 Result = dict[str, Any]
 
 
 class ResultPager:
-    """Keeps the last `KEPT` long results, so that all parts of one come from the same response."""
+    """Keeps the last `MAX_STORED_RESULTS` long results, so that all parts of one come from the same response."""
 
     def __init__(self) -> None:
-        """Start empty; only the parts of the latest `KEPT` long results are retained."""
-        self._kept: deque[dict[str, Result]] = deque(maxlen=KEPT)
+        """Start empty; only the parts of the latest `MAX_STORED_RESULTS` long results are retained."""
+        self._stored: deque[dict[str, Result]] = deque(maxlen=MAX_STORED_RESULTS)
         self._numbers = count(1)
 
     def first_part(self, result: Result) -> Result:
         """Return a short result unchanged; otherwise store its parts and return the first, with a cursor in `more`.
 
-        Storing evicts the oldest result beyond `KEPT`.
+        Storing evicts the oldest result beyond `MAX_STORED_RESULTS`.
         """
         parts = list(split_json(result.get("answer")))
         if len(parts) == 1:
@@ -34,14 +34,14 @@ class ResultPager:
         number = next(self._numbers)
         cursors = [f"{number}:{n}" for n in range(1, len(parts) + 1)]
         results = [{**result, "answer": part, "part": f"{n} of {len(parts)}"} for n, part in enumerate(parts, 1)]
-        for one, following in zip(results, cursors[1:], strict=False):  # the last one has the `more` of the whole
-            one["more"] = {REST: following}
-        self._kept.append(dict(zip(cursors, results, strict=True)))
+        for one, next_cursor in zip(results, cursors[1:], strict=False):  # the last one has the `more` of the whole
+            one["more"] = {REST: next_cursor}
+        self._stored.append(dict(zip(cursors, results, strict=True)))
         return results[0]
 
-    def rest(self, cursor: str) -> Result | None:
+    def part_at(self, cursor: str) -> Result | None:
         """Return the part for a cursor; None if it has been evicted."""
-        return next((parts[cursor] for parts in list(self._kept) if cursor in parts), None)
+        return next((parts[cursor] for parts in list(self._stored) if cursor in parts), None)
 
 
 def split_json(value: Any, limit: int = MAX_CHARS) -> Iterator[Any]:  # noqa: ANN401  # any JSON value
@@ -49,7 +49,7 @@ def split_json(value: Any, limit: int = MAX_CHARS) -> Iterator[Any]:  # noqa: AN
 
     Items, fields and lines are split only if they exceed the limit on their own.
     """
-    if size(value) <= limit:
+    if json_size(value) <= limit:
         yield value
         return
     match value:
@@ -67,21 +67,21 @@ def split_json(value: Any, limit: int = MAX_CHARS) -> Iterator[Any]:  # noqa: AN
             yield value
 
 
-def size(value: object) -> int:
+def json_size(value: object) -> int:
     """Return the length of a value's JSON."""
     return len(json.dumps(value, ensure_ascii=False))
 
 
 def _inner_limit(limit: int, key: str = "") -> int:
-    """Return the size left for a nested value after its key and JSON punctuation, at least _SMALLEST."""
-    return max(limit - len(json.dumps(key)) - len('{: , ""}'), _SMALLEST)
+    """Return the size left for a nested value after its key and JSON punctuation, at least _MIN_LIMIT."""
+    return max(limit - len(json.dumps(key)) - len('{: , ""}'), _MIN_LIMIT)
 
 
 def _split_string(text: str, limit: int) -> Iterator[str]:
     """Yield pieces whose JSON size is within `limit`, breaking after a newline where possible."""
     while text:
         piece = text[:limit]
-        while (length := size(piece)) > limit:
+        while (length := json_size(piece)) > limit:
             piece = piece[: len(piece) * limit // (length + 1)]
         if len(piece) < len(text) and "\n" in piece:
             piece = piece[: piece.rindex("\n") + 1]
@@ -93,12 +93,12 @@ def _pack_lists(pieces: Iterator[Any], limit: int) -> Iterator[list[Any]]:
     """Group the pieces into lists, starting a new one when the JSON size would exceed `limit`."""
     part, length = list[Any](), len("[]")
     for piece in pieces:
-        more = size(piece) + len(", ")
-        if part and length + more > limit:
+        added = json_size(piece) + len(", ")
+        if part and length + added > limit:
             yield part
             part, length = [], len("[]")
         part.append(piece)
-        length += more
+        length += added
     yield part
 
 
@@ -106,10 +106,10 @@ def _pack_objects(members: Iterator[tuple[str, Any]], limit: int) -> Iterator[di
     """Group members into objects, starting a new one at a repeated key or when `limit` would be exceeded."""
     part, length = dict[str, Any](), len("{}")
     for key, piece in members:
-        more = size(key) + size(piece) + len(": , ")
-        if part and (key in part or length + more > limit):
+        added = json_size(key) + json_size(piece) + len(": , ")
+        if part and (key in part or length + added > limit):
             yield part
             part, length = {}, len("{}")
         part[key] = piece
-        length += more
+        length += added
     yield part

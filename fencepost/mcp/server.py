@@ -36,7 +36,7 @@ from pydantic import ValidationError
 from fencepost.cli.commands import parser
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.client_file import load_client
-from fencepost.config.files import recovery_beside
+from fencepost.config.files import sibling_recovery_config
 from fencepost.mcp.dispatcher import Dispatcher
 from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK
@@ -70,14 +70,14 @@ def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
             load_client(each)
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # a thread waits for input, and Python would wait for that thread
 
-    def client(named: Path | None) -> Client:
-        """Return a retrying HTTP client for the configuration file `named`, or for the default one."""
-        settings = load_client(named or config)
+    def client(path: Path | None) -> Client:
+        """Return a retrying HTTP client for the configuration file `path`, or for the default one."""
+        settings = load_client(path or config)
         return http_client(settings, RetryPolicy(mono_s=time.monotonic, pause=time.sleep), settings.tls)
 
     tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
     lines = LineCommands(client, lambda: time.time_ns() // 1_000_000)
-    dispatcher = Dispatcher(lines, parser(), tools, recovery, recovery_beside(recovery or config))
+    dispatcher = Dispatcher(lines, parser(), tools, recovery, sibling_recovery_config(recovery or config))
     try:
         anyio.run(_serve, create_server(dispatcher))
     except* BrokenPipeError:
@@ -131,11 +131,11 @@ async def _read_resource(_: ServerRequestContext[Any], params: ReadResourceReque
 async def _serve(server: Server[Any]) -> None:
     """Serve MCP on standard input and output until the input closes."""
     async with stdio_server() as (incoming, outgoing), anyio.create_task_group() as group:
-        passed_on, messages = anyio.create_memory_object_stream[SessionMessage | Exception]()
+        forwarded, messages = anyio.create_memory_object_stream[SessionMessage | Exception]()
 
-        async def pass_on() -> None:
+        async def forward_messages() -> None:
             """Forward messages, and reply to invalid JSON, which the library would ignore."""
-            async with passed_on:
+            async with forwarded:
                 async for item in incoming:
                     if isinstance(item, ValidationError) and _is_invalid_json(item):
                         refusal = JSONRPCError(
@@ -143,9 +143,9 @@ async def _serve(server: Server[Any]) -> None:
                         )
                         await outgoing.send(SessionMessage(refusal))
                     else:
-                        await passed_on.send(item)
+                        await forwarded.send(item)
 
-        group.start_soon(pass_on)
+        group.start_soon(forward_messages)
         await server.run(messages, outgoing, server.create_initialization_options())
         group.cancel_scope.cancel()
 
@@ -157,6 +157,6 @@ def _is_invalid_json(error: ValidationError) -> bool:
         return False
     try:
         json.loads(found["input"])
-    except (ValueError, RecursionError) as odd:
-        return isinstance(odd, json.JSONDecodeError)
+    except (ValueError, RecursionError) as parse_error:
+        return isinstance(parse_error, json.JSONDecodeError)
     return False

@@ -37,7 +37,7 @@ class Tool:
         required: if set, the tool's only arguments, each with an optional replacement for its help text.
         without: arguments to omit.
         changes: it is mutating.
-        repeatable: it is idempotent.
+        idempotent: it is idempotent.
     """
 
     name: str
@@ -46,11 +46,11 @@ class Tool:
     required: Mapping[str, str | None] | None = None
     without: frozenset[str] = frozenset()
     changes: bool = False
-    repeatable: bool = True
+    idempotent: bool = True
 
-    def definition(self, top: Parser) -> Definition:
+    def definition(self, root_parser: Parser) -> Definition:
         """Return the MCP tool definition, given the root parser."""
-        command = top.command(self.command)
+        command = root_parser.command(self.command)
         assert command is not None  # every tool names an existing command
         schema = command.schema()
         properties: dict[str, Any] = {
@@ -59,7 +59,9 @@ class Tool:
         required = schema["required"]
         if self.required is not None:
             required = list(self.required)
-            properties = {name: {**properties[name], **_described(text)} for name, text in self.required.items()}
+            properties = {
+                name: {**properties[name], **_description_entry(text)} for name, text in self.required.items()
+            }
         rest = {"type": "string", "description": "continuation token from `more` in a truncated result"}
         properties |= {"key": schema["properties"]["key"]} if self.changes else {REST: rest}
         return Definition(
@@ -75,17 +77,17 @@ class Tool:
             annotations=ToolAnnotations(
                 read_only_hint=not self.changes,
                 destructive_hint=self.changes,
-                idempotent_hint=self.repeatable,
+                idempotent_hint=self.idempotent,
             ),
         )
 
 
-def _described(text: str | None) -> dict[str, str]:
+def _description_entry(text: str | None) -> dict[str, str]:
     """Return a JSON Schema `description` entry, or an empty dictionary for None."""
     return {} if text is None else {"description": text}
 
 
-READING: Final = (
+READ_TOOLS: Final = (
     Tool(name="status", command="status", description="{} Call this first."),
     Tool(
         name="unknown",
@@ -113,12 +115,12 @@ READING: Final = (
     Tool(name="events", command="events", description="{} Events record who did what, and when."),
 )
 
-CHANGING: Final = (
+MUTATING_TOOLS: Final = (
     Tool(
         name="trigger",
         command="trigger",
         changes=True,
-        repeatable=False,
+        idempotent=False,
         description=(
             "{} Each call creates a new run; `schedules` lists its parameters. Never use it to replace an Unknown run: "
             "that work may already be done."
@@ -145,7 +147,7 @@ CHANGING: Final = (
     ),
 )
 
-PROPOSING: Final = Tool(
+PROPOSE_TOOL: Final = Tool(
     name=PROPOSE,
     command="attest",
     required={"run": RUN, "attempt": None},
@@ -156,7 +158,7 @@ PROPOSING: Final = Tool(
     ),
 )
 
-ATTESTING: Final = Tool(
+ATTEST_TOOL: Final = Tool(
     name="attest",
     command="attest",
     required={
@@ -179,5 +181,5 @@ ATTESTING: Final = Tool(
 
 def available_tools(*, allow_changes: bool, attests: bool) -> tuple[Tool, ...]:
     """Return the tools to offer. `attests` means that the server has a recovery credential."""
-    changing = CHANGING if allow_changes else ()
-    return (*READING, *changing, ATTESTING if allow_changes and attests else PROPOSING)
+    changing = MUTATING_TOOLS if allow_changes else ()
+    return (*READ_TOOLS, *changing, ATTEST_TOOL if allow_changes and attests else PROPOSE_TOOL)

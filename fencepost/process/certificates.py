@@ -25,7 +25,7 @@ async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> "Vote
     """
     if config.tls is None:
         return None
-    from fencepost.tls.authority import Unusable  # noqa: PLC0415 - costs each start a tenth of a second
+    from fencepost.tls.authority import CertificateError  # noqa: PLC0415 - costs each start a tenth of a second
     from fencepost.tls.voter import VoterTls  # noqa: PLC0415 - the same
 
     urls = (config.voters[config.name], *config.admission_urls)
@@ -33,55 +33,57 @@ async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> "Vote
     try:
         tls = VoterTls(config.tls.ca, config.tls.key, name=config.name, hosts=hosts, now_ms=now_ms)
         await tls.renewal.renew()
-    except Unusable as fault:
-        raise Unfit(f"[tls] of {config.name}: {fault}; copy ca.pem and ca.key from another voter") from None
+    except CertificateError as error:
+        raise Unfit(f"[tls] of {config.name}: {error}; copy ca.pem and ca.key from another voter") from None
     return tls
 
 
-def open_admission(config: WorkerConfig, copy: str, clock: Clock) -> AbstractAsyncContextManager[HttpAdmission]:
+def open_admission(config: WorkerConfig, instance: str, clock: Clock) -> AbstractAsyncContextManager[HttpAdmission]:
     """Return a context manager for a worker's admission client, which renews the worker's certificate while open.
 
     Entering it raises Unfit if the TLS files are unusable.
 
     Args:
-        copy: the instance name among workers that share a credential; "" for a single worker.
+        instance: the instance name among workers that share a credential; "" for a single worker.
     """
     if config.tls is None:
-        return HttpAdmission(config.admission_urls, config.token, copy, config.current_token)
-    return _open_tls_admission(config, config.tls, copy, clock)
+        return HttpAdmission(config.admission_urls, config.token, instance, config.current_token)
+    return _open_tls_admission(config, config.tls, instance, clock)
 
 
 @asynccontextmanager
 async def _open_tls_admission(
-    config: WorkerConfig, tls: WorkerTls, copy: str, clock: Clock
+    config: WorkerConfig, tls: WorkerTls, instance: str, clock: Clock
 ) -> AsyncIterator[HttpAdmission]:
     """Open a TLS admission client, renewing the worker's certificate (if any) in the background until exit."""
-    from fencepost.tls.authority import Unusable  # noqa: PLC0415 - as above
-    from fencepost.tls.contexts import Contexts  # noqa: PLC0415 - the same
+    from fencepost.tls.authority import CertificateError  # noqa: PLC0415 - as above
+    from fencepost.tls.contexts import TlsContexts  # noqa: PLC0415 - the same
     from fencepost.tls.renewal import NotIssued  # noqa: PLC0415 - the same
-    from fencepost.tls.worker import renewal_of  # noqa: PLC0415 - the same
+    from fencepost.tls.worker import install_worker_certificate  # noqa: PLC0415 - the same
 
     async def issue(request: bytes) -> bytes:
         """Ask a voter to sign the certificate request; raise NotIssued if the call fails."""
         try:
             return await admission.certificate(request)
-        except NotAnswered as fault:
-            raise NotIssued(str(fault)) from fault
+        except NotAnswered as error:
+            raise NotIssued(str(error)) from error
 
     try:
-        contexts = Contexts(tls.ca)
-        admission = HttpAdmission(config.admission_urls, config.token, copy, config.current_token, tls=contexts.calling)
+        contexts = TlsContexts(tls.ca)
+        admission = HttpAdmission(
+            config.admission_urls, config.token, instance, config.current_token, tls=contexts.client
+        )
         renewal = None
         if tls.certificate is not None:
             content = read_pem(tls.certificate, secret=True)
-            renewal = renewal_of(tls.certificate, content, contexts, issue, clock.wall_ms)
-    except Unusable as fault:
-        raise Unfit(f"tls of {config.name}: {fault}; copy its files from where `fencepost init` ran") from None
+            renewal = install_worker_certificate(tls.certificate, content, contexts, issue, clock.wall_ms)
+    except CertificateError as error:
+        raise Unfit(f"tls of {config.name}: {error}; copy its files from where `fencepost init` ran") from None
     async with admission:
-        renewing = None if renewal is None else asyncio.get_running_loop().create_task(renewal.run())
+        renewal_task = None if renewal is None else asyncio.get_running_loop().create_task(renewal.run())
         try:
             yield admission
         finally:
-            if renewing is not None:
-                renewing.cancel()
-                await asyncio.wait([renewing])
+            if renewal_task is not None:
+                renewal_task.cancel()
+                await asyncio.wait([renewal_task])

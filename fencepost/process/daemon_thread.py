@@ -36,7 +36,7 @@ class DaemonThread:
                 continue
             try:
                 outcome = function()
-            except BaseException as fault:  # noqa: BLE001 - it is raised where it is awaited
-                future.set_exception(fault)
+            except BaseException as error:  # noqa: BLE001 - it is raised where it is awaited
+                future.set_exception(error)
             else:
                 future.set_result(outcome)

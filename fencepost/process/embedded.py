@@ -56,8 +56,8 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
             raise Unfit("this program has no task: import the modules that use `@task` first")
         check_importable(tasks)
         ledger, folder = open_copy(settings.data_dir, credential=settings.name, clock=clock, randomness=randomness)
-    except errors.Unfit as unfit:
-        raise Unfit(str(unfit)) from unfit
+    except errors.Unfit as error:
+        raise Unfit(str(error)) from error
     engine = TaskEngine(tasks, clock, folder)
     try:
         async with (
@@ -82,53 +82,53 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
             _log.info(
                 "offers tasks", worker=ledger.worker, tasks=sorted(tasks), cluster=" ".join(settings.admission_urls)
             )
-            running = asyncio.get_running_loop().create_task(worker.run())
-            asked = asyncio.Event()
-            running.add_done_callback(partial(_report_failure, asked, on_failure))
+            worker_task = asyncio.get_running_loop().create_task(worker.run())
+            stop_requested = asyncio.Event()
+            worker_task.add_done_callback(partial(_report_failure, stop_requested, on_failure))
             try:
                 yield
             finally:
-                asked.set()
+                stop_requested.set()
                 worker.drain()
-                await _wait_drained(running)
+                await _wait_drained(worker_task)
     finally:
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
         ledger.close(keep_lock=bool(engine.calls))  # while they run, no other incarnation may report them stopped
 
 
-async def _wait_drained(running: "asyncio.Task[None]") -> None:
+async def _wait_drained(worker_task: "asyncio.Task[None]") -> None:
     """Wait for the worker to drain. Cancelling this, as a second Ctrl-C does, abandons its tasks like a crash."""
     try:
-        await asyncio.wait([running])
+        await asyncio.wait([worker_task])
     except asyncio.CancelledError:
-        running.cancel()
-        await asyncio.wait([running])
+        worker_task.cancel()
+        await asyncio.wait([worker_task])
         raise
 
 
 def _report_failure(
-    asked: asyncio.Event, on_failure: Callable[[BaseException], None], running: "asyncio.Task[None]"
+    stop_requested: asyncio.Event, on_failure: Callable[[BaseException], None], worker_task: "asyncio.Task[None]"
 ) -> None:
     """Log and report a worker that failed, or that stopped without being asked to."""
-    fault = None if running.cancelled() else running.exception()
-    if fault is None and not asked.is_set():
-        fault = RuntimeError(
-            "the worker was cancelled" if running.cancelled() else "its incarnation was attested as lost"
+    error = None if worker_task.cancelled() else worker_task.exception()
+    if error is None and not stop_requested.is_set():
+        error = RuntimeError(
+            "the worker was cancelled" if worker_task.cancelled() else "its incarnation was attested as lost"
         )
-    if fault is not None:
-        why = f"{type(fault).__name__}: {fault}"
-        _log.critical("worker_ended", why=why, todo="restart the application to run tasks again", exc_info=fault)
-        on_failure(fault)
+    if error is not None:
+        why = f"{type(error).__name__}: {error}"
+        _log.critical("worker_ended", why=why, todo="restart the application to run tasks again", exc_info=error)
+        on_failure(error)
 
 
 def _add_fallback_handler() -> None:
     """Send Fencepost's own log to standard error for as long as the application has no handler."""
-    ours = logging.getLogger(ROOT)
-    if not ours.hasHandlers():
+    logger = logging.getLogger(ROOT)
+    if not logger.hasHandlers():
         handler = logging.StreamHandler()
         handler.setFormatter(EscapingFormatter())
         handler.addFilter(lambda _: not logging.root.handlers)
-        ours.addHandler(handler)
-        if ours.level == logging.NOTSET:
-            ours.setLevel(logging.INFO)
+        logger.addHandler(handler)
+        if logger.level == logging.NOTSET:
+            logger.setLevel(logging.INFO)

@@ -53,8 +53,8 @@ class FileCredentials:
         try:
             config = self._load()
             self.callers.keep(config.principals)
-        except (Mistake, Unfit) as fault:
-            _log.error("credential reload failed; keeping the current credentials", why=str(fault))
+        except (Mistake, Unfit) as error:
+            _log.error("credential reload failed; keeping the current credentials", why=str(error))
             return
         self.voters.keep((VOTER, token) for token in config.cluster_tokens)
         self._relay.token = self._peers.token = config.cluster_tokens[0]

@@ -22,7 +22,7 @@ _RUNNERS_OWN_FILES: Final = 256  # stores, links, relayed requests, and connecti
 _MIN_CONNECTIONS: Final = 16
 
 
-def listener_connections() -> int:
+def reserve_listener_connections() -> int:
     """Raise the soft limit of open files as needed, and return the connection limit for each runner listener."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     granted = wanted = _LISTENERS * DEFAULT_LIMITS.connections + _RUNNERS_OWN_FILES
@@ -32,24 +32,24 @@ def listener_connections() -> int:
     return max((granted - _RUNNERS_OWN_FILES) // _LISTENERS, _MIN_CONNECTIONS)
 
 
-def ensure_limits(places: Places, serves: Collection[Kind]) -> None:
+def ensure_limits(slots: Places, serves: Collection[Kind]) -> None:
     """Raise the soft limit of open files to cover all slots, and check the process limits.
 
     Raises:
         Unfit: a hard limit is too low.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    files = _OWN_FILES + _peak_usage(places, serves, _FILES)
-    _require_limit(places, files, hard, "open files", "LimitNOFILE=, ulimit -Hn")
+    files = _OWN_FILES + _peak_usage(slots, serves, _FILES)
+    _require_limit(slots, files, hard, "open files", "LimitNOFILE=, ulimit -Hn")
     if soft != resource.RLIM_INFINITY and soft < files:
         resource.setrlimit(resource.RLIMIT_NOFILE, (files, hard))
-    processes = _peak_usage(places, serves, _PROCESSES)
+    processes = _peak_usage(slots, serves, _PROCESSES)
     if processes == 0:
         return
     if os.geteuid() != 0:  # RLIMIT_NPROC does not apply to root
-        _, most = resource.getrlimit(resource.RLIMIT_NPROC)
-        _require_limit(places, processes, most, "processes", "LimitNPROC=, ulimit -Hu")
-    _require_limit(places, processes, _cgroup_pids_max(), "processes", "TasksMax=, --pids-limit")
+        _, max_processes = resource.getrlimit(resource.RLIMIT_NPROC)
+        _require_limit(slots, processes, max_processes, "processes", "LimitNPROC=, ulimit -Hu")
+    _require_limit(slots, processes, _cgroup_pids_max(), "processes", "TasksMax=, --pids-limit")
 
 
 def check_users(users: Collection[str]) -> None:
@@ -67,17 +67,19 @@ def check_users(users: Collection[str]) -> None:
         raise Unfit(f"users lists {', '.join(sorted(users))}, but only a worker that runs as root can switch users")
 
 
-def _peak_usage(places: Places, serves: Collection[Kind], each: Mapping[Kind, int]) -> int:
+def _peak_usage(slots: Places, serves: Collection[Kind], cost_by_kind: Mapping[Kind, int]) -> int:
     """Return the peak use of a resource, given its cost per attempt of each kind. Shared slots count at the highest cost."""
-    own = sum(places.kinds[kind] * each.get(kind, 0) for kind in serves if kind in places.kinds)
-    return own + places.other * max((each.get(kind, 0) for kind in serves if kind not in places.kinds), default=0)
+    dedicated = sum(slots.kinds[kind] * cost_by_kind.get(kind, 0) for kind in serves if kind in slots.kinds)
+    return dedicated + slots.other * max(
+        (cost_by_kind.get(kind, 0) for kind in serves if kind not in slots.kinds), default=0
+    )
 
 
-def _require_limit(places: Places, needed: int, limit: int, what: str, where: str) -> None:
-    """Raise Unfit if `limit` is below `needed`. `what` names the resource, and `where` the settings that raise it."""
+def _require_limit(slots: Places, needed: int, limit: int, resource_name: str, settings_hint: str) -> None:
+    """Raise Unfit if `limit` is below `needed`. `resource_name` names the resource, and `settings_hint` the settings that raise it."""
     if limit != resource.RLIM_INFINITY and limit < needed:
         raise Unfit(
-            f"{places.in_all} slots need {needed} {what}, but the limit is {limit}: reduce slots, or raise {where}"
+            f"{slots.in_all} slots need {needed} {resource_name}, but the limit is {limit}: reduce slots, or raise {settings_hint}"
         )
 
 

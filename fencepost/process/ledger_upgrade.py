@@ -38,14 +38,14 @@ async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: C
             try:
                 await admission.outputs(probe)
                 break
-            except NotAnswered as fault:
-                if fault.status == HTTPStatus.NOT_FOUND:
+            except NotAnswered as error:
+                if error.status == HTTPStatus.NOT_FOUND:
                     raise Unfit(
                         "the voters run release 052dd86 (HTTP 404 for /v1/outputs): run `fencepost migrate DIR` on them"
                         f" first. The ledger in {config.data_dir} is unchanged, so the old worker can still use it"
                         " (docs/how-to/upgrade-from-052dd86.md)"
-                    ) from fault
-                _log.warning("waiting for an owner before converting the ledger", why=str(fault))
+                    ) from error
+                _log.warning("waiting for an owner before converting the ledger", why=str(error))
             with suppress(TimeoutError):
                 await asyncio.wait_for(stopped.wait(), delay_s)
             delay_s = min(2 * delay_s, config.timing.backoff_most_s)

@@ -78,31 +78,31 @@ class LineCommands:
 
     def execute(self, line: Line, *, accept_aliases: bool = True) -> LineResponse:
         """Execute a line and return its result or error. Blocks like the CLI command, so call it off the event loop."""
-        answer, printed = LineResponse(line=line.number, certainty="done"), list[str]()
+        reply, printed = LineResponse(line=line.number, certainty="done"), list[str]()
         aliases = StdinAliases() if accept_aliases else None
         try:
-            self._run(line, answer, printed, aliases)
-            answer.problem = None  # clear the error of a request that succeeded on retry
-        except Help as wanted:
-            answer.answer = str(wanted).splitlines()
-            printed.append(str(wanted))
-        except (Mistake, Failure, Unfit) as fault:
-            _record_failure(answer, printed, "not_done", str(fault))
-        except Uncertain as fault:
-            answer.repeat = {"key": fault.key, **fault.also}
-            _record_failure(answer, printed, "unknown", f"{fault}; repeat with {fault.repeat_with()}")
+            self._run(line, reply, printed, aliases)
+            reply.problem = None  # clear the error of a request that succeeded on retry
+        except Help as help_text:
+            reply.answer = str(help_text).splitlines()
+            printed.append(str(help_text))
+        except (Mistake, Failure, Unfit) as error:
+            _record_failure(reply, printed, "not_done", str(error))
+        except Uncertain as error:
+            reply.repeat = {"key": error.key, **error.retry_options}
+            _record_failure(reply, printed, "unknown", f"{error}; repeat with {error.retry_flags()}")
         if aliases is not None:
-            _add_old_members(answer, aliases)
+            _add_old_members(reply, aliases)
             printed += aliases.warnings
-        answer.text = "\n".join(printed)
-        return answer
+        reply.text = "\n".join(printed)
+        return reply
 
-    def _run(self, line: Line, answer: LineResponse, printed: list[str], aliases: StdinAliases | None) -> None:
-        """Parse and run the command, storing its result in `answer` and appending its text to `printed`."""
+    def _run(self, line: Line, reply: LineResponse, printed: list[str], aliases: StdinAliases | None) -> None:
+        """Parse and run the command, storing its result in `reply` and appending its text to `printed`."""
         if line.defect is not None:
             raise Mistake(_LINE_ERRORS[line.defect])
         arguments, body = parse_line(self._parser, line.raw, aliases)
-        answer.command = arguments.command
+        reply.command = arguments.command
         if "do" not in arguments:
             raise Mistake(f"{arguments.command} is not available on a runner's standard input; run it in a shell")
         if is_json(line.raw):
@@ -111,10 +111,10 @@ class LineCommands:
         def write(text: str, content: object) -> None:
             """Capture a command's text and structured result instead of printing them."""
             printed.append(text)
-            answer.answer = content
+            reply.answer = content
 
         shell = Shell(
-            connect=cache(partial(self._recording_client, arguments.config, answer, aliases or StdinAliases())),
+            connect=cache(partial(self._recording_client, arguments.config, reply, aliases or StdinAliases())),
             write=write,
             write_error=printed.append,
             warn=lambda warning: printed.append(output.cell(warning)),
@@ -124,10 +124,10 @@ class LineCommands:
         )
         arguments.do(arguments, shell)
         if aliases is not None and deprecated.reply_needs_key(arguments.command):
-            answer.key = answer.key or arguments.key or shell.key(arguments)
+            reply.key = reply.key or arguments.key or shell.key(arguments)
 
-    def _recording_client(self, config: Path | None, answer: LineResponse, aliases: StdinAliases) -> Client:
-        """Return a client that copies the idempotency key, paging headers and errors of its requests into `answer`.
+    def _recording_client(self, config: Path | None, reply: LineResponse, aliases: StdinAliases) -> Client:
+        """Return a client that copies the idempotency key, paging headers and errors of its requests into `reply`.
 
         Applies the deprecated paging options and token file in `aliases`; the latter with `config` raises Mistake.
         """
@@ -137,18 +137,18 @@ class LineCommands:
                 raise Mistake("credential must be the path of a token file, and cannot be combined with config")
             bearer["Authorization"] = f"Bearer {load_token(Path(aliases.credential)).decode('ascii')}"
         client = self._client(config)
-        voters = {name: partial(_connect_recording, way, answer, bearer) for name, way in client.voters.items()}
+        voters = {name: partial(_connect_recording, connect, reply, bearer) for name, connect in client.voters.items()}
         return replace(client, voters=voters, page=aliases.page)
 
 
-def _add_old_members(answer: LineResponse, aliases: StdinAliases) -> None:
+def _add_old_members(reply: LineResponse, aliases: StdinAliases) -> None:
     """Add the deprecated response members that older programs expect."""
-    status = HTTPStatus.SERVICE_UNAVAILABLE if answer.certainty == "unknown" else HTTPStatus.BAD_REQUEST
-    answer.command = aliases.command or answer.command
-    answer.more = answer.more and aliases.next_page(answer.more)
-    answer.repeat = answer.repeat and aliases.complete(answer.repeat)
-    answer.problem = answer.problem and deprecated.with_old_problem_members(answer.problem, status)
-    answer.deprecated = aliases.warnings or None
+    status = HTTPStatus.SERVICE_UNAVAILABLE if reply.certainty == "unknown" else HTTPStatus.BAD_REQUEST
+    reply.command = aliases.command or reply.command
+    reply.more = reply.more and aliases.next_page(reply.more)
+    reply.repeat = reply.repeat and aliases.merged_request(reply.repeat)
+    reply.problem = reply.problem and deprecated.with_old_problem_members(reply.problem, status)
+    reply.deprecated = aliases.warnings or None
 
 
 def is_json(raw: bytes) -> bool:
@@ -156,7 +156,7 @@ def is_json(raw: bytes) -> bool:
     return raw.lstrip(b" \t\r").startswith(b"{")
 
 
-def parse_line(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
+def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
     """Return a line's parsed arguments, and the inline body of a JSON `apply`.
 
     Raises:
@@ -164,7 +164,7 @@ def parse_line(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> 
         Help: the line requests help.
     """
     if is_json(raw):
-        return _from_json(top, raw, aliases)
+        return _parse_json_line(root_parser, raw, aliases)
     if len(raw) > MAX_PLAIN_BYTES:
         raise Mistake(f"the line is longer than {MAX_PLAIN_BYTES} bytes; write it as JSON")
     try:
@@ -178,65 +178,65 @@ def parse_line(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> 
     except ValueError:
         raise Mistake("a quote is not closed, or a backslash ends the line") from None
     words = words[1:] if words[:1] == ["fencepost"] else words
-    return top.parse_words(words if aliases is None else aliases.translate_words(words)), None
+    return root_parser.parse_words(words if aliases is None else aliases.translate_words(words)), None
 
 
-def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
+def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
     """Parse a line such as `{"command": "cancel", "run": "R"}`; see `parse_line`."""
     try:
-        named = msgspec.json.decode(raw, type=dict[str, object])
-        named = named if aliases is None else aliases.translate_json(named)
-        body = {name: named.pop(name) for name in _BODY if name in named and named.get("command") == "apply"}
+        members = msgspec.json.decode(raw, type=dict[str, object])
+        members = members if aliases is None else aliases.translate_json(members)
+        body = {name: members.pop(name) for name in _BODY if name in members and members.get("command") == "apply"}
         encoded = msgspec.json.encode(body)
-    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError) as fault:
-        raise Mistake(f"the line is not one JSON object: {fault}") from None
-    name = named.pop("command", None)
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError) as error:
+        raise Mistake(f"the line is not one JSON object: {error}") from None
+    name = members.pop("command", None)
     if not isinstance(name, str):
         raise Mistake('the object has no member "command" that is a string; {"command": "help"} lists the commands')
-    words, found = name.split(), top
+    words, command_parser = name.split(), root_parser
     for word in words:
-        below = found.command(word)
-        if below is None:
-            top.parse_words(words)  # raises the error that a shell would show
+        subparser = command_parser.command(word)
+        if subparser is None:
+            root_parser.parse_words(words)  # raises the error that a shell would show
             raise Mistake('"command" must contain only the command name; pass arguments as separate members')
-        found = below
+        command_parser = subparser
     if body:
-        named["file"] = "-"
-    return top.parse_words([*words, *found.words(named)]), encoded if body else None
+        members["file"] = "-"
+    return root_parser.parse_words([*words, *command_parser.words(members)]), encoded if body else None
 
 
-def _connect_recording(connect: Connect, answer: LineResponse, bearer: Mapping[str, str]) -> Exchange | None:
-    """Connect, and wrap the exchange so that it sends `bearer` and records each request's metadata in `answer`."""
+def _connect_recording(connect: Connect, reply: LineResponse, bearer: Mapping[str, str]) -> Exchange | None:
+    """Connect, and wrap the exchange so that it sends `bearer` and records each request's metadata in `reply`."""
     exchange = connect()
     if exchange is None:
         return None
 
     def record_exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
-        """Send a request with the bearer token, and record its idempotency key and response in `answer`."""
-        answer.key, answer.problem = headers.get("Idempotency-Key"), None
+        """Send a request with the bearer token, and record its idempotency key and response in `reply`."""
+        reply.key, reply.problem = headers.get("Idempotency-Key"), None
         response = exchange(method, target, body, {**headers, **bearer})
-        _record_response(answer, response)
+        _record_response(reply, response)
         return response
 
     return record_exchange
 
 
-def _record_response(answer: LineResponse, response: Response) -> None:
-    """Copy a response's paging cursor, stale index and error into `answer`; the last response wins."""
-    following, stale = response.headers.get(NEXT), response.headers.get(STALE)
-    answer.more = None if following is None else {"before": following}
-    answer.stale_index = answer.stale_index if stale is None else int(stale)
+def _record_response(reply: LineResponse, response: Response) -> None:
+    """Copy a response's paging cursor, stale index and error into `reply`; the last response wins."""
+    cursor, stale = response.headers.get(NEXT), response.headers.get(STALE)
+    reply.more = None if cursor is None else {"before": cursor}
+    reply.stale_index = reply.stale_index if stale is None else int(stale)
     if response.status >= 400:  # noqa: PLR2004  # what HTTP calls an error
         try:
-            answer.problem = msgspec.json.decode(response.body, type=dict[str, object])
+            reply.problem = msgspec.json.decode(response.body, type=dict[str, object])
         except msgspec.MsgspecError:
-            answer.problem = None
+            reply.problem = None
 
 
-def _record_failure(answer: LineResponse, printed: list[str], certainty: Certainty, line: str) -> None:
+def _record_failure(reply: LineResponse, printed: list[str], certainty: Certainty, line: str) -> None:
     """Set the answer's certainty and problem, clear its result, and append the error line to `printed`."""
-    answer.certainty = certainty
-    answer.answer = answer.more = None
-    answer.problem = answer.problem or {"detail": output.cell(line)}
-    ending = "not done" if certainty == "not_done" else "outcome unknown"  # a shell has exit codes for that
-    printed.append(f"{ending}: {output.cell(line.removeprefix('not done: '))}")
+    reply.certainty = certainty
+    reply.answer = reply.more = None
+    reply.problem = reply.problem or {"detail": output.cell(line)}
+    label = "not done" if certainty == "not_done" else "outcome unknown"  # a shell has exit codes for that
+    printed.append(f"{label}: {output.cell(line.removeprefix('not done: '))}")

@@ -47,8 +47,8 @@ class LineSplitter:
 
     def feed(self, chunk: bytes) -> Iterator[Line]:
         """Yield the lines that a chunk completes. Exhaust the iterator before feeding the next chunk."""
-        *ended, rest = chunk.split(b"\n")
-        for piece in ended:
+        *complete, rest = chunk.split(b"\n")
+        for piece in complete:
             self._append_bounded(piece)
             yield self._take_line(LineDefect.TOO_LONG if self._overflowed else None)
         self._append_bounded(rest)
@@ -59,9 +59,9 @@ class LineSplitter:
 
     def _append_bounded(self, piece: bytes) -> None:
         """Buffer the bytes that fit, and mark the line as overflowed if any are dropped."""
-        room = self._max_bytes - len(self._buffer)
-        self._overflowed = self._overflowed or len(piece) > room
-        self._buffer += piece[:room]
+        free_bytes = self._max_bytes - len(self._buffer)
+        self._overflowed = self._overflowed or len(piece) > free_bytes
+        self._buffer += piece[:free_bytes]
 
     def _take_line(self, defect: LineDefect | None) -> Line:
         """Return the buffer as the next numbered line and reset it."""

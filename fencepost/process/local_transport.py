@@ -22,10 +22,10 @@ _log = structlog.get_logger("fencepost.stdin")
 class LocalTransport:
     """Passes requests from another thread to the voter's event loop, one at a time."""
 
-    def __init__(self, name: str, end: LocalEnd) -> None:
+    def __init__(self, name: str, endpoint: LocalEnd) -> None:
         """Bind to the running event loop, which must be the voter's. `name` appears in errors."""
         self._name = name
-        self._end = end
+        self._endpoint = endpoint
         self._loop = asyncio.get_running_loop()
         self._in_flight: concurrent.futures.Future[Any] | None = None
         self._is_aborted = False
@@ -50,8 +50,10 @@ class LocalTransport:
         self, bearer: Mapping[str, str], method: str, target: str, body: bytes, headers: Mapping[str, str]
     ) -> Response:
         """Run a request on the event loop and block for the response. Raises ResponseLost if the outcome is unknown."""
-        named = {**{name.lower(): value for name, value in headers.items()}, **bearer}
-        self._in_flight = asyncio.run_coroutine_threadsafe(self._end.answer(method, target, body, named), self._loop)
+        all_headers = {**{name.lower(): value for name, value in headers.items()}, **bearer}
+        self._in_flight = asyncio.run_coroutine_threadsafe(
+            self._endpoint.answer(method, target, body, all_headers), self._loop
+        )
         if self._is_aborted:
             self._in_flight.cancel()
         try:

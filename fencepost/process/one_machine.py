@@ -37,18 +37,18 @@ from fencepost.config.layout import (
 )
 from fencepost.errors import Exit, Failure
 from fencepost.process.daemon_thread import DaemonThread
-from fencepost.process.schedule_follower import ScheduleFollower, load_followed
+from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
 from fencepost.process.sign_in_link import fetch_sign_in_link
 from fencepost.process.supervised_process import SupervisedProcess
 
-FOLLOWED: Final = "followed"
+NAMES_FILE: Final = "followed"
 """File in the cluster folder that lists the names last applied from the schedule file."""
 BASE_PORTS: Final = range(20_000, 30_000, 10)
 """Below the ephemeral port range. Chosen at random, because several clusters may start at once."""
 POLL_S: Final = 0.3
 READY_S: Final = 30.0
 CONNECT_TIMEOUT_S: Final = 2.0
-PORTS: Final = {"http": 80, "https": 443}
+DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
 def run(
@@ -69,30 +69,30 @@ def run(
         Failure: the folder is unusable, or a process keeps crashing.
     """
     require_sqlite()
-    load_followed(file)
+    load_watched_file(file)
     folder = (file.parent / FOLDER if data is None else data).absolute()  # shown in `ps`, and usable from any folder
     if not (folder / "operator.toml").exists():
         _create_cluster_folder(folder)
-    with _stop_on_signal() as stopping, _processes(folder, modules, write) as restart_exited:
+    with _stop_on_signal() as stopping, _supervise_processes(folder, modules, write) as restart_exited:
         background = DaemonThread("follower")
 
-        def pause(duration_s: float) -> None:
+        def sleep(duration_s: float) -> None:
             """Sleep, waking early if a stop is requested."""
             stopping.wait(duration_s)
 
         def supervise_during(call: Callable[[], object]) -> object:
             """Run a call in a thread, restarting exited processes meanwhile; return its result, None on shutdown."""
             # A request can block on an unresponsive worker, so handle signals and restarts meanwhile.
-            answer = background.submit(call)
+            future = background.submit(call)
             while not stopping.is_set():
                 restart_exited()
-                if concurrent.futures.wait([answer], POLL_S).done:
-                    return answer.result()
+                if concurrent.futures.wait([future], POLL_S).done:
+                    return future.result()
             return None
 
         operator = load_client(folder / "operator.toml")
-        client = http_client(operator, RetryPolicy(mono_s=time.monotonic, pause=pause))
-        follower = ScheduleFollower(file, folder / FOLLOWED, client, write, now_ms=lambda: time.time_ns() // 1_000_000)
+        client = http_client(operator, RetryPolicy(mono_s=time.monotonic, pause=sleep))
+        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, lambda: time.time_ns() // 1_000_000)
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         deadline_s = time.monotonic() + READY_S
         while not stopping.wait(POLL_S) and not supervise_during(follower.has_owner):
@@ -101,8 +101,8 @@ def run(
                 deadline_s = math.inf
         supervise_during(follower.apply_if_changed)
         console = f"http://{load_console(folder / 'console.toml').listen}/"
-        entry = supervise_during(partial(fetch_sign_in_link, console, operator, pause)) if live else None
-        write(f"web page: {entry or console}{'' if entry is None else ' (signs you in, once)'}")
+        link = supervise_during(partial(fetch_sign_in_link, console, operator, sleep)) if live else None
+        write(f"web page: {link or console}{'' if link is None else ' (signs you in, once)'}")
         while not stopping.is_set():
             supervise_during(follower.apply_if_changed)
             if live:
@@ -115,11 +115,11 @@ def run(
 
 def _quorum_wait_message(folder: Path) -> str:
     """Return a message naming the remote voters needed for a quorum. Raises Failure if all voters are local."""
-    own = _voters(folder)
-    elsewhere = sorted(load_node(folder / f"{own[0]}.toml").voters.keys() - own)
-    if not elsewhere:
-        raise Failure(f"the voter does not answer; its log is {folder / f'{own[0]}.log'}")
-    return f"{', '.join(own)} has no quorum and is waiting for {' and '.join(elsewhere)} on other hosts"
+    local = _local_voter_names(folder)
+    remote = sorted(load_node(folder / f"{local[0]}.toml").voters.keys() - local)
+    if not remote:
+        raise Failure(f"the voter does not answer; its log is {folder / f'{local[0]}.log'}")
+    return f"{', '.join(local)} has no quorum and is waiting for {' and '.join(remote)} on other hosts"
 
 
 def _create_cluster_folder(folder: Path) -> None:
@@ -143,12 +143,12 @@ def _free_base_port() -> int:
         Failure: none was found.
     """
     for base in secrets.SystemRandom().sample(BASE_PORTS, len(BASE_PORTS)):
-        if all(is_free(base + 1 + offset) for offset in (0, ADMISSION_OFFSET, MANAGEMENT_OFFSET, CONSOLE_OFFSET)):
+        if all(is_port_free(base + 1 + offset) for offset in (0, ADMISSION_OFFSET, MANAGEMENT_OFFSET, CONSOLE_OFFSET)):
             return base
     raise Failure(f"no four free ports on loopback from {BASE_PORTS.start} to {BASE_PORTS.stop}")
 
 
-def is_free(port: int) -> bool:
+def is_port_free(port: int) -> bool:
     """Return whether a port can currently be bound on loopback."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -163,7 +163,9 @@ def is_reachable(url: str) -> bool:
     """Return whether the URL's host and port accept a TCP connection."""
     parts = urlsplit(url)
     try:
-        with socket.create_connection((parts.hostname, parts.port or PORTS[parts.scheme]), timeout=CONNECT_TIMEOUT_S):
+        with socket.create_connection(
+            (parts.hostname, parts.port or DEFAULT_PORTS[parts.scheme]), timeout=CONNECT_TIMEOUT_S
+        ):
             return True
     except OSError:
         return False
@@ -180,27 +182,31 @@ def _stop_on_signal() -> Iterator[Event]:
             raise KeyboardInterrupt
         stopping.set()
 
-    before = {each: signal.signal(each, handle_signal) for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
+    previous_handlers = {
+        each: signal.signal(each, handle_signal) for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    }
     try:
         yield stopping
     finally:
-        for each, handler in before.items():
+        for each, handler in previous_handlers.items():
             signal.signal(each, handler)
 
 
-def _voters(folder: Path) -> list[str]:
+def _local_voter_names(folder: Path) -> list[str]:
     """Return the sorted stems of the folder's `node*.toml` files, without reading them."""
     return sorted(file.stem for file in folder.glob("node*.toml"))
 
 
 @contextmanager
-def _processes(folder: Path, modules: Sequence[str], write: Callable[[str], None]) -> Iterator[Callable[[], None]]:
+def _supervise_processes(
+    folder: Path, modules: Sequence[str], write: Callable[[str], None]
+) -> Iterator[Callable[[], None]]:
     """Run the voters, worker and console, and stop them all on exit. Raises Unfit if a data folder is missing.
 
     Yields a function that restarts exited processes, and raises Failure on a crash loop.
     """
     started: list[SupervisedProcess] = []
-    voters = _voters(folder)
+    voters = _local_voter_names(folder)
     for name in voters:  # check first, or the worker might report the missing folder misleadingly
         require_disk(load_node(folder / f"{name}.toml").data_dir)
 
@@ -215,8 +221,8 @@ def _processes(folder: Path, modules: Sequence[str], write: Callable[[str], None
         programs["worker"] = ["worker", "--hand-over", *(word for module in modules for word in ("--tasks", module))]
         programs["console"] = ["console"]
         for name, words in programs.items():
-            line = [sys.executable, "-m", "fencepost", *words, "--config", str(folder / f"{name}.toml")]
-            started.append(SupervisedProcess(name, line, folder / f"{name}.log", write))
+            argv = [sys.executable, "-m", "fencepost", *words, "--config", str(folder / f"{name}.toml")]
+            started.append(SupervisedProcess(name, argv, folder / f"{name}.log", write))
         yield restart_exited
     except Failure:
         for each in started[: len(voters)]:

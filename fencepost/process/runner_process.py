@@ -26,11 +26,11 @@ from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig
 from fencepost.process.certificates import load_voter_tls
 from fencepost.process.file_credentials import FileCredentials
-from fencepost.process.host_limits import listener_connections
+from fencepost.process.host_limits import reserve_listener_connections
 from fencepost.process.local_transport import LocalTransport
 from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
 from fencepost.process.standard_input import StandardInput
-from fencepost.process.standard_streams import Streams, standard_streams
+from fencepost.process.standard_streams import Streams, open_standard_streams
 from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
 from fencepost.runner.admission.certificates import certificate_route
 from fencepost.runner.admission.credential_scope import SCOPE_ROUTE
@@ -72,11 +72,11 @@ def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
     log_to_stderr(node=config.name)
     sys.setswitchinterval(SWITCH_S)
     collect_rarely()
-    streams = standard_streams()
+    streams = open_standard_streams()
     try:
         asyncio.run(_serve(config, load, streams))
-    except BaseExceptionGroup as faults:
-        log_failures(faults)
+    except BaseExceptionGroup as errors:
+        log_failures(errors)
         return 1
     return 0
 
@@ -90,7 +90,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: St
         }
         clock, randomness = SystemClock(), secrets.SystemRandom()
         tls = await load_voter_tls(config, clock.wall_ms)
-        calling = None if tls is None else tls.contexts.calling
+        client_tls = None if tls is None else tls.contexts.client
         machine = Checkpoint(config.cluster_id)
         node = Node.open(
             config.data_dir,
@@ -104,17 +104,17 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: St
             tzdata=zones.version(),
         )
         stack.push_async_callback(node.close)
-        relay = RelayClient(urls=config.voters, token=config.cluster_tokens[0], tls=calling)
+        relay = RelayClient(urls=config.voters, token=config.cluster_tokens[0], tls=client_tls)
         stack.push_async_callback(relay.close)
         runner = Runner(
             node=node, memory=machine, clock=clock, name=config.name, voters=len(config.voters), timing=config.timing
         )
         peers = PeerLinks(
-            node=node, urls=config.voters, token=config.cluster_tokens[0], randomness=randomness, tls=calling
+            node=node, urls=config.voters, token=config.cluster_tokens[0], randomness=randomness, tls=client_tls
         )
-        known = FileCredentials(config, load, relay, peers)
-        known.reload_on_sighup()
-        shared = SharedCredentials(node=node, memory=machine, clock=clock, bearers=known.callers)
+        credentials = FileCredentials(config, load, relay, peers)
+        credentials.reload_on_sighup()
+        shared = SharedCredentials(node=node, memory=machine, clock=clock, bearers=credentials.callers)
         management = Management(
             name=config.name,
             node=node,
@@ -124,19 +124,19 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: St
             clock=clock,
             randomness=randomness,
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
-            bearers=known.callers,
+            bearers=credentials.callers,
             log_url=config.log_url,
             terms=_join_terms(config, tls),
-            certificates=dict if tls is None else tls.ends_ms,
+            certificates=dict if tls is None else tls.expiry_times_ms,
         )
         admission = Admission(
             runner=runner, node=node, memory=machine, clock=clock, urls=config.admission_urls, timing=config.timing
         )
         refusals = RefusalAuditor(name=config.name, owner=runner, tell=relay.send_refusals)
-        listeners = _build_listeners(config, sockets, node, peers, management, admission, known, refusals, tls)
-        voter = LocalTransport(config.name, LocalEnd(management, known.callers, refusals.note))
+        listeners = _build_listeners(config, sockets, node, peers, management, admission, credentials, refusals, tls)
+        voter = LocalTransport(config.name, LocalEnd(management, credentials.callers, refusals.note))
         stdin = None if streams is None else StandardInput(voter, clock.wall_ms, streams)
-        await _run(config, node, peers, runner, shared, refusals, listeners, stdin, tls)
+        await _run_components(config, node, peers, runner, shared, refusals, listeners, stdin, tls)
 
 
 def _join_terms(config: NodeConfig, tls: "VoterTls | None") -> Terms:
@@ -153,18 +153,18 @@ def _build_listeners(
     peers: PeerLinks,
     management: Management,
     admission: Admission,
-    known: FileCredentials,
+    credentials: FileCredentials,
     refusals: RefusalAuditor,
     tls: "VoterTls | None",
 ) -> list[Listener]:
     """Build, without starting, a listener for each bound socket, with its routes, credentials, limits and TLS."""
-    relayed = relay_handler(management, known.callers, refusals.note)
-    limits = Limits(connections=listener_connections())
-    renewing = certificate_route(None if tls is None else tls.issue_to_worker)
+    relayed = relay_handler(management, credentials.callers, refusals.note)
+    limits = Limits(connections=reserve_listener_connections())
+    renewal_route = certificate_route(None if tls is None else tls.issue_to_worker)
     relayed_limits = dataclasses.replace(limits, requests_of_one=limits.requests)  # all voters have one credential
     served: dict[str, tuple[Bearers, list[Route | SocketRoute], int]] = {
         "cluster": (
-            known.voters,
+            credentials.voters,
             cluster_routes(
                 node=node,
                 peers=peers,
@@ -176,12 +176,12 @@ def _build_listeners(
             MAX_MANAGEMENT_BODY_BYTES,
         ),
         "admission": (
-            known.callers,
-            [*admission_routes(admission), renewing, SCOPE_ROUTE, join_route(management)],
+            credentials.callers,
+            [*admission_routes(admission), renewal_route, SCOPE_ROUTE, join_route(management)],
             MAX_ADMISSION_BODY_BYTES,
         ),
-        "management": (known.callers, [*management_routes(management)], MAX_MANAGEMENT_BODY_BYTES),
-        "probes": (known.callers, [*probe_routes(management)], 0),
+        "management": (credentials.callers, [*management_routes(management)], MAX_MANAGEMENT_BODY_BYTES),
+        "probes": (credentials.callers, [*probe_routes(management)], 0),
     }
     limits_of = {"cluster": relayed_limits, "probes": Limits(connections=PROBE_CONNECTIONS)}
     contexts = _tls_contexts(config, tls)
@@ -209,10 +209,10 @@ def _tls_contexts(config: NodeConfig, tls: "VoterTls | None") -> dict[str, ssl.S
         return {}
     # A proxy that terminates TLS for workers runs on this host.
     admission = {"admission": tls.contexts.for_workers} if config.tls.admission else {}
-    return {"cluster": tls.contexts.for_voters, "probes": tls.contexts.for_anybody, **admission}
+    return {"cluster": tls.contexts.for_voters, "probes": tls.contexts.without_client_auth, **admission}
 
 
-async def _run(
+async def _run_components(
     config: NodeConfig,
     node: Node,
     peers: PeerLinks,
@@ -234,16 +234,16 @@ async def _run(
             "the audit log of denied requests": refusals.run(),
             "the credential cache": shared.run(),
         }
-        parts = [group.create_task(exit_on(run_forever(name, part), FailStop)) for name, part in running.items()]
+        tasks = [group.create_task(exit_on(run_forever(name, part), FailStop)) for name, part in running.items()]
         await shared.known.wait()  # before that, valid credentials would be rejected
         for each in listeners:
             await each.start()
             stack.push_async_callback(each.close)
-        parts += [group.create_task(exit_on(run_forever("a listener", each.watch()), FailStop)) for each in listeners]
+        tasks += [group.create_task(exit_on(run_forever("a listener", each.watch()), FailStop)) for each in listeners]
         if stdin is not None:
-            parts.append(group.create_task(exit_on(stdin.run(), FailStop)))
+            tasks.append(group.create_task(exit_on(stdin.run(), FailStop)))
         if tls is not None:
-            parts.append(group.create_task(tls.renewal.run()))
+            tasks.append(group.create_task(tls.renewal.run()))
         _log.info("listening", **_addresses(config))
         await wait_for_leader(node, SystemClock(), stopping)
         if not stopping.is_set():
@@ -253,7 +253,7 @@ async def _run(
         if stdin is not None:
             stdin.stop_accepting()
         await runner.stand_down("this voter is stopping")
-        for part in parts:
+        for part in tasks:
             part.cancel()
     _log.info("stopped")
 
@@ -273,9 +273,9 @@ class Voter(Protocol):
 
 async def wait_for_leader(voter: Voter, clock: Clock, stopping: asyncio.Event) -> None:
     """Wait for a leader or for `stopping`. After `LEADERLESS_S`, log which voters are not connected."""
-    began_s, has_warned = clock.mono_s(), False
+    started_s, has_warned = clock.mono_s(), False
     while (status := voter.status()).leader is None and not stopping.is_set():
-        if not has_warned and clock.mono_s() - began_s >= LEADERLESS_S:
+        if not has_warned and clock.mono_s() - started_s >= LEADERLESS_S:
             has_warned = True
             others = [each for each in status.voters if each.name != status.name]
             _log.warning(

@@ -36,14 +36,14 @@ _TASK_AT_STOP: Final = "is a task: if it runs in this worker's process, it is ca
 T = TypeVar("T")
 
 
-def load_followed(file: Path) -> ApplyBody:
+def load_watched_file(file: Path) -> ApplyBody:
     """Load the watched schedule file. Raises Mistake if it is invalid, or cannot be reread, like a pipe."""
     if file.exists() and not file.is_file():
         raise Mistake(f"{file}: not a regular file, so it cannot be watched; save its contents to a file")
     return load_schedules(file)
 
 
-def _stamp(file: Path) -> tuple[int, ...] | None:
+def _file_version(file: Path) -> tuple[int, ...] | None:
     """Return a value that changes whenever the file is saved; None if it does not exist."""
     try:
         stat = file.stat()
@@ -64,7 +64,7 @@ class ScheduleFollower:
             state_file: records the names that came from `file`, so that schedules applied by others are left alone.
         """
         self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
-        self._seen: dict[Path, tuple[int, ...] | None] = {}
+        self._file_versions: dict[Path, tuple[int, ...] | None] = {}
         self._last_error = ""
         self._since = self._last_event_at = instant_text(now_ms())
         self._reported: set[str] = set()
@@ -82,21 +82,23 @@ class ScheduleFollower:
 
         Disables definitions removed from the file and enables those added back. The next call retries a cluster error.
         """
-        if self._seen and all(_stamp(path) == stamp for path, stamp in self._seen.items()):
+        if self._file_versions and all(_file_version(path) == stamp for path, stamp in self._file_versions.items()):
             return
-        seen = {self._file: _stamp(self._file)}  # stamp before reading, so that a concurrent save is not missed
-        seen |= {path: _stamp(path) for path in referenced_files(self._file)}
+        versions = {
+            self._file: _file_version(self._file)
+        }  # stamp before reading, so that a concurrent save is not missed
+        versions |= {path: _file_version(path) for path in referenced_files(self._file)}
         try:
-            self._apply(load_followed(self._file))
-        except (Mistake, Unfitting) as fault:
-            lines = fault.lines if isinstance(fault, Mistake) else (str(fault),)
+            self._apply(load_watched_file(self._file))
+        except (Mistake, Unfitting) as error:
+            lines = error.lines if isinstance(error, Mistake) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))
-        except (Failure, Uncertain) as fault:  # transient or unknown: retry at the next poll
-            if str(fault) != self._last_error:
-                self._write(f"{fault}\n{self._file} has not been applied yet")
-            self._last_error = str(fault)
+        except (Failure, Uncertain) as error:  # transient or unknown: retry at the next poll
+            if str(error) != self._last_error:
+                self._write(f"{error}\n{self._file} has not been applied yet")
+            self._last_error = str(error)
             return
-        self._seen, self._last_error = seen, ""
+        self._file_versions, self._last_error = versions, ""
 
     def _apply(self, body: ApplyBody) -> None:
         """Apply the definitions, disable those removed from the file, enable those added back, and print the changes.
@@ -108,26 +110,26 @@ class ScheduleFollower:
         before, pending = self._load_names()
         self._save_names(before, pending | names)  # first, so that removals are detected even after a crash
         try:
-            done = self._change(api.apply(body))
+            done = self._send_change(api.apply(body))
         except Failure:  # others may have applied the same names
             self._save_names(before, pending)
             raise
         schedules, rules = self._client.read_all(api.schedules()), self._client.read_all(api.notification_rules())
         enabled_by_name = {f"{row.namespace}/{row.name}": row.enabled for row in schedules.value}
         enabled_by_name |= {f"{rule.namespace}/{rule.name}": rule.enabled for rule in rules.value}
-        off, on = plan_toggles(names, before, pending, enabled_by_name)
-        for name in map(schedule_name, off):
-            self._change(DISABLE_SCHEDULE.call(DisableBody(name.namespace, name.name)))
-        for name in map(schedule_name, on):
-            self._change(ENABLE_SCHEDULE.call(EnableBody(name.namespace, name.name)))
+        to_disable, to_enable = plan_toggles(names, before, pending, enabled_by_name)
+        for name in map(schedule_name, to_disable):
+            self._send_change(DISABLE_SCHEDULE.call(DisableBody(name.namespace, name.name)))
+        for name in map(schedule_name, to_enable):
+            self._send_change(ENABLE_SCHEDULE.call(EnableBody(name.namespace, name.name)))
         self._save_names(names)
         changed = [
             f"{row.namespace}/{row.name} {row.outcome}" for row in done.value.schedules if row.outcome != "unchanged"
         ]
         summary = [
             *changed,
-            *(f"{name} enabled" for name in on),
-            *(f"{name} disabled: removed from the file" for name in off),
+            *(f"{name} enabled" for name in to_enable),
+            *(f"{name} disabled: removed from the file" for name in to_disable),
         ]
         self._write(f"{self._file}: {', '.join(map(cell, summary)) or 'no changes'}")
         for warning in done.value.warnings or ():
@@ -145,8 +147,8 @@ class ScheduleFollower:
         try:
             draft.write_text("\n".join([*sorted(names), *(PENDING_PREFIX + each for each in sorted(pending))]))
             draft.replace(self._state_file)
-        except OSError as fault:
-            raise Failure(f"{self._state_file} cannot be written: {fault.strerror}") from fault
+        except OSError as error:
+            raise Failure(f"{self._state_file} cannot be written: {error.strerror}") from error
 
     def still_running_messages(self) -> list[str]:
         """Fetch the running commands and tasks, and describe what stopping the worker does to each; [] on failure."""
@@ -162,7 +164,7 @@ class ScheduleFollower:
             ]
         return []
 
-    def _change(self, call: Change[T]) -> Result[T]:
+    def _send_change(self, call: Change[T]) -> Result[T]:
         """Send a change under a new idempotency key."""
         return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
@@ -171,36 +173,36 @@ class ScheduleFollower:
         with suppress(Failure):  # retried at the next poll
             rows = self._client.read(api.runs(since=self._since, limit=MAX_RUNS)).value
             events = self._client.read(api.events(limit=MAX_RUNS)).value
-            moved = {row.run_id for row in events if row.run_id is not None and row.at >= self._last_event_at}
-            earlier = sorted(moved - {row.run_id for row in rows})  # caught up, backfilled, or started earlier
+            changed_ids = {row.run_id for row in events if row.run_id is not None and row.at >= self._last_event_at}
+            earlier = sorted(changed_ids - {row.run_id for row in rows})  # caught up, backfilled, or started earlier
             for row in [*map(self._fetch_run, earlier), *reversed(rows)]:
                 key = f"{row.run_id or row.schedule_id + first_due(row)} {row.state}"
                 if row.state not in IN_PROGRESS and key not in self._reported:
                     self._reported.add(key)
-                    self._write("\n".join([format_run(row), *self._output(row)]))
+                    self._write("\n".join([format_run(row), *self._fetch_output_lines(row)]))
             self._last_event_at = max([self._last_event_at, *(row.at for row in events)])
 
     def report_unrunnable(self) -> None:
         """Print each schedule that no worker can run, once for as long as the cause lasts."""
         with suppress(Failure):
-            uncalled = self._client.read(api.status()).value.uncalled or ()
-            says = {f"{each.name} cannot run: {each.says}" for each in uncalled}
-            for line in sorted(says - self._reported_unrunnable):
+            unrunnable = self._client.read(api.status()).value.uncalled or ()
+            messages = {f"{each.name} cannot run: {each.says}" for each in unrunnable}
+            for line in sorted(messages - self._reported_unrunnable):
                 self._write(cell(line))
-            self._reported_unrunnable = says
+            self._reported_unrunnable = messages
 
     def _fetch_run(self, run_id: str) -> AnyRun:
         return self._client.read(api.run(run_id)).value
 
-    def _output(self, row: AnyRun) -> Iterator[str]:
+    def _fetch_output_lines(self, row: AnyRun) -> Iterator[str]:
         """Fetch and yield, indented, the first lines of a run's output or else its failure tail; ignore API errors."""
         if isinstance(row, RangeForm) or not row.attempts:
             return
         wrote = False
         for stream in () if row.endpoint else ("out", "err"):
             with suppress(Failure):
-                piece = self._client.read(api.output(row.run_id, stream=stream)).value
-                lines = b64decode(piece.data).decode(errors="replace").splitlines()
+                chunk = self._client.read(api.output(row.run_id, stream=stream)).value
+                lines = b64decode(chunk.data).decode(errors="replace").splitlines()
                 wrote = wrote or bool(lines)
                 yield from (f"          {cell(line)}" for line in lines[:MAX_LINES])
                 if len(lines) > MAX_LINES:
@@ -224,9 +226,11 @@ def plan_toggles(
         pending: names in interrupted applies since.
         enabled_by_name: all schedules and rules in the cluster.
     """
-    off = [name for name in sorted({*before, *pending}) if enabled_by_name.get(name, False) and name not in names]
-    on = [name for name in sorted(names) if name not in before and not enabled_by_name.get(name, True)]
-    return off, on
+    to_disable = [
+        name for name in sorted({*before, *pending}) if enabled_by_name.get(name, False) and name not in names
+    ]
+    to_enable = [name for name in sorted(names) if name not in before and not enabled_by_name.get(name, True)]
+    return to_disable, to_enable
 
 
 def format_run(row: AnyRun) -> str:
@@ -234,12 +238,12 @@ def format_run(row: AnyRun) -> str:
     last = last_attempt(row)
     at = (last and last.ended_at) or first_due(row)
     clock = datetime.fromisoformat(at).astimezone().strftime("%H:%M:%S")
-    what = [f"{row.namespace}/{row.schedule}", row.state]
+    parts = [f"{row.namespace}/{row.schedule}", row.state]
     if (seconds := duration_s(last)) is not None:
-        what.append(f"in {format_duration(seconds)}")
+        parts.append(f"in {format_duration(seconds)}")
     # A timeout's exit code is that of a signal, which reads as if the kernel had sent it.
     if last and last.exit_code and row.reason != "timeout":
-        what.append(f"exit code {last.exit_code}")
+        parts.append(f"exit code {last.exit_code}")
     elif row.reason:
-        what.append(f"({row.reason})")
-    return f"{clock}  {cell(' '.join(what))}"
+        parts.append(f"({row.reason})")
+    return f"{clock}  {cell(' '.join(parts))}"

@@ -28,54 +28,54 @@ def on_signal(stop: Callable[[], None]) -> None:
         """Call `stop`, and make any further stop signal terminate the process immediately."""
         for each in _SIGNALS:
             loop.remove_signal_handler(each)
-            signal.signal(each, _crash)
+            signal.signal(each, _exit_on_second_signal)
         stop()
 
     for each in _SIGNALS:
         loop.add_signal_handler(each, request_stop)
 
 
-def _crash(number: int, _: FrameType | None) -> NoReturn:
+def _exit_on_second_signal(number: int, _: FrameType | None) -> NoReturn:
     """Log the signal and exit with status 1, bypassing locks and buffers that the interrupted code may hold."""
     name = signal.Signals(number).name
     os.write(2, b'{"event": "process ended", "level": "critical", "why": "%s while stopping"}\n' % name.encode())
     os._exit(1)
 
 
-async def exit_on(part: Coroutine[object, object, object], *fatal: type[BaseException]) -> None:
+async def exit_on(coroutine: Coroutine[object, object, object], *fatal: type[BaseException]) -> None:
     """Await a coroutine. If it raises a `fatal` type, log it and exit the process at once, with status 1."""
     try:
-        await part
-    except fatal as fault:
-        exit_now(f"{type(fault).__name__}: {fault}")
+        await coroutine
+    except fatal as error:
+        exit_now(f"{type(error).__name__}: {error}")
 
 
-async def run_forever(name: str, part: Coroutine[object, object, object]) -> NoReturn:
+async def run_forever(name: str, coroutine: Coroutine[object, object, object]) -> NoReturn:
     """Await a coroutine that must run until cancelled. Exit if it returns, or the process would only appear alive."""
-    await part
+    await coroutine
     exit_now(f"{name} stopped unexpectedly")
 
 
-def exit_now(why: str) -> NoReturn:
+def exit_now(reason: str) -> NoReturn:
     """Log the reason and exit with status 1, without cleanup or further responses."""
-    _log.critical("process ended", why=why)
+    _log.critical("process ended", why=reason)
     sys.stderr.flush()
     os._exit(1)
 
 
-def log_failures(faults: BaseExceptionGroup[BaseException]) -> None:
+def log_failures(errors: BaseExceptionGroup[BaseException]) -> None:
     """Log each exception in a group, with its last stack frames."""
-    for fault in _leaves(faults):
-        trace, where = fault.__traceback__, []
+    for error in _flatten_errors(errors):
+        trace, frames = error.__traceback__, []
         while trace is not None:
-            where.append(f"{trace.tb_frame.f_code.co_filename}:{trace.tb_lineno}")
+            frames.append(f"{trace.tb_frame.f_code.co_filename}:{trace.tb_lineno}")
             trace = trace.tb_next
-        _log.critical("a part of the process failed", fault=f"{type(fault).__name__}: {fault}", where=where[-6:])
+        _log.critical("a part of the process failed", fault=f"{type(error).__name__}: {error}", where=frames[-6:])
 
 
-def _leaves(faults: BaseExceptionGroup[BaseException]) -> list[BaseException]:
+def _flatten_errors(errors: BaseExceptionGroup[BaseException]) -> list[BaseException]:
     """Flatten nested exception groups."""
     found: list[BaseException] = []
-    for each in faults.exceptions:
-        found.extend(_leaves(each) if isinstance(each, BaseExceptionGroup) else [each])
+    for each in errors.exceptions:
+        found.extend(_flatten_errors(each) if isinstance(each, BaseExceptionGroup) else [each])
     return found

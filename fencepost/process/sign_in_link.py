@@ -12,7 +12,7 @@ RETRY_DELAY_S: Final = 0.2
 TIMEOUT_S: Final = 5.0
 
 
-def fetch_sign_in_link(console: str, config: ClientConfig, pause: Callable[[float], None]) -> str | None:
+def fetch_sign_in_link(console: str, config: ClientConfig, sleep: Callable[[float], None]) -> str | None:
     """Return a single-use URL that signs in with the client's credential; None if the console provides none.
 
     Waits about 10 s for the console and a voter to start.
@@ -21,12 +21,12 @@ def fetch_sign_in_link(console: str, config: ClientConfig, pause: Callable[[floa
         connection = http.client.HTTPConnection(urlsplit(console).netloc, timeout=TIMEOUT_S)
         try:
             connection.request("POST", "/link", headers={"Authorization": f"Bearer {config.token.decode('ascii')}"})
-            answer = connection.getresponse()
-            if answer.status != http.client.SERVICE_UNAVAILABLE:
-                return console + answer.read().decode() if answer.status == http.client.OK else None
-            pause(RETRY_DELAY_S)
+            response = connection.getresponse()
+            if response.status != http.client.SERVICE_UNAVAILABLE:
+                return console + response.read().decode() if response.status == http.client.OK else None
+            sleep(RETRY_DELAY_S)
         except (OSError, http.client.HTTPException):
-            pause(RETRY_DELAY_S)
+            sleep(RETRY_DELAY_S)
         finally:
             connection.close()
     return None

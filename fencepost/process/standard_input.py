@@ -66,51 +66,51 @@ class StandardInput:
                     return
                 if not line.is_blank:
                     await self._execute_and_respond(line)
-        if (half := splitter.end()) is not None and not self._is_stopping:
-            await self._execute_and_respond(half)
+        if (unterminated := splitter.end()) is not None and not self._is_stopping:
+            await self._execute_and_respond(unterminated)
 
     async def _execute_and_respond(self, line: Line) -> None:
         """Run a line in a thread and write its response; if cancelled, abort the request and still try to respond."""
-        answering = asyncio.ensure_future(self._thread.call(partial(self._lines.execute, line)))
+        execution = asyncio.ensure_future(self._thread.call(partial(self._lines.execute, line)))
         try:
-            answer = await asyncio.shield(answering)
+            response = await asyncio.shield(execution)
         except asyncio.CancelledError:
             self._voter.abort()
             with suppress(OSError, TimeoutError):
                 async with asyncio.timeout(FINAL_RESPONSE_S):
-                    await self._streams.write(self._encode(line, await answering))
+                    await self._streams.write(self._encode(line, await execution))
             raise
-        await self._write_response(line, answer)
+        await self._write_response(line, response)
 
-    async def _write_response(self, line: Line, answer: LineResponse) -> None:
+    async def _write_response(self, line: Line, response: LineResponse) -> None:
         """Write a response without a timeout, logging a warning if that is slow or fails."""
-        waits = asyncio.get_running_loop().call_later(SLOW_S, _warn_output_blocked, line, answer)
+        warning_timer = asyncio.get_running_loop().call_later(SLOW_S, _warn_output_blocked, line, response)
         try:
-            await self._streams.write(self._encode(line, answer))
+            await self._streams.write(self._encode(line, response))
         except OSError:
             _log.warning(
                 "could not write a response to standard output",
                 line=line.number,
-                command=answer.command,
-                certainty=answer.certainty,
-                key=answer.key,
+                command=response.command,
+                certainty=response.certainty,
+                key=response.key,
             )
             raise
         finally:
-            waits.cancel()
+            warning_timer.cancel()
 
-    def _encode(self, line: Line, answer: LineResponse) -> bytes:
+    def _encode(self, line: Line, response: LineResponse) -> bytes:
         """Encode a response as a JSON line, or as plain text for shell syntax at a terminal.
 
         Clears `answer.text` if the input line was JSON.
         """
         if is_json(line.raw):
-            answer.text = None
+            response.text = None
         elif self._streams.is_terminal:
-            return f"{answer.text}\n".encode(errors="backslashreplace")
-        return msgspec.json.encode(answer) + b"\n"
+            return f"{response.text}\n".encode(errors="backslashreplace")
+        return msgspec.json.encode(response) + b"\n"
 
 
-def _warn_output_blocked(line: Line, answer: LineResponse) -> None:
+def _warn_output_blocked(line: Line, response: LineResponse) -> None:
     """Log that standard output is not being read, with the line number and idempotency key."""
-    _log.warning("standard output is not being read; the next command waits", line=line.number, key=answer.key)
+    _log.warning("standard output is not being read; the next command waits", line=line.number, key=response.key)

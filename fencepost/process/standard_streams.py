@@ -46,19 +46,19 @@ class StandardStreams:
     source: int
     sink: int
     is_terminal: bool
-    reading: DaemonThread
-    writing: DaemonThread
+    reader: DaemonThread
+    writer: DaemonThread
 
     async def read(self) -> bytes:
         """Await the next input bytes, read in a thread; return b"" at the end of input. Raises OSError."""
-        return await self.reading.call(lambda: _read(self.source))
+        return await self.reader.call(lambda: _read_blocking(self.source))
 
     async def write(self, text: bytes) -> None:
         """Write all bytes in a thread and await completion. Raises OSError."""
-        await self.writing.call(lambda: _write_all(self.sink, text))
+        await self.writer.call(lambda: _write_all(self.sink, text))
 
 
-def standard_streams() -> StandardStreams | None:
+def open_standard_streams() -> StandardStreams | None:
     """Return the streams, or None if the input is /dev/null or either stream is closed.
 
     Duplicates both descriptors and starts a daemon thread for each.
@@ -80,15 +80,15 @@ def _is_null(descriptor: int) -> bool:
     return stat.S_ISCHR(found.st_mode) and found.st_rdev == Path(os.devnull).stat().st_rdev
 
 
-def _read(source: int) -> bytes:
+def _read_blocking(source: int) -> bytes:
     """Block until input arrives, also while in the background of a terminal. Return b"" at the end of input."""
     while True:
         try:
             return os.read(source, CHUNK_BYTES)
         except BlockingIOError:
-            _wait(source, select.POLLIN)
-        except OSError as fault:
-            if fault.errno != errno.EIO or not _is_in_background(source):
+            _wait_until_ready(source, select.POLLIN)
+        except OSError as error:
+            if error.errno != errno.EIO or not _is_in_background(source):
                 raise
             time.sleep(BACKGROUND_POLL_S)
 
@@ -100,13 +100,13 @@ def _write_all(sink: int, text: bytes) -> None:
         try:
             rest = rest[os.write(sink, rest) :]
         except BlockingIOError:
-            _wait(sink, select.POLLOUT)
+            _wait_until_ready(sink, select.POLLOUT)
 
 
-def _wait(descriptor: int, what: int) -> None:
+def _wait_until_ready(descriptor: int, events: int) -> None:
     """Block until a descriptor is ready; another process that shares it made it non-blocking."""
     poll = select.poll()
-    poll.register(descriptor, what)
+    poll.register(descriptor, events)
     poll.poll()
 
 

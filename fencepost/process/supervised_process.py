@@ -37,7 +37,7 @@ class SupervisedProcess:
     def __init__(
         self,
         name: str,
-        line: Sequence[str],
+        argv: Sequence[str],
         log: Path,
         write: Callable[[str], None],
         mono_s: Callable[[], float] = time.monotonic,
@@ -45,22 +45,22 @@ class SupervisedProcess:
         """Start the process. Use this object from one thread: the parent-death signal fires when that thread exits.
 
         Args:
-            line: the program's absolute path and its arguments.
+            argv: the program's absolute path and its arguments.
             log: receives its standard output and error.
             write: prints a line to the user at each restart.
         """
-        self._name, self._line, self._log, self._write, self._mono_s = name, line, log, write, mono_s
+        self._name, self._argv, self._log, self._write, self._mono_s = name, argv, log, write, mono_s
         self._failed_starts = 0
-        self._is_first = True
+        self._is_first_start = True
         self._start()
 
     def _start(self) -> None:
         """Spawn the child in its own session, appending its output to the log; it dies with this process."""
-        self._began_s = self._mono_s()
+        self._started_s = self._mono_s()
         with self._log.open("ab") as log:
             # A new session, so that Ctrl-C reaches only the supervisor.
             self._process = subprocess.Popen(  # noqa: S603 -- our own program
-                [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, str(os.getpid()), *self._line],
+                [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, str(os.getpid()), *self._argv],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -77,13 +77,13 @@ class SupervisedProcess:
         if code is None:
             return
         reason = _exit_reason(self._log) if code > 0 else ""
-        how = f"exited with code {code}{reason}" if code >= 0 else f"was killed by {_signal_name(-code)}"
-        self._failed_starts = self._failed_starts + 1 if self._mono_s() - self._began_s < MIN_UPTIME_S else 0
-        if self._failed_starts == MAX_FAILED_STARTS or (reason and self._is_first):
-            raise Failure(f"{self._name} {how}; its log is {self._log}")
-        self._is_first = False
+        exit_text = f"exited with code {code}{reason}" if code >= 0 else f"was killed by {_signal_name(-code)}"
+        self._failed_starts = self._failed_starts + 1 if self._mono_s() - self._started_s < MIN_UPTIME_S else 0
+        if self._failed_starts == MAX_FAILED_STARTS or (reason and self._is_first_start):
+            raise Failure(f"{self._name} {exit_text}; its log is {self._log}")
+        self._is_first_start = False
         self._start()
-        self._write(f"{self._name} {how}, and was restarted; its log is {self._log}")
+        self._write(f"{self._name} {exit_text}, and was restarted; its log is {self._log}")
 
     def stop(self) -> None:
         """Send SIGTERM and wait; send SIGKILL after `STOP_TIMEOUT_S` or on Ctrl-C."""

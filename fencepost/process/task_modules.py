@@ -30,7 +30,7 @@ def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
     for module in [*named, *(each.module for each in entry_points(group=GROUP))]:
         try:
             import_module(module)
-        except Exception as fault:
+        except Exception as error:
             where = f"--tasks {module}" if module in named else f"the entry point {module} of {GROUP}"
-            raise Mistake(f"{where} cannot be imported: {type(fault).__name__}: {fault}") from fault
+            raise Mistake(f"{where} cannot be imported: {type(error).__name__}: {error}") from error
     return signatures(registered())

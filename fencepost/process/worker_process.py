@@ -66,7 +66,7 @@ def run(
         logging.lastResort.setFormatter(EscapingFormatter())
     ensure_limits(config.places, KINDS if config.serves is None else config.serves)
     check_users(config.users)
-    here = Host(host.machine(), host.boot_id(), _own_cgroup() if own_cgroup else None)
+    this_host = Host(host.machine(), host.boot_id(), _enter_own_cgroup() if own_cgroup else None)
     clock, randomness = SystemClock(), SystemRandom()
     if config.kubernetes is not None:
         asyncio.run(check_kubernetes_client(config.kubernetes, clock))
@@ -77,14 +77,14 @@ def run(
             return 0
         check_importable(tasks)
         ledger, folder = _open_ledger(config, clock, randomness)
-    except errors.Unfit as unfit:
-        raise Unfit(str(unfit)) from unfit
+    except errors.Unfit as error:
+        raise Unfit(str(error)) from error
     if not tasks:  # user code may rely on the collector to close connections and files
         collect_rarely()
     forks.reset_signals_in_children()
     try:
         hands_over = hands_over and os.getpid() != 1
-        asyncio.run(_work(config, ledger, folder, tasks, here, clock, randomness, hands_over=hands_over))
+        asyncio.run(_run_worker(config, ledger, folder, tasks, this_host, clock, randomness, hands_over=hands_over))
     except BaseExceptionGroup as faults:
         log_failures(faults)
         return 1
@@ -93,15 +93,15 @@ def run(
     return 0
 
 
-def _own_cgroup() -> str | None:
+def _enter_own_cgroup() -> str | None:
     """Enter a new child cgroup and return its path; None, with a warning, if the host cannot support that."""
     try:
         return cgroup.enter_own()
-    except cgroup.CgroupsUnsupported as fault:
-        _log.warning("own_cgroup_unavailable", why=str(fault), effect="an empty cgroup cannot resolve Unknown runs")
+    except cgroup.CgroupsUnsupported as error:
+        _log.warning("own_cgroup_unavailable", why=str(error), effect="an empty cgroup cannot resolve Unknown runs")
         return None
-    except OSError as fault:
-        raise Unfit(f"--own-cgroup: {fault}; add Delegate=yes to its systemd unit, or leave the option out") from fault
+    except OSError as error:
+        raise Unfit(f"--own-cgroup: {error}; add Delegate=yes to its systemd unit, or leave the option out") from error
 
 
 def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRandom) -> tuple[Ledger, Path]:
@@ -111,12 +111,12 @@ def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRan
     return Ledger.open(config.data_dir, worker=config.name, clock=clock, randomness=randomness), config.data_dir
 
 
-async def _work(
+async def _run_worker(
     config: WorkerConfig,
     ledger: Ledger,
     folder: Path,
     tasks: Mapping[str, Signature],
-    here: Host,
+    this_host: Host,
     clock: SystemClock,
     randomness: SystemRandom,
     *,
@@ -127,17 +127,24 @@ async def _work(
     Installs SIGTERM and SIGINT handlers that start the drain.
     """
     secrets = SecretFiles(config.secrets)
-    pace = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
-    calls = TaskEngine(tasks, clock, folder)
+    poll_settings = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
+    task_engine = TaskEngine(tasks, clock, folder)
     with CommandEngine(folder, host_env=os.environ, clock=clock, secrets=secrets, users=config.users) as commands:
         async with (
             WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
-            RemoteEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock, pace=pace) as remote,
+            RemoteEngine(
+                secrets, networks=config.networks, proxy=config.proxy, clock=clock, pace=poll_settings
+            ) as remote,
             open_pod_engine(config, ledger.id, folder, clock) as pods,
             open_admission(config, folder.name if config.copies else "", clock) as admission,
         ):
             isolated = IsolatedTaskEngine(tasks, commands, clock, folder, folder / LOCK if config.copies else None)
-            others: dict[str, Engine] = {"webhook": webhooks, "task": calls, "remote": remote, ISOLATED_TASK: isolated}
+            others: dict[str, Engine] = {
+                "webhook": webhooks,
+                "task": task_engine,
+                "remote": remote,
+                ISOLATED_TASK: isolated,
+            }
             if pods is not None:
                 others["pod"] = pods
             worker = Worker(
@@ -153,12 +160,12 @@ async def _work(
                 tasks=[each.form for each in tasks.values()],
                 isolated_tasks=isolated.names,
                 hands_over=hands_over,
-                host=here,
+                host=this_host,
                 pods=pods,
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
             )
             on_signal(worker.drain)
             _log.info("working", incarnation=worker.incarnation, slots=config.places.in_all)
             await exit_on(worker.run(), LedgerBroken)
-    if calls.calls:  # the loop would wait for their threads, possibly forever
-        exit_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, calls.calls)))}")
+    if task_engine.calls:  # the loop would wait for their threads, possibly forever
+        exit_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, task_engine.calls)))}")

@@ -51,13 +51,13 @@ def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[
     """
     forms = file.table.get("calendar", [])
     if len(forms) > MAX_CALENDARS:
-        raise file.mistake(("calendar", MAX_CALENDARS), f"more than {MAX_CALENDARS} calendars in one file; split it")
+        raise file.error_at(("calendar", MAX_CALENDARS), f"more than {MAX_CALENDARS} calendars in one file; split it")
     bodies, calendars, included_chars = list[CalendarBody](), Calendars(), 0
     for i, table in enumerate(forms):
         value = Normalizer(file.literal).normalize(table, CalendarForm)
         form = file.convert(CalendarForm, label, value=value, context=TypeContext(CalendarForm, ("calendar", i)))
         if NAME.fullmatch(form.name) is None:
-            raise file.mistake(("calendar", i, "name"), f"calendar: {quoted(form.name)} is not a name: {NAME_FORM}")
+            raise file.error_at(("calendar", i, "name"), f"calendar: {quoted(form.name)} is not a name: {NAME_FORM}")
         body, source = _load_dates(file, i, form)
         try:
             calendars.add(i, body)
@@ -66,7 +66,7 @@ def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[
         bodies.append(body)
         included_chars += source.date_file.size if source.date_file else 0
         if included_chars > MAX_INCLUDED_CHARS:
-            raise file.mistake(
+            raise file.error_at(
                 ("calendar", i), f"date files exceed {MAX_INCLUDED_CHARS >> 20} MiB in total; split the file"
             )
     return tuple(bodies), calendars
@@ -89,14 +89,14 @@ def _load_dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[Calenda
     """Return a calendar with its inline dates and those read from its file, plus their origin for errors."""
     if form.dates is None and form.file is None:
         message = f'calendar {form.name}: write dates = ["2026-12-25"], file = "holidays.toml", or both'
-        raise file.mistake(("calendar", index), message)
+        raise file.error_at(("calendar", index), message)
     inline = tuple(form.dates or ())
     if form.file is None:
         return CalendarBody(form.name, inline), _Source(len(inline), None)
     try:
         date_file = TomlFile.read(_resolve_date_file(file.path, form.file))
     except Mistake as error:
-        raise file.mistake(("calendar", index, "file"), f"calendar {form.name}: file: {error}") from error
+        raise file.error_at(("calendar", index, "file"), f"calendar {form.name}: file: {error}") from error
     included = date_file.convert(_DatesForm, value=Normalizer(date_file.literal).normalize(date_file.table, _DatesForm))
     return CalendarBody(form.name, (*inline, *included.dates)), _Source(len(inline), date_file)
 
@@ -129,9 +129,9 @@ def _locate_error(file: TomlFile, body: CalendarBody, source: _Source, error: Ba
     message = f"calendar {body.name}: {_key_prefix(error.keys)}{error}"
     match error.keys:
         case ("dates", int(index)) if source.date_file is not None and index >= source.inline:
-            return source.date_file.mistake(("dates", index - source.inline), message)
+            return source.date_file.error_at(("dates", index - source.inline), message)
         case _:
-            return file.mistake(("calendar", error.index, *error.keys), message)
+            return file.error_at(("calendar", error.index, *error.keys), message)
 
 
 def _key_prefix(keys: Keys) -> str:

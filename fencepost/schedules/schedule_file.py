@@ -13,7 +13,7 @@ from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM, TomlError, TomlFile
 from fencepost.config.toml_lines import Keys
 from fencepost.config.toml_types import TypeContext
-from fencepost.errors import Mistakes
+from fencepost.errors import InputErrors
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_RULES, MAX_SCHEDULES
 from fencepost.models.definitions import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
 from fencepost.runner.ids import NAME
@@ -68,11 +68,11 @@ def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
     file = TomlFile.read(path, stream)
     sections = file.convert(_Sections)
     if not (sections.schedule or sections.pool or sections.endpoint or sections.notify):
-        raise file.mistake((), "no definitions; add a [[schedule]], [[notify]], [[endpoint]] or [[pool]]")
+        raise file.error_at((), "no definitions; add a [[schedule]], [[notify]], [[endpoint]] or [[pool]]")
     for kind, limit in MAX_ENTRIES.items():
         if len(getattr(sections, kind)) > limit:
             plural = "rules" if kind == "notify" else f"{kind}s"
-            raise file.mistake((kind, limit), f"more than {limit} {plural} in one file; split it")
+            raise file.error_at((kind, limit), f"more than {limit} {plural} in one file; split it")
     calendar_bodies, calendars = load_calendars(file, partial(_label, file))
     loader = _Loader(file)
     body = ApplyBody(
@@ -83,7 +83,7 @@ def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
         calendars=calendar_bodies,
     )
     if errors := sorted(loader.errors, key=lambda each: each.line):
-        raise Mistakes(errors) if len(errors) > 1 else errors[0]
+        raise InputErrors(errors) if len(errors) > 1 else errors[0]
     return body
 
 
@@ -165,7 +165,7 @@ class _Loader:
         """Return an error located at `keys`, prefixed with the entry's label and the key."""
         key = ".".join(each for each in keys[2:] if isinstance(each, str))
         prefix = f"{key if key.isprintable() else quoted(key)}: " if key and not message.startswith(f"{key} ") else ""
-        return self._file.mistake(keys, _label(self._file, keys) + prefix + message)
+        return self._file.error_at(keys, _label(self._file, keys) + prefix + message)
 
 
 def _check_pool(body: PoolBody) -> None:
@@ -223,5 +223,5 @@ def _duplicate_names(file: TomlFile) -> Iterator[TomlError]:
                 name = scope.partition("/")[0] if isinstance(scope, str) else "", entry["name"]
                 if name in seen:
                     keys = (kind, index, "name")
-                    yield file.mistake(keys, _label(file, keys) + "defined twice; remove or rename one")
+                    yield file.error_at(keys, _label(file, keys) + "defined twice; remove or rename one")
                 seen.add(name)

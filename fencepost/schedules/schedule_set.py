@@ -4,7 +4,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from fencepost.errors import Mistake, Mistakes
+from fencepost.errors import InputErrors, Mistake
 from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_file import load_schedules
@@ -31,7 +31,7 @@ def load_set(paths: Sequence[Path]) -> ApplyBody:
             ):  # files may repeat a calendar
                 errors.append(Mistake(f"{path}: {name} is also defined in {other}; remove or rename one"))
     if errors:
-        raise Mistakes(errors) if len(errors) > 1 else errors[0]
+        raise InputErrors(errors) if len(errors) > 1 else errors[0]
     return ApplyBody(
         pools=tuple(each for body in bodies for each in body.pools),
         schedules=tuple(each for body in bodies for each in body.schedules),

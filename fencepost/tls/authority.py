@@ -26,13 +26,13 @@ Role = Literal["voter", "worker"]
 LIFETIME: Final = timedelta(days=365)
 """Certificate lifetime. Renewal starts after a third of it, so a host can be off for eight months."""
 CA_LIFETIME: Final = timedelta(days=20 * 365)
-BACKDATED: Final = timedelta(days=1)
+BACKDATE_BY: Final = timedelta(days=1)
 """Certificates are valid this long before issue, because other hosts' clocks may be behind."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-class Unusable(ValueError):
+class CertificateError(ValueError):
     """A certificate, key or signing request is invalid. The message never quotes it."""
 
 
@@ -53,21 +53,21 @@ class Certificate:
     ends_ms: int
 
     @property
-    def ends(self) -> str:
+    def expiry_date(self) -> str:
         """The expiry date in UTC, for display."""
         return f"{_to_datetime(self.ends_ms):%Y-%m-%d}"
 
 
-def certificates_in(pem: bytes) -> tuple[Certificate, ...]:
+def parse_certificates(pem: bytes) -> tuple[Certificate, ...]:
     """Parse all certificates in PEM data, ignoring any key.
 
     Raises:
-        Unusable: there is no certificate, or one is invalid.
+        CertificateError: there is no certificate, or one is invalid.
     """
     return tuple(_summarize(each) for each in _load_certificates(pem))
 
 
-def new_request() -> tuple[bytes, bytes]:
+def new_key_and_csr() -> tuple[bytes, bytes]:
     """Generate a private key and a signing request. The subject is empty, because the CA chooses it."""
     key = ec.generate_private_key(ec.SECP256R1())
     request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
@@ -81,38 +81,38 @@ class Authority:
         """Load the CA's key and find its certificate among the trusted `certificates`.
 
         Raises:
-            Unusable: either is invalid, or no certificate matches the key.
+            CertificateError: either is invalid, or no certificate matches the key.
         """
         try:
             loaded = load_pem_private_key(key, password=None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
-            raise Unusable("the CA key is not an unencrypted PEM key") from None
+            raise CertificateError("the CA key is not an unencrypted PEM key") from None
         if not isinstance(loaded, ec.EllipticCurvePrivateKey):
-            raise Unusable("the CA key is not an EC key")
-        own = next(
+            raise CertificateError("the CA key is not an EC key")
+        certificate = next(
             (each for each in _load_certificates(certificates) if each.public_key() == loaded.public_key()), None
         )
-        if own is None:
-            raise Unusable("the CA key does not match any CA certificate")
-        self._key, self._own = loaded, own
+        if certificate is None:
+            raise CertificateError("the CA key does not match any CA certificate")
+        self._key, self._certificate = loaded, certificate
 
     @classmethod
     def create(cls, cluster_id: str, *, now_ms: int) -> tuple[bytes, bytes]:
         """Generate the certificate and key of a new cluster's CA."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _subject(cluster_id, "authority")
-        made = (
-            _builder(name, name, key.public_key(), _to_datetime(now_ms), CA_LIFETIME)
+        certificate = (
+            _certificate_builder(name, name, key.public_key(), _to_datetime(now_ms), CA_LIFETIME)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(_usage(signs_certificates=True), critical=True)
+            .add_extension(_key_usage(signs_certificates=True), critical=True)
             .sign(key, hashes.SHA256())
         )
-        return made.public_bytes(Encoding.PEM), _key_pem(key)
+        return certificate.public_bytes(Encoding.PEM), _key_pem(key)
 
     @property
     def ends_ms(self) -> int:
         """Unix time at which the CA certificate expires, and with it all issued certificates."""
-        return _to_unix_ms(self._own.not_valid_after_utc)
+        return _to_unix_ms(self._certificate.not_valid_after_utc)
 
     def issue(
         self,
@@ -122,7 +122,7 @@ class Authority:
         role: Role,
         hosts: Iterable[str] = (),
         now_ms: int,
-        life: timedelta = LIFETIME,
+        lifetime: timedelta = LIFETIME,
     ) -> bytes:
         """Issue a certificate for a signing request's key; the request's other fields are ignored.
 
@@ -130,25 +130,29 @@ class Authority:
             request: must have an EC P-256 key.
             role: voters get server and client use, workers only client use.
             hosts: a voter's IP addresses and host names, in addition to `name`.
-            life: the lifetime, capped at the CA's expiry.
+            lifetime: the lifetime, capped at the CA's expiry.
 
         Raises:
-            Unusable: the request is invalid, or the CA certificate has expired.
+            CertificateError: the request is invalid, or the CA certificate has expired.
         """
         now = _to_datetime(now_ms)
-        ends = min(now + life, self._own.not_valid_after_utc)
-        if ends <= now:
-            raise Unusable(f"the CA certificate expired on {ends:%Y-%m-%d}; see docs/how-to/tls.md to replace it")
+        expires = min(now + lifetime, self._certificate.not_valid_after_utc)
+        if expires <= now:
+            raise CertificateError(
+                f"the CA certificate expired on {expires:%Y-%m-%d}; see docs/how-to/tls.md to replace it"
+            )
         builder = (
-            _builder(_subject(name, role), self._own.subject, _requested_key(request), now, ends - now)
+            _certificate_builder(
+                _subject(name, role), self._certificate.subject, _requested_key(request), now, expires - now
+            )
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_usage(signs_certificates=False), critical=True)
+            .add_extension(_key_usage(signs_certificates=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(_PURPOSES[role]), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
         )
         if role == "voter":
-            called = [_general_name(host) for host in dict.fromkeys([name, *hosts])]
-            builder = builder.add_extension(x509.SubjectAlternativeName(called), critical=False)
+            alt_names = [_general_name(host) for host in dict.fromkeys([name, *hosts])]
+            builder = builder.add_extension(x509.SubjectAlternativeName(alt_names), critical=False)
         return builder.sign(self._key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
 
@@ -159,55 +163,55 @@ _PURPOSES: Final[dict[Role, Sequence[x509.ObjectIdentifier]]] = {
 
 
 def _load_certificates(pem: bytes) -> list[x509.Certificate]:
-    """Parse all certificates in `pem`; raise Unusable if it is invalid or has none."""
+    """Parse all certificates in `pem`; raise CertificateError if it is invalid or has none."""
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError:
-        raise Unusable("there is no readable PEM certificate") from None
+        raise CertificateError("there is no readable PEM certificate") from None
 
 
 def _summarize(certificate: x509.Certificate) -> Certificate:
     """Extract the name, role and validity period, without verifying the certificate."""
 
-    def of(part: x509.ObjectIdentifier) -> str:
+    def subject_attribute(part: x509.ObjectIdentifier) -> str:
         """Return the first value of a subject attribute, or an empty string."""
         found = certificate.subject.get_attributes_for_oid(part)
         return str(found[0].value) if found else ""
 
     return Certificate(
-        name=of(NameOID.COMMON_NAME),
-        role=of(NameOID.ORGANIZATIONAL_UNIT_NAME),
+        name=subject_attribute(NameOID.COMMON_NAME),
+        role=subject_attribute(NameOID.ORGANIZATIONAL_UNIT_NAME),
         begins_ms=_to_unix_ms(certificate.not_valid_before_utc),
         ends_ms=_to_unix_ms(certificate.not_valid_after_utc),
     )
 
 
 def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
-    """Return a signing request's public key; raise Unusable unless it is EC P-256 and signed the request."""
+    """Return a signing request's public key; raise CertificateError unless it is EC P-256 and signed the request."""
     try:
         loaded = x509.load_pem_x509_csr(request)
         key, is_signed = loaded.public_key(), loaded.is_signature_valid
     except (ValueError, UnsupportedAlgorithm, InvalidSignature):
-        raise Unusable("invalid PEM certificate signing request") from None
+        raise CertificateError("invalid PEM certificate signing request") from None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise Unusable("the request must use an EC P-256 key")
+        raise CertificateError("the request must use an EC P-256 key")
     if not is_signed:
-        raise Unusable("the request is not signed with its own key")
+        raise CertificateError("the request is not signed with its own key")
     return key
 
 
-def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, now: datetime, life: timedelta
+def _certificate_builder(
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, now: datetime, lifetime: timedelta
 ) -> x509.CertificateBuilder:
-    """Start a certificate with a random serial number, valid from `now - BACKDATED` to `now + life`."""
+    """Start a certificate with a random serial number, valid from `now - BACKDATE_BY` to `now + life`."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - BACKDATED)
-        .not_valid_after(now + life)
+        .not_valid_before(now - BACKDATE_BY)
+        .not_valid_after(now + lifetime)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
@@ -219,7 +223,7 @@ def _subject(name: str, role: str) -> x509.Name:
     )
 
 
-def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     """Return the key usage of a CA (certificate and CRL signing) or of a leaf (digital signatures)."""
     return x509.KeyUsage(
         digital_signature=not signs_certificates,

@@ -40,11 +40,11 @@ def describe_tls_error(fault: BaseException) -> str | None:
     found = [each for each in _causes(fault) if isinstance(each, ssl.SSLError)]
     if not found:
         return None
-    error = found[-1]  # the earlier ones are library wrappers
-    if isinstance(error, ssl.SSLCertVerificationError):
-        why = error.verify_message or "no reason given"
-        return _VERIFY.get(error.verify_code, f"its certificate is not accepted ({why.rstrip('.')})")
-    reason = error.reason or "no reason given"
+    ssl_error = found[-1]  # the earlier ones are library wrappers
+    if isinstance(ssl_error, ssl.SSLCertVerificationError):
+        detail = ssl_error.verify_message or "no reason given"
+        return _VERIFY.get(ssl_error.verify_code, f"its certificate is not accepted ({detail.rstrip('.')})")
+    reason = ssl_error.reason or "no reason given"
     if "ALERT" in reason:
         return f"it rejected this host's certificate ({reason.lower().replace('_', ' ')}); see its log"
     return _REASONS.get(reason, f"TLS failed ({reason.lower().replace('_', ' ')})")

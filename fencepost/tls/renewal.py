@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
 
 from fencepost.log import get_logger
-from fencepost.tls.authority import BACKDATED, Certificate, Unusable, certificates_in, new_request
-from fencepost.tls.contexts import Contexts
+from fencepost.tls.authority import BACKDATE_BY, Certificate, CertificateError, new_key_and_csr, parse_certificates
+from fencepost.tls.contexts import TlsContexts
 
 CHECK_INTERVAL_S: Final = 10.0
 """Renewal check interval. It is short because a wrong clock may be corrected at any time."""
@@ -24,7 +24,7 @@ class NotIssued(Exception):
 
 def is_due(certificate: Certificate, now_ms: int) -> bool:
     """Whether a certificate needs renewal: a third of its lifetime has passed, or it is not valid yet."""
-    issued_ms = certificate.begins_ms + int(BACKDATED.total_seconds() * 1_000)
+    issued_ms = certificate.begins_ms + int(BACKDATE_BY.total_seconds() * 1_000)
     return not certificate.begins_ms <= now_ms < issued_ms + (certificate.ends_ms - issued_ms) // RENEWAL_DIVISOR
 
 
@@ -33,40 +33,40 @@ class Renewal:
 
     def __init__(
         self,
-        contexts: Contexts,
+        contexts: TlsContexts,
         issue: Callable[[bytes], Awaitable[bytes]],
         *,
         now_ms: Callable[[], int],
-        keep: Callable[[bytes], None] = lambda _: None,
+        save: Callable[[bytes], None] = lambda _: None,
     ) -> None:
-        """Start without a certificate; call `show` or `renew` to install one.
+        """Start without a certificate; call `install` or `renew` to install one.
 
         Args:
             issue: signs a request, or raises `NotIssued`.
             now_ms: this host's wall clock.
-            keep: saves each new certificate and key for the next start.
+            save: saves each new certificate and key for the next start.
         """
-        self._contexts, self._issue, self._now_ms, self._keep = contexts, issue, now_ms, keep
+        self._contexts, self._issue, self._now_ms, self._save = contexts, issue, now_ms, save
         self._certificate: Certificate | None = None
         self._last_failure = ""
 
     @property
-    def shown(self) -> Certificate | None:
+    def certificate(self) -> Certificate | None:
         """The certificate used for new connections."""
         return self._certificate
 
-    def show(self, certificate: bytes, key: bytes) -> None:
-        """Install a certificate and key. On `Unusable`, the previous ones remain."""
-        found = certificates_in(certificate)[0]
-        self._contexts.present(certificate, key)
-        self._certificate = found
+    def install(self, certificate: bytes, key: bytes) -> None:
+        """Install a certificate and key. On `CertificateError`, the previous ones remain."""
+        parsed = parse_certificates(certificate)[0]
+        self._contexts.load_certificate(certificate, key)
+        self._certificate = parsed
 
     async def renew(self) -> None:
-        """Obtain, install and save a certificate for a new key. On `NotIssued` or `Unusable`, the old one remains."""
-        key, request = new_request()
+        """Obtain, install and save a certificate for a new key. On `NotIssued` or `CertificateError`, the old one remains."""
+        key, request = new_key_and_csr()
         certificate = await self._issue(request)
-        self.show(certificate, key)
-        self._keep(certificate + key)
+        self.install(certificate, key)
+        self._save(certificate + key)
 
     async def run(self) -> NoReturn:
         """Renew whenever it is due, until cancelled; a failure is logged once until its reason changes."""
@@ -75,8 +75,8 @@ class Renewal:
             if self._is_due():
                 try:
                     await self.renew()
-                except (NotIssued, Unusable) as fault:
-                    self._log_failure_once(str(fault))
+                except (NotIssued, CertificateError) as error:
+                    self._log_failure_once(str(error))
                 else:
                     is_skewed = self._is_due()
                     self._log_renewed(is_skewed=is_skewed)
@@ -99,19 +99,19 @@ class Renewal:
         else:
             _log.info("certificate renewed", **_log_fields(self._certificate))
 
-    def _log_failure_once(self, why: str) -> None:
+    def _log_failure_once(self, reason: str) -> None:
         """Log a failed renewal unless the reason is unchanged, with advice if the certificate has expired."""
-        if why != self._last_failure:
-            self._last_failure = why
-            has_ended = self._certificate is not None and self._certificate.ends_ms < self._now_ms()
+        if reason != self._last_failure:
+            self._last_failure = reason
+            has_expired = self._certificate is not None and self._certificate.ends_ms < self._now_ms()
             todo = (
                 {"todo": "the certificate has expired: correct the clock, or see docs/how-to/tls.md for a new one"}
-                if has_ended
+                if has_expired
                 else {}
             )
-            _log.warning("certificate not renewed", why=why, **_log_fields(self._certificate), **todo)
+            _log.warning("certificate not renewed", why=reason, **_log_fields(self._certificate), **todo)
 
 
 def _log_fields(certificate: Certificate | None) -> dict[str, str]:
     """Return the certificate's `name` and its expiry date as `ends`; empty for None."""
-    return {} if certificate is None else {"name": certificate.name, "ends": certificate.ends}
+    return {} if certificate is None else {"name": certificate.name, "ends": certificate.expiry_date}

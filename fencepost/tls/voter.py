@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from fencepost.tls.authority import Authority
-from fencepost.tls.contexts import Contexts
+from fencepost.tls.contexts import TlsContexts
 from fencepost.tls.renewal import Renewal
 
 
@@ -19,23 +19,23 @@ class VoterTls:
             hosts: the addresses and host names under which this voter is reached.
 
         Raises:
-            Unusable: the CA certificate or key is invalid.
+            CertificateError: the CA certificate or key is invalid.
         """
         self._authority = Authority(ca, key)
         self._name, self._hosts, self._now_ms = name, tuple(hosts), now_ms
-        self.contexts = Contexts(ca)
-        self.renewal = Renewal(self.contexts, self._issue_to_itself, now_ms=now_ms)
+        self.contexts = TlsContexts(ca)
+        self.renewal = Renewal(self.contexts, self._issue_own_certificate, now_ms=now_ms)
 
     def issue_to_worker(self, name: str, request: bytes) -> bytes:
-        """Sign a worker's request; raise `Unusable` if it is invalid or the CA has expired."""
+        """Sign a worker's request; raise `CertificateError` if it is invalid or the CA has expired."""
         return self._authority.issue(request, name=name, role="worker", now_ms=self._now_ms())
 
-    def ends_ms(self) -> dict[str, int]:
+    def expiry_times_ms(self) -> dict[str, int]:
         """Return the expiry times of the CA's and this voter's certificates, by name."""
-        shown = self.renewal.shown
-        own = {} if shown is None else {self._name: shown.ends_ms}
+        certificate = self.renewal.certificate
+        own = {} if certificate is None else {self._name: certificate.ends_ms}
         return {"authority": self._authority.ends_ms, **own}
 
-    async def _issue_to_itself(self, request: bytes) -> bytes:
+    async def _issue_own_certificate(self, request: bytes) -> bytes:
         """Sign the request with the local CA key as this voter's certificate, without installing it."""
         return self._authority.issue(request, name=self._name, role="voter", hosts=self._hosts, now_ms=self._now_ms())

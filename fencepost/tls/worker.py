@@ -7,16 +7,16 @@ from functools import partial
 from pathlib import Path
 
 from fencepost.log import get_logger
-from fencepost.tls.contexts import Contexts
+from fencepost.tls.contexts import TlsContexts
 from fencepost.tls.renewal import Renewal
 
 _log = get_logger("fencepost.tls")
 
 
-def renewal_of(
+def install_worker_certificate(
     path: Path,
     content: bytes,
-    contexts: Contexts,
+    contexts: TlsContexts,
     issue: Callable[[bytes], Awaitable[bytes]],
     now_ms: Callable[[], int],
 ) -> Renewal:
@@ -28,10 +28,10 @@ def renewal_of(
         issue: asks a voter to sign a request, or raises `NotIssued`.
 
     Raises:
-        Unusable: the file lacks a matching certificate and key.
+        CertificateError: the file lacks a matching certificate and key.
     """
-    renewal = Renewal(contexts, issue, now_ms=now_ms, keep=partial(save_certificate, path))
-    renewal.show(content, b"")
+    renewal = Renewal(contexts, issue, now_ms=now_ms, save=partial(save_certificate, path))
+    renewal.install(content, b"")
     return renewal
 
 
@@ -40,14 +40,14 @@ def save_certificate(path: Path, content: bytes) -> None:
     try:
         file, draft = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)  # mode 0600
         try:
-            with os.fdopen(file, "wb") as written:
-                written.write(content)
-                written.flush()
+            with os.fdopen(file, "wb") as stream:
+                stream.write(content)
+                stream.flush()
                 os.fsync(file)
             Path(draft).rename(path)
         except OSError:
             Path(draft).unlink(missing_ok=True)
             raise
-    except OSError as fault:
+    except OSError as error:
         todo = "a restart will use the old certificate: make the directory writable, or renew the file manually"
-        _log.warning("certificate not written", file=str(path), why=fault.strerror, todo=todo)
+        _log.warning("certificate not written", file=str(path), why=error.strerror, todo=todo)

@@ -4,8 +4,8 @@ import ssl
 import time
 from datetime import timedelta
 
-from fencepost.tls.authority import LIFETIME, Authority, Role, new_request
-from fencepost.tls.contexts import Contexts
+from fencepost.tls.authority import LIFETIME, Authority, Role, new_key_and_csr
+from fencepost.tls.contexts import TlsContexts
 
 YEAR_MS = 365 * 86_400_000
 
@@ -22,18 +22,18 @@ class ClusterCA:
 
     def certified(self, name: str, role: Role = "voter", *, later_ms: int = 0, life: timedelta = LIFETIME) -> bytes:
         """Return a PEM certificate and key, issued `later_ms` from now."""
-        key, request = new_request()
+        key, request = new_key_and_csr()
         made = Authority(self.ca, self.key).issue(
-            request, name=name, role=role, hosts=["127.0.0.1"], now_ms=now_ms() + later_ms, life=life
+            request, name=name, role=role, hosts=["127.0.0.1"], now_ms=now_ms() + later_ms, lifetime=life
         )
         return made + key
 
     def contexts(
         self, name: str, role: Role = "voter", *, by: "ClusterCA | None" = None, later_ms: int = 0
-    ) -> Contexts:
+    ) -> TlsContexts:
         """Return TLS contexts that trust this CA and present a certificate issued by `by` (default: this CA)."""
-        made = Contexts(self.ca)
-        made.present((by or self).certified(name, role, later_ms=later_ms), b"")
+        made = TlsContexts(self.ca)
+        made.load_certificate((by or self).certified(name, role, later_ms=later_ms), b"")
         return made
 
 

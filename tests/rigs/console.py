@@ -111,7 +111,7 @@ async def console(
             auth=Authenticator(asked, *known, wall_ms, "fencepost-test", config.encrypted),
             renderer=_renderer(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
-            fresh_key=lambda: uuid7(wall_ms(), randomness),
+            new_key=lambda: uuid7(wall_ms(), randomness),
         )
         runner = web.AppRunner(site.app(), access_log=None, shutdown_timeout=0.1)
         await runner.setup()

@@ -14,7 +14,7 @@ from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Listener, SocketRoute, bound
 from fencepost.cluster.ports import Identity, Link
 from fencepost.cluster.transport.websocket import MAX_MESSAGE_BYTES, PATH, LinkTiming, PeerLinks
-from fencepost.tls.contexts import Contexts
+from fencepost.tls.contexts import TlsContexts
 
 TOKEN = b"cluster-SECRETSECRETSECRET"
 MEMBERS = {"node1": "1" * 32, "node2": "2" * 32, "node3": "3" * 32}
@@ -87,7 +87,7 @@ async def serving(
     token: bytes = TOKEN,
     running: bool = True,
     port: int = 0,
-    tls: Contexts | None = None,
+    tls: TlsContexts | None = None,
 ) -> AsyncIterator[str]:
     """Run the peers and the cluster listener of one voter; yields the listener's base URL."""
     own = voter.identity.name
@@ -97,7 +97,7 @@ async def serving(
         token=token,
         randomness=random.Random(own),
         timing=timing,
-        tls=None if tls is None else tls.calling,
+        tls=None if tls is None else tls.client,
     )
     with bound("cluster", "127.0.0.1", port) as socket:
         listener = Listener(

@@ -21,7 +21,7 @@ from unittest.mock import patch
 
 from fencepost.client.sync import RetryPolicy
 from fencepost.main import main
-from fencepost.tls.authority import Authority, new_request
+from fencepost.tls.authority import Authority, new_key_and_csr
 
 T = TypeVar("T")
 
@@ -104,9 +104,9 @@ class Cluster:
         """Replace a worker's certificate with one that expires in a minute."""
         folder = self.dir / "credentials"
         authority = Authority((folder / "ca.pem").read_bytes(), (folder / "ca.key").read_bytes())
-        key, request = new_request()
+        key, request = new_key_and_csr()
         now_ms, life = time.time_ns() // 1_000_000, timedelta(minutes=1)
-        made = authority.issue(request, name=worker, role="worker", now_ms=now_ms, life=life)
+        made = authority.issue(request, name=worker, role="worker", now_ms=now_ms, lifetime=life)
         (folder / f"{worker}.pem").write_bytes(made + key)
 
     def cli(

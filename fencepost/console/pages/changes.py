@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 
 from fencepost.client import api
 from fencepost.console.account import Fetched
-from fencepost.console.changes import changes as changes_of
+from fencepost.console.changes import group_changes as changes_of
 from fencepost.console.context import PageContext
 from fencepost.console.filters import resolve_schedule
 from fencepost.models.runs import EventForm
@@ -21,11 +21,13 @@ async def changes(ctx: PageContext) -> Mapping[str, object]:
     Returns the template data of the audit log of changes.
     """
     params, candidates = await resolve_schedule(ctx)
-    chosen = {"schedule": params["schedule"].strip()} if params.get("schedule", "").strip() else {}
-    call = api.events(changes=True, limit=ROWS).with_query(**chosen)
+    filters = {"schedule": params["schedule"].strip()} if params.get("schedule", "").strip() else {}
+    call = api.events(changes=True, limit=ROWS).with_query(**filters)
     newest = await ctx.read(call, fresh_s=FRESH_S)
-    top, fetched = _pinned_revision(params, newest), newest
-    if before := params.get("before") or (str(top + 1) if "top" in params and top is not None else None):
+    pinned_revision, fetched = _pinned_revision(params, newest), newest
+    if before := params.get("before") or (
+        str(pinned_revision + 1) if "top" in params and pinned_revision is not None else None
+    ):
         fetched = await ctx.read(call.with_query(before=before), fresh_s=FRESH_S)
     found, first = changes_of(fetched.rows), changes_of(newest.rows)
     data: dict[str, object] = {
@@ -33,11 +35,13 @@ async def changes(ctx: PageContext) -> Mapping[str, object]:
         "candidates": candidates,
         "changes": found,
         "latest": next((each for each in first if not each.by_voter), None),
-        "newer": 0 if top is None or params.get("before") else sum(each.revision > top for each in first),
-        "chosen": chosen,
-        "address": lambda **more: urlencode(chosen | more),
+        "newer": 0
+        if pinned_revision is None or params.get("before")
+        else sum(each.revision > pinned_revision for each in first),
+        "chosen": filters,
+        "address": lambda **more: urlencode(filters | more),
     }
-    return data if top is None else {**data, "top": str(top)}
+    return data if pinned_revision is None else {**data, "top": str(pinned_revision)}
 
 
 def _pinned_revision(params: Mapping[str, str], newest: Fetched[list[EventForm]]) -> int | None:

@@ -20,10 +20,10 @@ STATES: Final = ("", "Pending", "Failed", "Skipped", "Succeeded")
 async def deliveries(ctx: PageContext) -> Mapping[str, object]:
     """Load the endpoints and one page of deliveries."""
     params = ctx.params
-    chosen = {name: params[name].strip() for name in FILTERS if params.get(name, "").strip()}
+    filters = {name: params[name].strip() for name in FILTERS if params.get(name, "").strip()}
     endpoints, fetched = await asyncio.gather(
         ctx.read(api.endpoints(), fresh_s=SLOW_REFRESH_S),
-        ctx.read(api.deliveries(before=ctx.param("before"), limit=ROWS).with_query(**chosen), fresh_s=FRESH_S),
+        ctx.read(api.deliveries(before=ctx.param("before"), limit=ROWS).with_query(**filters), fresh_s=FRESH_S),
     )
     lines = endpoint_rows(endpoints.rows, ctx.now)
     return {
@@ -31,12 +31,12 @@ async def deliveries(ctx: PageContext) -> Mapping[str, object]:
         "lines": lines[:MAX_ENDPOINTS],
         "more": len(lines) - MAX_ENDPOINTS,
         "unhealthy": sum(not each.is_accepting for each in lines),
-        "untried": all(each.detail == UNUSED for each in lines if each.name == chosen.get("endpoint", each.name)),
+        "untried": all(each.detail == UNUSED for each in lines if each.name == filters.get("endpoint", each.name)),
         "waiting": sum(each.waiting for each in lines),
         "fetched": fetched,
         "states": STATES,
-        "chosen": chosen,
-        "address": lambda **more: urlencode({name: value for name, value in (chosen | more).items() if value}),
+        "chosen": filters,
+        "address": lambda **more: urlencode({name: value for name, value in (filters | more).items() if value}),
         "last_response": last_response,
         "waits": future_retry,
         "again": REDELIVERABLE,

@@ -10,11 +10,11 @@ from fencepost.client.problems import cluster_problems, job_problems
 from fencepost.client.records import schedule_of
 from fencepost.console import fence
 from fencepost.console.causes import count_intentional, group_by_cause
-from fencepost.console.changes import changes
+from fencepost.console.changes import group_changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.headline import findings
 from fencepost.console.members import worker_rows
-from fencepost.console.output import failure_lines
+from fencepost.console.output import fetch_failure_lines
 from fencepost.console.pages.page import PageData
 from fencepost.console.run_rows import run_rows
 from fencepost.models.cluster import StatusForm
@@ -40,18 +40,22 @@ async def now(ctx: PageContext) -> PageData:
     hour = ctx.now.replace(minute=0, second=0, microsecond=0)
     since = _timestamp(hour - timedelta(hours=HOURS))
     sections = await asyncio.gather(
-        _problems(ctx), _failures(ctx, since), _successes(ctx, since), _history(ctx, hour), _activity(ctx)
+        _load_problems(ctx),
+        _load_failures(ctx, since),
+        _load_successes(ctx, since),
+        _load_history(ctx, hour),
+        _load_activity(ctx),
     )
     return {name: value for section in sections for name, value in section.items()}
 
 
-async def _problems(ctx: PageContext) -> PageData:
+async def _load_problems(ctx: PageContext) -> PageData:
     """Fetch the page data for Unknown runs, stalled pools, health problems, workers and the last backup."""
     status = await ctx.full_status()
     unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
     cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
-    stalled = await _stalled_pools(ctx, status) if status else {}
+    stalled = await _load_stalled_pools(ctx, status) if status else {}
     found = [*cluster_problems(status), *job_problems(status)] if status else []
     problems = [problem.message for problem in found if problem.code not in _SHOWN_SEPARATELY]
     all_problems = [*(f"Runs are waiting, but {reason}." for reason in stalled), *problems]
@@ -77,7 +81,7 @@ async def _fetch_attempt_details(
     return row, run, next((attempt for attempt in attempts if attempt.n == row.attempt), None)
 
 
-async def _stalled_pools(ctx: PageContext, status: StatusForm) -> dict[str, list[str]]:
+async def _load_stalled_pools(ctx: PageContext, status: StatusForm) -> dict[str, list[str]]:
     """Map the problem of each pool without a ready worker to its waiting schedules, fetched from the API."""
     problems = {pool: problem for pool in status.waiting_pools if (problem := health.pool_problem(pool, status))}
     if not problems:
@@ -90,7 +94,7 @@ async def _stalled_pools(ctx: PageContext, status: StatusForm) -> dict[str, list
     }
 
 
-async def _failures(ctx: PageContext, since: str) -> PageData:
+async def _load_failures(ctx: PageContext, since: str) -> PageData:
     """Fetch failed and skipped runs, grouped by cause, with the last output lines of the first causes."""
     skipped, failed = await asyncio.gather(
         ctx.read(api.runs(state="Skipped", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
@@ -101,12 +105,12 @@ async def _failures(ctx: PageContext, since: str) -> PageData:
         "skipped": skipped,
         "failed": failed,
         "causes": causes,
-        "last_lines": await failure_lines(ctx, causes[:MAX_CASES]),
+        "last_lines": await fetch_failure_lines(ctx, causes[:MAX_CASES]),
         "intentional": count_intentional(skipped.rows),
     }
 
 
-async def _successes(ctx: PageContext, since: str) -> PageData:
+async def _load_successes(ctx: PageContext, since: str) -> PageData:
     """Find the successes of infrequent schedules, such as backups. Each pass excludes the frequent ones seen so far."""
     newest = await ctx.read(api.runs(state="Succeeded", since=since, limit=1), fresh_s=SLOW_REFRESH_S)
     frequent: set[str] = set()
@@ -122,7 +126,7 @@ async def _successes(ctx: PageContext, since: str) -> PageData:
     return {"succeeded": fetched, "ran": ran, "newest": next(iter(newest.rows), None)}
 
 
-async def _history(ctx: PageContext, hour: datetime) -> PageData:
+async def _load_history(ctx: PageContext, hour: datetime) -> PageData:
     """Fetch the run counts up to the end of `hour` and lay out the history chart."""
     call = api.history(until=_timestamp(hour + timedelta(minutes=59)), limit=BUCKETS_PER_HOUR * (HOURS + 1))
     history = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
@@ -134,7 +138,7 @@ async def _history(ctx: PageContext, hour: datetime) -> PageData:
     }
 
 
-async def _activity(ctx: PageContext) -> PageData:
+async def _load_activity(ctx: PageContext) -> PageData:
     """Load the running jobs, the next hour's occurrences and the latest changes."""
     until = _timestamp(ctx.now.replace(second=0, microsecond=0) + timedelta(hours=1))
     active, upcoming, events = await asyncio.gather(
@@ -148,7 +152,7 @@ async def _activity(ctx: PageContext) -> PageData:
         "soon": sorted((row for row in upcoming.rows if row.at <= until), key=lambda row: row.at),
         "waits": WAITING,
         "events": events,
-        "changes": changes(events.rows)[:MAX_CHANGES],
+        "changes": group_changes(events.rows)[:MAX_CHANGES],
     }
 
 

@@ -36,7 +36,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
     successes = await ctx.read(call, fresh_s=DURATION_REFRESH_S)
     launched = permitted_attempts(details)
     stalled = health.pool_problem(details.pool, await ctx.full_status()) if details.state == "Pending" else None
-    attempt = _number(ctx.param("top") or ctx.param("attempt")) or max(launched, default=1)
+    attempt = _parse_number(ctx.param("top") or ctx.param("attempt")) or max(launched, default=1)
     return {
         "fetched": fetched,
         "run": details,
@@ -55,19 +55,19 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
 
 async def run_output(ctx: PageContext) -> Mapping[str, object]:
     """Load the last lines of output, those `before` a byte, or those from `offset` on."""
-    before, offset = _number(ctx.param("before")), _number(ctx.param("offset"))
+    before, offset = _parse_number(ctx.param("before")), _parse_number(ctx.param("offset"))
     end, max_lines = (output.END, TAIL_LINES) if before is None else (before, EARLIER_LINES)
     call = output.output_call(ctx, offset=offset, before=end if offset is None else None)
     fetched, details = await asyncio.gather(
         ctx.fetch(call), ctx.read(api.run(ctx.params["id"]), fresh_s=SLOW_REFRESH_S)
     )
-    chunk, shown = fetched.value, None
+    chunk, excerpt = fetched.value, None
     if chunk is not None:
-        shown = output.read_backward(chunk, end, max_lines) if offset is None else output.read_forward(chunk, offset)
-    since = _number(ctx.param("since")) or (0 if shown is None else shown.begins)
+        excerpt = output.read_backward(chunk, end, max_lines) if offset is None else output.read_forward(chunk, offset)
+    since = _parse_number(ctx.param("since")) or (0 if excerpt is None else excerpt.begins)
     return {
         "fetched": fetched,
-        "shown": shown,
+        "shown": excerpt,
         "earlier": before is not None,
         "onward": offset,
         "stream": ctx.params.get("stream", "out"),
@@ -75,7 +75,7 @@ async def run_output(ctx: PageContext) -> Mapping[str, object]:
         "is_open": details.value and details.value.state in IN_PROGRESS,
         "launched": details.value is None or permitted_attempts(details.value),  # if unknown, show the error
         "since": since,
-        "enough": shown is not None and shown.next - since > PAGE_BYTES,
+        "enough": excerpt is not None and excerpt.next - since > PAGE_BYTES,
     }
 
 
@@ -87,7 +87,7 @@ def _last_contact(workers: Fetched[WorkersForm], run: ShowForm) -> str | None:
     return None if worker is None else instant_text(workers.at_ms - round(worker.last_contact_s * 1_000))
 
 
-def _number(text: str | None) -> int | None:
+def _parse_number(text: str | None) -> int | None:
     """Parse a non-negative integer; return None if it is missing, invalid or too long."""
     return (
         int(text)

@@ -11,14 +11,14 @@ from fencepost.client.api import RunOrRange
 from fencepost.console.account import PAGE_WAIT_S, Fetched
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, resolve_schedule, run_filter, since_presets
-from fencepost.console.output import failure_lines
+from fencepost.console.output import fetch_failure_lines
 from fencepost.console.run_rows import run_rows
 from fencepost.models.calls import Read
 from fencepost.runner.checkpoint.records import RunState
 
 ROWS: Final = 100
 FRESH_S: Final = 2.0
-NEWER: Final = 50
+MAX_NEWER: Final = 50
 FILTERS: Final = ("schedule", "worker", "since", "until", "in", "state")
 
 
@@ -29,29 +29,29 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     """
     params, candidates = await resolve_schedule(ctx)
     query = run_filter(params)
-    top = params.get("top") or ctx.now.strftime("%Y-%m-%dT%H:%M:%SZ")
+    opened_at = params.get("top") or ctx.now.strftime("%Y-%m-%dT%H:%M:%SZ")
     is_newest = not params.get("before") and "until" not in query
-    where = {"until": top} if is_newest else {"before": params["before"]} if params.get("before") else {}
+    bounds = {"until": opened_at} if is_newest else {"before": params["before"]} if params.get("before") else {}
     call = api.runs(limit=ROWS).with_query(**query)
     fetched, newer, status = await asyncio.gather(
-        _load_rows(ctx, call.with_query(**where)), _count_newer(ctx, call, top, is_newest), ctx.full_status()
+        _load_rows(ctx, call.with_query(**bounds)), _count_newer(ctx, call, opened_at, is_newest), ctx.full_status()
     )
-    chosen = {name: params[name] for name in FILTERS if params.get(name)}
-    counts_all = not query.keys() - {"state"} and not ctx.session.bounded
+    filters = {name: params[name] for name in FILTERS if params.get(name)}
+    counts_all = not query.keys() - {"state"} and not ctx.session.is_namespace_scoped
     return {
         "fetched": fetched,
         "candidates": candidates,
         "lines": run_rows(fetched.rows, status),
-        "last_lines": await failure_lines(ctx, fetched.rows),
+        "last_lines": await fetch_failure_lines(ctx, fetched.rows),
         "newer": newer,
-        "most_newer": NEWER,
-        "top": top,
-        "chosen": chosen,
-        "address": lambda **more: urlencode({name: value for name, value in (chosen | more).items() if value}),
+        "most_newer": MAX_NEWER,
+        "top": opened_at,
+        "chosen": filters,
+        "address": lambda **more: urlencode({name: value for name, value in (filters | more).items() if value}),
         "states": [each.value for each in RunState],
         "counts": status.runs if status and counts_all else {},
-        "may_be_open": candidates is None and chosen.get("state") in {None, *CANCELLABLE},
-        "may_run_again": candidates is None and chosen.get("state") in RERUNNABLE,
+        "may_be_open": candidates is None and filters.get("state") in {None, *CANCELLABLE},
+        "may_run_again": candidates is None and filters.get("state") in RERUNNABLE,
         "presets": since_presets(ctx.now),
     }
 
@@ -63,9 +63,9 @@ async def _load_rows(ctx: PageContext, call: Read[list[RunOrRange]]) -> Fetched[
     return await ctx.fetch(call, PAGE_WAIT_S)
 
 
-async def _count_newer(ctx: PageContext, call: Read[list[RunOrRange]], top: str, is_newest: bool) -> int:  # noqa: FBT001 -- one call
-    """Fetch the number of rows after `top`, up to `NEWER`; 0 on the first load or unless `is_newest`."""
+async def _count_newer(ctx: PageContext, call: Read[list[RunOrRange]], opened_at: str, is_newest: bool) -> int:  # noqa: FBT001 -- one call
+    """Fetch the number of rows after `opened_at`, up to `MAX_NEWER`; 0 on the first load or unless `is_newest`."""
     if not is_newest or "top" not in ctx.params:
         return 0
-    since = (ctx.now.fromisoformat(top) + timedelta(seconds=1)).strftime("%Y-%m-%dT%H:%M:%SZ")
-    return len((await ctx.read(call.with_query(since=since, limit=NEWER), fresh_s=FRESH_S)).rows)
+    since = (ctx.now.fromisoformat(opened_at) + timedelta(seconds=1)).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return len((await ctx.read(call.with_query(since=since, limit=MAX_NEWER), fresh_s=FRESH_S)).rows)

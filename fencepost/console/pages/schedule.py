@@ -8,7 +8,7 @@ from fencepost.client import api, health
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.definition import edits, settings, timeout_s
 from fencepost.console.duration_trend import duration_trend
-from fencepost.console.output import failure_lines
+from fencepost.console.output import fetch_failure_lines
 from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_trigger
 from fencepost.models.definitions import ScheduleBody
@@ -29,15 +29,15 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
     found = await ctx.read(api.schedules(schedule=full_name), fresh_s=FRESH_S)
     if not found.rows:
         return {"fetched": found, "row": None, "full_name": full_name}
-    runs, soon, changed, all_changes, definition, status = await asyncio.gather(
+    runs, upcoming, changed, all_changes, definition, status = await asyncio.gather(
         ctx.read(api.runs(schedule=full_name, limit=ROWS, before=before), fresh_s=FRESH_S),
         ctx.read(api.next_occurrences(full_name, count=NEXT, explain=True), fresh_s=SLOW_REFRESH_S),
         ctx.read(api.events(schedule=full_name, limit=20), fresh_s=SLOW_REFRESH_S),
         ctx.read(api.events(changes=True, limit=100), fresh_s=SLOW_REFRESH_S),
-        _definition(ctx, full_name),
+        _load_definition(ctx, full_name),
         ctx.full_status(),
     )
-    row, explained = found.rows[0], [each for each in soon.rows if isinstance(each, ExplainedForm)]
+    row, explained = found.rows[0], [each for each in upcoming.rows if isinstance(each, ExplainedForm)]
     lines = merge_skips(run_rows(runs.rows, status))
     return {
         "fetched": found,
@@ -48,8 +48,8 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         "lines": lines,
         "trend": duration_trend(lines),
         "pool_problem": health.pool_problem(row.pool, status),
-        "last_lines": await failure_lines(ctx, runs.rows),
-        "next": soon,
+        "last_lines": await fetch_failure_lines(ctx, runs.rows),
+        "next": upcoming,
         "ahead": [] if before else upcoming_rows(explained, None if "next" in ctx.params else SOON),
         "changed": changed,
         "edits": edits(changed.rows, [each for each in all_changes.rows if each.run_id and each.schedule == full_name]),
@@ -58,7 +58,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
     }
 
 
-async def _definition(ctx: PageContext, full_name: str) -> ScheduleBody | None:
+async def _load_definition(ctx: PageContext, full_name: str) -> ScheduleBody | None:
     """Return the schedule with its target, if the user may read it."""
     body = (await ctx.read(api.definition(full_name), fresh_s=SLOW_REFRESH_S)).value if ctx.may(*DEFINITION) else None
     return body.schedules[0] if body and body.schedules else None

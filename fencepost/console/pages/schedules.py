@@ -25,17 +25,17 @@ async def schedules(ctx: PageContext) -> Mapping[str, object]:
     call = api.schedules(
         match=match or None, only=only or None, after=after or None, recent=fence.RECENT_COUNT, limit=ROWS
     )
-    fetched, counts, troubled, active = await asyncio.gather(
+    fetched, counts, unhealthy, active = await asyncio.gather(
         ctx.read(call, fresh_s=SLOW_REFRESH_S),
         ctx.read(api.schedule_counts(match=match or None), fresh_s=SLOW_REFRESH_S),
-        _unhealthy(ctx, is_first_page=not (only or after or match)),
+        _load_unhealthy(ctx, is_first_page=not (only or after or match)),
         ctx.read(api.runs(state="Active", limit=200), fresh_s=SLOW_REFRESH_S),
     )
     counted = counts.value
     return {
         "fetched": fetched,
         "rows": fetched.rows,
-        "troubled": troubled,
+        "troubled": unhealthy,
         "running": {line.name: line for line in run_rows(active.rows)},
         "match": match,
         "only": only,
@@ -49,12 +49,12 @@ async def schedules(ctx: PageContext) -> Mapping[str, object]:
             {name: each for name, each in ({**named, "only": only} | more).items() if each}
         ),
         "rule": describe_trigger,
-        "fence_paths": lambda states: fence.paths(tuple(states)),
+        "fence_paths": lambda states: fence.recent_run_paths(tuple(states)),
         "fence_text": fence.describe_recent,
     }
 
 
-async def _unhealthy(ctx: PageContext, *, is_first_page: bool) -> Sequence[ScheduleForm]:
+async def _load_unhealthy(ctx: PageContext, *, is_first_page: bool) -> Sequence[ScheduleForm]:
     """Fetch up to MAX_UNHEALTHY unhealthy schedules for the first page; later pages get none."""
     call = api.schedules(only="troubled", recent=fence.RECENT_COUNT, limit=MAX_UNHEALTHY)
     return (await ctx.read(call, fresh_s=SLOW_REFRESH_S)).rows if is_first_page else ()

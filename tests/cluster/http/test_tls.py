@@ -77,7 +77,7 @@ async def test_no_stranger_chooses_how_dear_a_handshake_is(issuer: ClusterCA) ->
 
 async def test_a_bearer_counts_only_with_the_certificate_that_names_it(issuer: ClusterCA) -> None:
     own, others, voters = (
-        issuer.contexts(name, role).calling  # type: ignore[arg-type] - the roles are right
+        issuer.contexts(name, role).client  # type: ignore[arg-type] - the roles are right
         for name, role in (("worker1", "worker"), ("worker2", "worker"), ("worker1", "voter"))
     )
     async with listening(issuer.contexts("node1").for_workers) as port:
@@ -95,16 +95,16 @@ async def test_a_bearer_counts_only_with_the_certificate_that_names_it(issuer: C
 async def test_voters_turn_strangers_away_before_they_say_a_word(issuer: ClusterCA) -> None:
     async with listening(issuer.contexts("node1").for_voters) as port:
         assert (await ask(port, "cluster", without_certificate(issuer)))[0] == 0
-        assert (await ask(port, "cluster", issuer.contexts("node2").calling))[0] == 200
+        assert (await ask(port, "cluster", issuer.contexts("node2").client))[0] == 200
 
 
 async def test_a_listener_for_anybody_asks_for_no_certificate(issuer: ClusterCA) -> None:
-    async with listening(issuer.contexts("node1").for_anybody) as port:
+    async with listening(issuer.contexts("node1").without_client_auth) as port:
         assert (await ask(port, "worker1", without_certificate(issuer)))[0] == 200
 
 
 async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go_on(issuer: ClusterCA) -> None:
-    contexts, own = issuer.contexts("node1"), issuer.contexts("worker1", "worker").calling
+    contexts, own = issuer.contexts("node1"), issuer.contexts("worker1", "worker").client
     request = f"GET / HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKENS['worker1']}\r\n\r\n".encode()
     async with listening(contexts.for_workers) as port, AsyncExitStack() as callers:
 
@@ -114,7 +114,7 @@ async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go
             return reader, writer, writer.get_extra_info("peercert")["serialNumber"]
 
         reader, writer, first = await dialled()
-        contexts.present(issuer.certified("node1"), b"")
+        contexts.load_certificate(issuer.certified("node1"), b"")
         assert (await dialled())[2] != first
         writer.write(request)
         async with asyncio.timeout(10):
@@ -135,10 +135,10 @@ async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go
 async def test_why_there_is_no_tls_is_said_once(issuer: ClusterCA, caller: str, words: str) -> None:
     other = ClusterCA()
     tls = {
-        "ended": lambda: issuer.contexts("node2", later_ms=-2 * YEAR_MS).calling,
-        "early": lambda: issuer.contexts("node2", later_ms=YEAR_MS).calling,
-        "foreign": lambda: issuer.contexts("node2", by=other).calling,
-        "distrustful": lambda: other.contexts("node2").calling,
+        "ended": lambda: issuer.contexts("node2", later_ms=-2 * YEAR_MS).client,
+        "early": lambda: issuer.contexts("node2", later_ms=YEAR_MS).client,
+        "foreign": lambda: issuer.contexts("node2", by=other).client,
+        "distrustful": lambda: other.contexts("node2").client,
         "plain": lambda: None,
         "bare": lambda: without_certificate(issuer),
     }[caller]()
@@ -147,7 +147,7 @@ async def test_why_there_is_no_tls_is_said_once(issuer: ClusterCA, caller: str, 
             for _ in range(3):
                 assert (await ask(port, "cluster", tls))[0] == 0
             await until(lambda: lines)
-            assert (await ask(port, "cluster", issuer.contexts("node2").calling))[0] == 200
+            assert (await ask(port, "cluster", issuer.contexts("node2").client))[0] == 200
     assert [(line["caller"], line["why"].startswith(words)) for line in lines] == [("127.0.0.1", True)], lines
 
 
@@ -155,7 +155,7 @@ async def test_who_speaks_tls_at_a_plain_listener_is_told_of_once(issuer: Cluste
     with structlog.testing.capture_logs() as lines:
         async with listening(None) as port:
             for _ in range(3):
-                assert (await ask(port, "cluster", issuer.contexts("node2").calling))[0] == 0
+                assert (await ask(port, "cluster", issuer.contexts("node2").client))[0] == 0
             assert (await ask(port, "cluster", None))[0] == 200
     assert [line["why"][:45] for line in lines] == ["the client uses TLS, but this listener uses plain HTTP"[:45]]
 
@@ -167,7 +167,7 @@ async def test_whoever_only_looks_whether_somebody_listens_is_no_news(issuer: Cl
                 _, writer = await asyncio.open_connection("127.0.0.1", port)
                 writer.close()
                 await writer.wait_closed()
-            assert (await ask(port, "cluster", issuer.contexts("node2").calling))[0] == 200
+            assert (await ask(port, "cluster", issuer.contexts("node2").client))[0] == 200
     assert lines == []
 
 
@@ -175,7 +175,7 @@ async def test_whoever_has_shaken_hands_gives_way_to_nobody_who_does(
     issuer: ClusterCA, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(aiohttp_server, "MAX_HANDSHAKES", 1)
-    own = issuer.contexts("worker1", "worker").calling
+    own = issuer.contexts("worker1", "worker").client
     request = f"GET / HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKENS['worker1']}\r\n\r\n".encode()
     async with listening(issuer.contexts("node1").for_workers) as port, AsyncExitStack() as callers:
         dialled = []
@@ -201,11 +201,11 @@ async def test_a_thousand_half_handshakes_hold_up_nobody(
     monkeypatch.setattr(tls_protocol, "HANDSHAKE_S", 3_600)
     monkeypatch.setattr(aiohttp_server, "HEAD_S", 3_600)
     hello = ssl.MemoryBIO()
-    begun = issuer.contexts("node2").calling.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node1")
+    begun = issuer.contexts("node2").client.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node1")
     with pytest.raises(ssl.SSLWantReadError):
         begun.do_handshake()
     half = hello.read()[:100]
-    own = issuer.contexts("worker1", "worker").calling
+    own = issuer.contexts("worker1", "worker").client
     async with (
         AsyncExitStack() as strangers,
         listening(issuer.contexts("node1").for_workers, Limits(connections=connections)) as port,

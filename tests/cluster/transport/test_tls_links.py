@@ -18,7 +18,7 @@ async def test_two_voters_link_and_a_new_certificate_ends_no_link(issuer: Cluste
     async with serving(one, tls=first) as url, serving(two, urls={"node1": url}, tls=second):
         assert await one.seen("connected") == await two.seen("connected")
         for contexts, name in ((first, "node1"), (second, "node2")):
-            contexts.present(issuer.certified(name), b"")
+            contexts.load_certificate(issuer.certified(name), b"")
         for frame in (b"one", b"two"):
             one.links[0].send(frame)
             assert await two.seen("received") == frame

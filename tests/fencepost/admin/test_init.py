@@ -14,7 +14,7 @@ from fencepost.config.client_file import load_client
 from fencepost.config.files import load_node, load_worker
 from fencepost.config.tls import read_pem
 from fencepost.errors import Failure
-from fencepost.tls.authority import Authority, certificates_in
+from fencepost.tls.authority import Authority, parse_certificates
 from tests.rigs.configuration import CLUSTER, layout, numbers
 
 NOW_MS = 1_800_000_000_000
@@ -106,7 +106,7 @@ def test_hosts_get_an_authority_and_each_worker_a_certificate(tmp_path: Path) ->
         assert tls is not None
         assert tls.ca == nodes[0].ca
         assert tls.certificate is not None
-        (certificate,) = certificates_in(read_pem(tls.certificate, secret=True))
+        (certificate,) = parse_certificates(read_pem(tls.certificate, secret=True))
         assert (certificate.name, certificate.role) == (name, "worker")
     credentials = (tmp_path / "c" / "credentials").iterdir()
     assert {path.name for path in credentials if path.stat().st_mode & 0o077} == {"ca.pem"}

@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.config.console_file import load_console
 from fencepost.errors import Mistake
-from fencepost.tls.authority import Authority, new_request
+from fencepost.tls.authority import Authority, new_key_and_csr
 
 RIGHT = 'management_urls = ["http://127.0.0.1:7301"]\nlisten = "127.0.0.1:7501"\ncluster = "payouts"\n'
 
@@ -61,7 +61,7 @@ def test_no_credential_crosses_a_network_in_clear_text(tmp_path: Path) -> None:
         load_console(written(tmp_path, open_to_all))
     now_ms = 1_767_225_600_000
     ca, ca_key = Authority.create("0198c0de-0000-7000-8000-000000000000", now_ms=now_ms)
-    key, request = new_request()
+    key, request = new_key_and_csr()
     certificate = Authority(ca, ca_key).issue(request, name="w1", role="worker", now_ms=now_ms)
     (tmp_path / "c.pem").write_bytes(certificate)
     (tmp_path / "c.key").write_bytes(key)

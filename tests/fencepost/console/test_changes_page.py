@@ -6,7 +6,7 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from fencepost.console.changes import changes
+from fencepost.console.changes import group_changes
 from fencepost.models.runs import EventForm
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, SetEnabled
@@ -44,10 +44,10 @@ async def test_each_change_is_one_line_with_who_when_and_why(told: payouts.Payou
 def test_endpoints_are_no_schedules() -> None:
     kinds = {"a/x": "schedule", "a/y": "schedule", "endpoint a/z": "endpoint"}
     rows = [build(EventForm, {"op": "apply", "why": why, "fact": {"code": kind}}) for why, kind in kinds.items()]
-    assert changes([replace(row, fact=None) for row in rows])[0].what == "3 definitions", "an older server"
-    assert [each.what for each in changes(rows)] == ["2 schedules and 1 endpoint"]
-    assert [each.what for each in changes(rows[1:])] == ["1 schedule and 1 endpoint"]
-    assert [each.what for each in changes(rows[2:])] == ["endpoint a/z"]
+    assert group_changes([replace(row, fact=None) for row in rows])[0].what == "3 definitions", "an older server"
+    assert [each.what for each in group_changes(rows)] == ["2 schedules and 1 endpoint"]
+    assert [each.what for each in group_changes(rows[1:])] == ["1 schedule and 1 endpoint"]
+    assert [each.what for each in group_changes(rows[2:])] == ["endpoint a/z"]
 
 
 async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: payouts.Payouts) -> None:

@@ -73,7 +73,7 @@ async def test_a_refusal_is_shown_without_cli_advice():
     voters[0].owner.answer = OpResult("rejected", "frozen")
     async with console(voters) as site:
         await site.sign_in()
-        page = await (await site.post("act/trigger", schedule="ops/heartbeat", key=site.site.fresh_key())).text()
+        page = await (await site.post("act/trigger", schedule="ops/heartbeat", key=site.site.new_key())).text()
     assert "frozen" in page
     assert not re.search("fencepost unfreeze|HTTP 409", page)
 
@@ -83,7 +83,7 @@ async def test_a_trigger_whose_run_is_skipped_at_once_is_not_done() -> None:
     voters[0].owner.answer = OpResult("done", detail={"run_id": "r1", "state": "Skipped", "reason": "overlap"})
     async with console(voters) as site:
         await site.sign_in()
-        answer = await site.post("act/trigger", schedule="ops/heartbeat", key=str(site.site.fresh_key()), because="now")
+        answer = await site.post("act/trigger", schedule="ops/heartbeat", key=str(site.site.new_key()), because="now")
         said = text(await answer.text())
         assert said.startswith("Not run. Skipped")
 

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from fencepost.console.output import END, LONGEST, Excerpt, last_line, plain, read_backward, read_forward
+from fencepost.console.output import END, MAX_PARTIAL_LINE_BYTES, Excerpt, last_line, plain, read_backward, read_forward
 from fencepost.models.runs import OutputForm
 from tests.rigs.responses import build
 
@@ -50,7 +50,7 @@ def test_a_last_line_without_an_end_is_shown_once_nothing_can_follow() -> None:
 
 
 def test_a_line_without_an_end_does_not_hold_the_page_back_for_ever() -> None:
-    dots = b"." * (LONGEST + 1)
+    dots = b"." * (MAX_PARTIAL_LINE_BYTES + 1)
     assert read_forward(piece(dots, 0, len(dots), may_grow=True), 0).next == len(dots)
 
 

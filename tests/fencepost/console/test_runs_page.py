@@ -7,7 +7,7 @@ from html import unescape
 import pytest
 
 from fencepost.console.filters import run_filter
-from fencepost.console.outcome import Outcome, combine, derive_key
+from fencepost.console.outcome import Outcome, combine_outcomes, derive_key
 from fencepost.runner.ids import uuid7_ms
 from tests.rigs import night
 from tests.rigs.console import Console, console
@@ -162,10 +162,10 @@ async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story:
 
 
 def test_many_changes_end_as_the_least_certain_of_them() -> None:
-    assert combine([DONE, DONE]) == Outcome("done", "All 2 done.")
-    assert combine([DONE, LATE, LATE]) == Outcome("done", "1 of 3 done.", "2 not done: The run has ended.")
-    assert combine([LATE, LATE]) == Outcome("not_done", "None done.", "2 not done: The run has ended.")
-    assert combine([DONE, LOST, LATE]) == Outcome(
+    assert combine_outcomes([DONE, DONE]) == Outcome("done", "All 2 done.")
+    assert combine_outcomes([DONE, LATE, LATE]) == Outcome("done", "1 of 3 done.", "2 not done: The run has ended.")
+    assert combine_outcomes([LATE, LATE]) == Outcome("not_done", "None done.", "2 not done: The run has ended.")
+    assert combine_outcomes([DONE, LOST, LATE]) == Outcome(
         "unknown", "1 of 3 unknown.", "1 done. 1 not done: The run has ended."
     )
 

@@ -27,7 +27,7 @@ async def test_with_ten_thousand_schedules_a_page_is_drawn_within_50_ms_of_cpu()
             took = []
             for _ in range(5):
                 began_s = time.process_time()
-                text = site.site.renderer.page(page.template, facts)
+                text = site.site.renderer.render(page.template, facts)
                 took.append(time.process_time() - began_s)
             assert min(took) < MOST_S, page.path
             assert len(text) < 500_000, f"{page.path} shows more than anybody reads"

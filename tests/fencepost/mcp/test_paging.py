@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fencepost.mcp.paging import KEPT, MAX_CHARS, ResultPager, size, split_json
+from fencepost.mcp.paging import MAX_CHARS, MAX_STORED_RESULTS, ResultPager, json_size, split_json
 
 MOST = 400
 TEXT = st.text(max_size=900) | st.sampled_from(["line\n" * 300, '"' * 700, "\x01" * 500])
@@ -35,7 +35,7 @@ def leaves(answer: object) -> Iterator[str]:
 def test_parts_fit_and_say_all_in_the_same_order(answer: object) -> None:
     parts = list(split_json(answer, MOST))
     assert [letter for part in parts for letter in leaves(part)] == list(leaves(answer))
-    assert all(size(part) <= MOST for part in parts)
+    assert all(json_size(part) <= MOST for part in parts)
     assert {type(part) for part in parts} == {type(answer)}
 
 
@@ -47,6 +47,11 @@ def test_rows_and_lines_stay_whole() -> None:
 
 def test_only_the_newest_answers_are_kept() -> None:
     answers = ResultPager()
-    marks = [answers.first_part({"answer": f"{n}" * 2 * MAX_CHARS})["more"]["rest"] for n in range(KEPT + 1)]
-    kept = [answers.rest(mark) for mark in marks]
-    assert [None if each is None else each["answer"][0] for each in kept] == [None, *map(str, range(1, KEPT + 1))]
+    marks = [
+        answers.first_part({"answer": f"{n}" * 2 * MAX_CHARS})["more"]["rest"] for n in range(MAX_STORED_RESULTS + 1)
+    ]
+    kept = [answers.part_at(mark) for mark in marks]
+    assert [None if each is None else each["answer"][0] for each in kept] == [
+        None,
+        *map(str, range(1, MAX_STORED_RESULTS + 1)),
+    ]

@@ -31,7 +31,7 @@ def pipe() -> Iterator[tuple[int, int]]:
 
 
 def streams(source: int, sink: int) -> StandardStreams:
-    return StandardStreams(source, sink, is_terminal=False, reading=READING, writing=WRITING)
+    return StandardStreams(source, sink, is_terminal=False, reader=READING, writer=WRITING)
 
 
 async def test_a_pipe_is_read_as_it_is_written_and_to_its_end(pipe: tuple[int, int]) -> None:
@@ -80,7 +80,7 @@ async def test_a_pipe_without_a_reader_says_so(pipe: tuple[int, int]) -> None:
 async def test_input_that_nobody_writes_can_be_left_alone(pipe: tuple[int, int]) -> None:
     source, sink = pipe
     thread = DaemonThread("test-waits")
-    waiting = StandardStreams(source, -1, is_terminal=False, reading=thread, writing=WRITING)
+    waiting = StandardStreams(source, -1, is_terminal=False, reader=thread, writer=WRITING)
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):
             await waiting.read()
@@ -91,9 +91,9 @@ async def test_input_that_nobody_writes_can_be_left_alone(pipe: tuple[int, int])
 
 PROGRAM = """
 import asyncio, sys
-from fencepost.process.standard_streams import standard_streams
+from fencepost.process.standard_streams import open_standard_streams
 async def main():
-    ends = standard_streams()
+    ends = open_standard_streams()
     print("none" if ends is None else ends.is_terminal, file=sys.stderr, flush=True)
     if ends is not None:
         await ends.write(await ends.read())

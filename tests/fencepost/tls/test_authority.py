@@ -11,7 +11,15 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from fencepost.tls.authority import LIFETIME, Authority, Certificate, Role, Unusable, certificates_in, new_request
+from fencepost.tls.authority import (
+    LIFETIME,
+    Authority,
+    Certificate,
+    CertificateError,
+    Role,
+    new_key_and_csr,
+    parse_certificates,
+)
 from tests.rigs.certificates import complete_handshake
 
 DAY_MS = 86_400_000
@@ -21,7 +29,7 @@ NOW_MS = 1_700_000_000_000
 def issued(
     authority: tuple[bytes, bytes], name: str, role: Role = "voter", hosts: tuple[str, ...] = (), now_ms: int = NOW_MS
 ) -> tuple[bytes, bytes]:
-    key, request = new_request()
+    key, request = new_key_and_csr()
     return Authority(*authority).issue(request, name=name, role=role, hosts=hosts, now_ms=now_ms), key
 
 
@@ -103,17 +111,17 @@ def test_a_certificate_tells_its_name_and_end() -> None:
     authority = Authority.create("a-cluster", now_ms=NOW_MS)
     certificate, key = issued(authority, "worker1", "worker")
     ends_ms = NOW_MS + 365 * DAY_MS
-    assert certificates_in(certificate + key) == (Certificate("worker1", "worker", NOW_MS - DAY_MS, ends_ms),)
-    names = [(each.name, each.role) for each in certificates_in(authority[0] + certificate)]
+    assert parse_certificates(certificate + key) == (Certificate("worker1", "worker", NOW_MS - DAY_MS, ends_ms),)
+    names = [(each.name, each.role) for each in parse_certificates(authority[0] + certificate)]
     assert names == [("a-cluster", "authority"), ("worker1", "worker")]
 
 
 def test_no_certificate_outlives_its_authority() -> None:
     authority = Authority.create("a-cluster", now_ms=NOW_MS)
-    (own,) = certificates_in(authority[0])
+    (own,) = parse_certificates(authority[0])
     certificate, _ = issued(authority, "node1", now_ms=own.ends_ms - DAY_MS)
-    assert certificates_in(certificate)[0].ends_ms == own.ends_ms
-    with pytest.raises(Unusable, match="the CA certificate expired on 2043-11-09"):
+    assert parse_certificates(certificate)[0].ends_ms == own.ends_ms
+    with pytest.raises(CertificateError, match="the CA certificate expired on 2043-11-09"):
         issued(authority, "node1", now_ms=own.ends_ms)
 
 
@@ -134,15 +142,15 @@ def test_only_the_key_of_a_request_counts() -> None:
         (authority[0], "invalid PEM certificate signing request"),
         (other_kind.public_bytes(Encoding.PEM), "must use an EC P-256 key"),
     ]:
-        with pytest.raises(Unusable, match=why):
-            Authority(*authority).issue(request, name="node1", role="voter", now_ms=NOW_MS, life=LIFETIME)
+        with pytest.raises(CertificateError, match=why):
+            Authority(*authority).issue(request, name="node1", role="voter", now_ms=NOW_MS, lifetime=LIFETIME)
 
 
 def test_an_authority_needs_a_key_and_its_certificate() -> None:
     one, other = (Authority.create("a-cluster", now_ms=NOW_MS) for _ in range(2))
-    with pytest.raises(Unusable, match="does not match any CA certificate"):
+    with pytest.raises(CertificateError, match="does not match any CA certificate"):
         Authority(one[0], other[1])
-    with pytest.raises(Unusable, match="not an unencrypted PEM key"):
+    with pytest.raises(CertificateError, match="not an unencrypted PEM key"):
         Authority(one[0], b"-----BEGIN PRIVATE KEY-----\n")
-    with pytest.raises(Unusable, match="no readable PEM certificate"):
+    with pytest.raises(CertificateError, match="no readable PEM certificate"):
         Authority(one[1], one[1])

@@ -10,8 +10,8 @@ import pytest
 
 from fencepost.admin import init
 from fencepost.config.files import load_node, load_worker
-from fencepost.tls.authority import Authority, certificates_in, new_request
-from fencepost.tls.contexts import Contexts
+from fencepost.tls.authority import Authority, new_key_and_csr, parse_certificates
+from fencepost.tls.contexts import TlsContexts
 from tests.rigs.certificates import complete_handshake, now_ms
 from tests.rigs.configuration import layout, numbers
 
@@ -39,10 +39,10 @@ def test_a_plain_cluster_gets_tls_by_hand(tmp_path: Path) -> None:
     assert own is not None
     assert own.certificate is not None
     pem = own.certificate.read_bytes()
-    assert [(each.name, each.role) for each in certificates_in(pem)] == [("worker1", "worker")]
-    Contexts(own.ca).present(pem, b"")
-    key, request = new_request()
-    Contexts(tls.ca).present(
+    assert [(each.name, each.role) for each in parse_certificates(pem)] == [("worker1", "worker")]
+    TlsContexts(own.ca).load_certificate(pem, b"")
+    key, request = new_key_and_csr()
+    TlsContexts(tls.ca).load_certificate(
         Authority(tls.ca, tls.key).issue(request, name="node1", role="voter", now_ms=now_ms()), key
     )
 
@@ -59,13 +59,13 @@ def test_hosts_one_step_apart_connect_throughout_a_ca_rotation(tmp_path, first_c
         subprocess.run(["sh", "-euc", script], cwd=tmp_path, check=True)
 
     def restart():
-        ca, (key, request) = (files / "ca.pem").read_bytes(), new_request()
-        authority, voter, worker = Authority(ca, (files / "ca.key").read_bytes()), Contexts(ca), Contexts(ca)
-        voter.present(authority.issue(request, name="node1", role="voter", now_ms=now_ms()), key)
-        worker.present((files / "worker1.pem").read_bytes(), b"")
-        for context in (worker.calling, voter.for_workers):
+        ca, (key, request) = (files / "ca.pem").read_bytes(), new_key_and_csr()
+        authority, voter, worker = Authority(ca, (files / "ca.key").read_bytes()), TlsContexts(ca), TlsContexts(ca)
+        voter.load_certificate(authority.issue(request, name="node1", role="voter", now_ms=now_ms()), key)
+        worker.load_certificate((files / "worker1.pem").read_bytes(), b"")
+        for context in (worker.client, voter.for_workers):
             context.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
-        return worker.calling, voter.for_workers
+        return worker.client, voter.for_workers
 
     if first_ca == "init":
         init.write_certificates(tmp_path, "a-cluster", ["worker1"], now_ms())

@@ -7,11 +7,19 @@ import pytest
 import structlog
 
 from fencepost.tls import renewal
-from fencepost.tls.authority import BACKDATED, LIFETIME, Authority, Certificate, Unusable, certificates_in, new_request
-from fencepost.tls.contexts import Contexts
+from fencepost.tls.authority import (
+    BACKDATE_BY,
+    LIFETIME,
+    Authority,
+    Certificate,
+    CertificateError,
+    new_key_and_csr,
+    parse_certificates,
+)
+from fencepost.tls.contexts import TlsContexts
 from fencepost.tls.renewal import NotIssued, Renewal, is_due
 from fencepost.tls.voter import VoterTls
-from fencepost.tls.worker import renewal_of, save_certificate
+from fencepost.tls.worker import install_worker_certificate, save_certificate
 from tests.rigs.certificates import ClusterCA, complete_handshake, now_ms
 from tests.rigs.peer_links import until
 
@@ -35,7 +43,7 @@ def test_it_is_renewed_in_the_first_third_of_its_life_or_after_a_clock_was_set_r
     passed: timedelta, due: bool
 ) -> None:
     issued_ms = 1_800_000_000_000
-    certificate = Certificate("node1", "voter", issued_ms - ms(BACKDATED), issued_ms + ms(LIFETIME))
+    certificate = Certificate("node1", "voter", issued_ms - ms(BACKDATE_BY), issued_ms + ms(LIFETIME))
     assert is_due(certificate, issued_ms + ms(passed)) is due
 
 
@@ -45,11 +53,11 @@ async def test_a_voter_follows_its_clock(monkeypatch: pytest.MonkeyPatch) -> Non
     issuer, ahead_ms = ClusterCA(), [-3 * 365 * 86_400_000]
     tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=["10.0.0.1"], now_ms=lambda: now_ms() + ahead_ms[0])
     await tls.renewal.renew()
-    assert tls.renewal.shown is not None
-    assert tls.renewal.shown.ends_ms < now_ms()
+    assert tls.renewal.certificate is not None
+    assert tls.renewal.certificate.ends_ms < now_ms()
     running = asyncio.create_task(tls.renewal.run())
     ahead_ms[0] = 0
-    await until(lambda: tls.renewal.shown and tls.renewal.shown.ends_ms > now_ms())
+    await until(lambda: tls.renewal.certificate and tls.renewal.certificate.ends_ms > now_ms())
     running.cancel()
     await asyncio.wait([running])
 
@@ -62,12 +70,12 @@ async def test_a_worker_keeps_what_it_is_given_for_its_next_start(tmp_path: Path
     async def issue(request: bytes) -> bytes:
         return tls.issue_to_worker("worker1", request)
 
-    own = renewal_of(path, old, Contexts(issuer.ca), issue, now_ms)
+    own = install_worker_certificate(path, old, TlsContexts(issuer.ca), issue, now_ms)
     await own.renew()
     assert path.read_bytes() != old
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert certificates_in(path.read_bytes()) == (own.shown,)
-    renewal_of(path, path.read_bytes(), Contexts(issuer.ca), issue, now_ms)
+    assert parse_certificates(path.read_bytes()) == (own.certificate,)
+    install_worker_certificate(path, path.read_bytes(), TlsContexts(issuer.ca), issue, now_ms)
 
 
 def test_what_is_kept_replaces_the_file_and_leaves_nothing_else(tmp_path: Path) -> None:
@@ -84,11 +92,11 @@ async def test_a_folder_that_takes_no_file_costs_the_next_start_alone(tmp_path: 
     async def issue(request: bytes) -> bytes:
         return tls.issue_to_worker("worker1", request)
 
-    own = renewal_of(path, old, Contexts(issuer.ca), issue, now_ms)
-    before = own.shown
+    own = install_worker_certificate(path, old, TlsContexts(issuer.ca), issue, now_ms)
+    before = own.certificate
     with structlog.testing.capture_logs() as lines:
         await own.renew()
-    assert own.shown is not before
+    assert own.certificate is not before
     assert [line["event"] for line in lines] == ["certificate not written"]
 
 
@@ -102,7 +110,7 @@ async def test_why_it_is_not_renewed_is_said_once_until_that_changes(monkeypatch
         raise NotIssued(why)
 
     with structlog.testing.capture_logs() as lines:
-        running = asyncio.create_task(Renewal(Contexts(ClusterCA().ca), issue, now_ms=now_ms).run())
+        running = asyncio.create_task(Renewal(TlsContexts(ClusterCA().ca), issue, now_ms=now_ms).run())
         await until(lambda: next(reasons, None) is None)
         running.cancel()
         await asyncio.wait([running])
@@ -121,7 +129,7 @@ async def test_of_clocks_that_are_days_apart_it_is_told_and_nothing_is_renewed_i
         return Authority(issuer.ca, issuer.key).issue(request, name="worker1", role="worker", now_ms=two_days_on_ms)
 
     with structlog.testing.capture_logs() as lines:
-        running = asyncio.create_task(Renewal(Contexts(issuer.ca), issue, now_ms=now_ms).run())
+        running = asyncio.create_task(Renewal(TlsContexts(issuer.ca), issue, now_ms=now_ms).run())
         await until(lambda: lines)
         for _ in range(10):
             await asyncio.sleep(0)
@@ -134,8 +142,8 @@ def test_a_certificate_without_its_key_changes_nothing() -> None:
     issuer = ClusterCA()
     contexts = issuer.contexts("node1")
     for other in (issuer.certified("node1").partition(b"-----BEGIN PRIVATE")[0], b"\n"):
-        with pytest.raises(Unusable, match="cannot be used"):
-            contexts.present(other, b"" if other == b"\n" else new_request()[0])
-    complete_handshake(contexts.calling, issuer.contexts("node2").for_voters, "node2")
-    with pytest.raises(Unusable, match="no readable PEM certificate"):
-        Contexts(b"")
+        with pytest.raises(CertificateError, match="cannot be used"):
+            contexts.load_certificate(other, b"" if other == b"\n" else new_key_and_csr()[0])
+    complete_handshake(contexts.client, issuer.contexts("node2").for_voters, "node2")
+    with pytest.raises(CertificateError, match="no readable PEM certificate"):
+        TlsContexts(b"")

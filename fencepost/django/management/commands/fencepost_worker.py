@@ -43,9 +43,9 @@ class Command(BaseCommand):
         try:
             settings = replace(load_worker(Path(config)), serves=("task",), copies=True, users=frozenset())
             status = worker_process.run(settings, hands_over=hand_over)
-        except Mistake as fault:
-            raise CommandError("\n".join(fault.lines), returncode=Exit.USAGE) from fault
-        except Unfit as fault:
-            raise CommandError(str(fault)) from fault
+        except Mistake as error:
+            raise CommandError("\n".join(error.lines), returncode=Exit.USAGE) from error
+        except Unfit as error:
+            raise CommandError(str(error)) from error
         if status:
             raise CommandError("the worker failed; see the log above", returncode=status)
