@@ -186,7 +186,7 @@ class RelayEnd:
 def _report_refusal(refused: Refused, problem: Problem, principal: Principal | None, where: str) -> None:
     """Report a 401 or 403 for the audit log."""
     if problem.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-        refused(Refusal(None if principal is None else principal.name, where, "management"))
+        refused(Refusal(None if principal is None else principal.account, where, "management"))
 
 
 _RELAYED: Final[RouteTable[Endpoint]] = RouteTable((each.method, each.path, each) for each in ENDPOINTS)
