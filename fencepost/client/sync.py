@@ -201,14 +201,17 @@ def _connect(url: str, config: Settings, tls: ssl.SSLContext | None, sink: FileS
     return exchange
 
 
+def new_connection(url: str, tls: ssl.SSLContext | None, timeout_s: float) -> http.client.HTTPConnection:
+    """Return an HTTP or HTTPS connection for a validated base URL. It connects on first use."""
+    parts = urlsplit(url)
+    if parts.scheme == "https":
+        return http.client.HTTPSConnection(parts.netloc, timeout=timeout_s, context=tls)
+    return http.client.HTTPConnection(parts.netloc, timeout=timeout_s)
+
+
 def open_connection(url: str, tls: ssl.SSLContext | None, timeout_s: float) -> http.client.HTTPConnection | None:
     """Connect to a validated base URL; return None if it is unreachable. Raises SSLError if the handshake fails."""
-    parts = urlsplit(url)
-    connection = (
-        http.client.HTTPSConnection(parts.netloc, timeout=timeout_s, context=tls)
-        if parts.scheme == "https"
-        else http.client.HTTPConnection(parts.netloc, timeout=timeout_s)
-    )
+    connection = new_connection(url, tls, timeout_s)
     try:
         connection.connect()
     except OSError as error:

@@ -1,21 +1,22 @@
-"""Concurrent HTTP probes. Unlike the client, they contact every listener and classify each failure."""
+"""Probes over the client's transport. Instead of failing over, they contact every listener and classify each failure."""
 
-import http.client
 import json
 import socket
 import ssl
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from email.utils import parsedate_to_datetime
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+from fencepost.client.failover import Request, ResponseLost
+from fencepost.client.sync import new_connection, send_request
 from fencepost.doctor.facts import Probe
 from fencepost.tls.faults import describe_tls_error
 
 TIMEOUT_S: Final = 3.0
-MAX_RESPONSE_BYTES: Final = 1 << 20
+
 
 WallClock = Callable[[], float]
 """Seconds since the epoch."""
@@ -35,40 +36,36 @@ def probe_all(
 
 def _probe(url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None) -> Probe:
     """Send one authenticated GET; return the response and clock offset, or the kind of connection failure."""
-    parts = urlsplit(url)
-    assert parts.hostname is not None, "the configuration was checked"
-    if parts.scheme == "https":
-        connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-            parts.hostname, parts.port, timeout=TIMEOUT_S, context=tls
-        )
-    else:
-        connection = http.client.HTTPConnection(parts.hostname, parts.port, timeout=TIMEOUT_S)
+    began_s = wall_s()
     try:
-        began_s = wall_s()
-        connection.request("GET", path, headers={"Authorization": f"Bearer {token.decode('ascii')}"})
-        reply = connection.getresponse()
-        ahead_s = _ahead_s(reply.getheader("Date"), began_s, wall_s())
-        return Probe(how="answered", status=reply.status, body=_json_object(reply), ahead_s=ahead_s)
-    except ConnectionRefusedError:
-        return Probe(how="refused")
-    except socket.gaierror:
-        return Probe(how="no_host")
-    except TimeoutError:
-        return Probe(how="silent")
-    except ssl.SSLError as error:
-        return Probe(how="broken", why=describe_tls_error(error) or "")
-    except (OSError, http.client.HTTPException) as error:
-        unreachable = isinstance(error, OSError) and error.errno is not None and not isinstance(error, ConnectionError)
-        why = describe_tls_error(error) if parts.scheme == "https" else None
-        return Probe(how="silent" if unreachable else "broken", why=why or "")
-    finally:
-        connection.close()
+        with closing(new_connection(url, tls, TIMEOUT_S)) as connection:
+            response = send_request(connection, token, Request(url, "GET", path, {}, b""))
+    except ResponseLost as lost:
+        return _classify_failure(lost.__cause__ or lost, uses_tls=urlsplit(url).scheme == "https")
+    ahead_s = _ahead_s(response.headers.get("date"), began_s, wall_s())
+    return Probe(how="answered", status=response.status, body=_json_object(response.body), ahead_s=ahead_s)
 
 
-def _json_object(reply: http.client.HTTPResponse) -> dict[str, Any]:
-    """Read the body as a JSON object; return an empty dict if it is anything else."""
+def _classify_failure(error: BaseException, *, uses_tls: bool) -> Probe:
+    """Return the probe result for a socket, TLS or HTTP error, with an explanation if TLS caused it."""
+    match error:
+        case ConnectionRefusedError():
+            return Probe(how="refused")
+        case socket.gaierror():
+            return Probe(how="no_host")
+        case TimeoutError():
+            return Probe(how="silent")
+        case _:
+            was_reached = isinstance(error, ConnectionError | ssl.SSLError)
+            unreachable = isinstance(error, OSError) and error.errno is not None and not was_reached
+            why = describe_tls_error(error) if uses_tls else None
+            return Probe(how="silent" if unreachable else "broken", why=why or "")
+
+
+def _json_object(body: bytes) -> dict[str, Any]:
+    """Parse a body as a JSON object; return an empty dict if it is anything else."""
     with suppress(ValueError):
-        found = json.loads(reply.read(MAX_RESPONSE_BYTES))
+        found = json.loads(body)
         if isinstance(found, dict):
             return found
     return {}
