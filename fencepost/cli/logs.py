@@ -13,13 +13,14 @@ from fencepost.cli.job_output import escape_controls
 from fencepost.cli.output import cell
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import resolve_run_id
-from fencepost.cli.shell import Shell, add_read, full_name
+from fencepost.cli.shell import Shell, add_read, schedule_or_job_name
 from fencepost.client import api
 from fencepost.client.records import IN_PROGRESS, permitted_attempts
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, NotYetKnown, Unanswered, Unrecognised
 from fencepost.models.commands import Group
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
+from fencepost.runner.ids import is_job
 
 SEARCHED_RUNS: Final = 100
 NOT_STARTED: Final = frozenset({"refused", "not_started"})
@@ -304,10 +305,12 @@ def _has_output(streams: Sequence[_Stream]) -> bool:
 
 
 def _latest_started_run(shell: Shell, schedule: str) -> str:
-    """Return the ID of the schedule's latest run with a permit; raises Failure if no recent run has one."""
-    for run in shell.client.read(api.runs(schedule=full_name(schedule), limit=SEARCHED_RUNS)).value:
+    """Return the ID of a schedule's or job's latest run with a permit; raises Failure if no recent run has one."""
+    for run in shell.client.read(api.runs(schedule=schedule_or_job_name(schedule), limit=SEARCHED_RUNS)).value:
         if run.run_id is not None and permitted_attempts(run):
             return run.run_id
+    if is_job(schedule.partition("/")[2]):
+        raise Failure("the job has not started; see `fencepost jobs`")
     raise Failure(f"none of its recent runs started; see `fencepost why {schedule}`")
 
 

@@ -9,7 +9,7 @@ from fencepost.cli import run_text, schedule_text, status_text
 from fencepost.cli.next import explain_occurrences, is_schedule, next_occurrences, parse_timing, query_time_ms
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id
-from fencepost.cli.shell import Shell, add_read, full_name
+from fencepost.cli.shell import Shell, add_read, full_name, schedule_or_job_name
 from fencepost.client import api
 from fencepost.client.problems import RESTORE_WARNING
 from fencepost.client.results import UnexpectedResponse
@@ -126,8 +126,8 @@ def _endpoints(arguments: Namespace, shell: Shell) -> Exit:
 def _runs(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print one page of the runs that match the filters."""
     call = api.runs(
-        schedule=None if arguments.schedule is None else full_name(arguments.schedule),
-        exclude=[full_name(name) for name in arguments.without or ()],
+        schedule=None if arguments.schedule is None else schedule_or_job_name(arguments.schedule),
+        exclude=[schedule_or_job_name(name) for name in arguments.without or ()],
         since=_query_time(arguments.since, shell.now_ms(), "--since"),
         state=arguments.state,
     )

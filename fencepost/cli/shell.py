@@ -22,7 +22,7 @@ from fencepost.models.calls import Change, Read
 from fencepost.models.commands import Group
 from fencepost.models.common import ScheduleName
 from fencepost.models.jobs import JobName
-from fencepost.runner.ids import NAME, instant_text, uuid7, uuid7_ms
+from fencepost.runner.ids import NAME, instant_text, is_job, job_id, job_name, uuid7, uuid7_ms
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
@@ -243,3 +243,9 @@ def parse_job_name(text: str) -> JobName:
     if NAME.fullmatch(namespace) is None or not job_id:
         raise Mistake(f"invalid job {quoted(text)}: expected NAMESPACE/ID, such as shop/Order-42")
     return JobName(namespace, job_id)
+
+
+def schedule_or_job_name(text: str) -> str:
+    """Return a valid `NAMESPACE/NAME`, or `NAMESPACE/job:ID` with its ID percent-encoded; raises Mistake otherwise."""
+    namespace, _, name = text.partition("/")
+    return f"{namespace}/{job_name(job_id(name))}" if NAME.fullmatch(namespace) and is_job(name) else full_name(text)

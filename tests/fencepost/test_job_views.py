@@ -49,3 +49,13 @@ def test_documented_bulk_attestation_includes_restored_jobs():
     selected = subprocess.check_output(awk, input=listing, text=True).splitlines()
     (arguments,) = (line for line in selected if line.startswith(run_id))
     assert f"fencepost attest {arguments} --config" in listing
+
+
+def test_run_commands_accept_the_case_sensitive_name_of_a_job():
+    book = night.a_bad_night()
+    upper, lower = (submit(book, each, namespace="ops").detail["run_id"] for each in ("A/1", "a/1"))
+    owner, _ = night.voters(book.db)
+    assert upper in night.screen(owner, ["show", "ops/job:A%2F1"])
+    assert lower in night.screen(owner, ["show", "ops/job:a/1"])
+    assert upper in night.screen(owner, ["runs", "--schedule", "ops/job:A/1", "--json"])
+    assert "has not started" in night.screen(owner, ["logs", "ops/job:A%2F1"])

@@ -11,7 +11,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import instant_text, is_job, job_id, job_name
 from fencepost.runner.management.api.permissions import may_access, visible_schedule
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
 
@@ -31,7 +31,10 @@ def resolve_run(named: str, principal: Principal, answer: CallsQuery) -> Read:
     Raises:
         Problem: when evaluated: 404 for no visible match, 409 for several.
     """
-    return Read(partial(_resolve, named=named.lower(), principal=principal, answer=answer), of_calls=True)
+    namespace, _, name = named.partition("/")
+    # Unlike other names, job IDs are case-sensitive.
+    canonical = f"{namespace.lower()}/{job_name(job_id(name))}" if is_job(name) else named.lower()
+    return Read(partial(_resolve, named=canonical, principal=principal, answer=answer), of_calls=True)
 
 
 def _resolve(db: sqlite3.Connection, named: str, principal: Principal, answer: CallsQuery, calls: Calls) -> object:
@@ -47,6 +50,8 @@ def _resolve(db: sqlite3.Connection, named: str, principal: Principal, answer: C
         latest = queries.latest_run(db, schedule.schedule_id)
         if latest is None:
             detail = f"No run of {named} is retained; `fencepost why {named}` explains its occurrences."
+            if is_job(name):
+                detail = f"{named} has no run; `fencepost jobs` shows its state."
             raise Problem(404, "Not Found", detail, "not_done")
         return answered(db, latest)
     if queries.run(db, named) is not None or ENDING.fullmatch(named) is None:
