@@ -17,6 +17,7 @@ from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
 from fencepost.cluster.http.load_limits import Limits
 from fencepost.models.common import MAX_BODY_BYTES
+from fencepost.models.deliveries import Redelivered
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
@@ -295,7 +296,7 @@ async def endings(at: Rig, night: Night) -> None:
     changed_meanwhile = MissedInstants(night.ids["media/thumbnails"], 0, 0, (1,), ())
     for run_ids in ((runs["sent"], runs["failed"]), ()):
         result = night.do(Redeliver(night.operation(), run_ids, (changed_meanwhile,)))
-        reply = result_reply(result)
+        reply = result_reply(result, Redelivered)
         at.hold("POST", "/v1/redeliver", RawAnswer(reply.status, {"content-type": reply.content_type}, reply.body))
     await at.ask(200, "POST /v1/cancel", {"run_id": runs["sent"]})
     await at.ask(200, "POST /v1/redeliver", {"run_id": runs["sent"]})

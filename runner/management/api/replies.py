@@ -5,6 +5,7 @@ from types import MappingProxyType
 from typing import Final
 
 import msgspec
+import structlog
 
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.http.listener import Reply
@@ -53,6 +54,8 @@ UNPROCESSABLE: Final = frozenset(
     }
 )
 
+_log = structlog.get_logger("runner.management")
+
 
 def json_reply(form: object, *, stale_index: int | None = None, next_page: str | None = None) -> Reply:
     """Return a 200 with a JSON body.
@@ -66,22 +69,36 @@ def json_reply(form: object, *, stale_index: int | None = None, next_page: str |
     return Reply(body=msgspec.json.encode(form), headers=headers)
 
 
-def result_reply(result: OpResult, says: Mapping[str, object] = MappingProxyType({})) -> Reply:
+def result_reply(result: OpResult, model: type, says: Mapping[str, object] = MappingProxyType({})) -> Reply:
     """Return the response for a committed result. A refusal is final and had no effect.
 
     Args:
+        model: the type of a successful response.
         says: further fields of a successful response.
 
     Raises:
         Problem: 403 for a change outside the caller's scope; raised so that the listener audits it.
     """
     if result.kind == "done":
-        return json_reply({**result.detail, **says, "again": result.again})
+        return json_reply(_typed_response({**result.detail, **says, "again": result.again}, model))
     reason = result.reason or result.kind
     problem = refusal(reason, {**result.detail, "reason": reason, "again": result.again})
     if reason == OUT_OF_SCOPE:
         raise problem
     return Reply(problem.status, problem.body(), CONTENT_TYPE)
+
+
+def _typed_response(fields: dict[str, object], model: type) -> dict[str, object]:
+    """Pass a stored result through its response type, which checks it and adds defaults that an older result lacks.
+
+    The fields keep their order, in which the CLI prints them. A mismatch is logged and the fields are returned
+    unchanged, because a committed change must not look like a failure.
+    """
+    try:
+        return {**fields, **msgspec.to_builtins(msgspec.convert(fields, model))}
+    except msgspec.ValidationError as error:
+        _log.warning("result does not match its response type", model=model.__name__, why=str(error))
+        return fields
 
 
 def refusal(code: str, detail: Mapping[str, object] = MappingProxyType({})) -> Problem:

@@ -210,10 +210,11 @@ class Management:
             if not await self._still_leads():
                 raise unavailable(f"{self.name} could not confirm that it still leads") from None
             change, op = await self._build_op(endpoint, parsed, operation, request)
+        model = endpoint.responses[0]  # any other is that of a dry run
         if (known_refusal := endpoint.known_refusal) is not None and await self._still_leads():
             refused = await self.node.read(lambda db: known_refusal(db, op))
             if refused is not None:
-                return result_reply(refused)
+                return result_reply(refused, model)
         terms = change.from_terms(self.terms)
         log = _log.bind(principal=request.principal.name, path=request.path, key=operation.key)
         try:
@@ -225,7 +226,7 @@ class Management:
             log.warning("change outcome unknown")
             raise outcome_unknown("Leadership was lost while the change was pending") from fault
         log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
-        return result_reply(result, {**change.says, **change.explain(result.detail), **terms})
+        return result_reply(result, model, {**change.says, **change.explain(result.detail), **terms})
 
     def _enforce_rate_limit(self, principal: Principal) -> None:
         """Charge one change to the credential's rate limit, or raise a 429. Standard input is exempt."""

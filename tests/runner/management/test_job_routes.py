@@ -2,6 +2,7 @@
 
 import pytest
 
+from fencepost.models.jobs import JobChanged
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.replies import NEXT, result_reply
 from tests.rigs.live_management import change, live_cluster
@@ -57,7 +58,7 @@ async def test_invalid_job_is_explained(fields, message):
 
 
 def test_submission_lost_to_a_restore_is_unknown_and_final():
-    reply = result_reply(OpResult("refused", "job_outcome_unknown"))
+    reply = result_reply(OpResult("refused", "job_outcome_unknown"), JobChanged)
     assert (reply.status, decoded(reply)["certainty"]) == (409, "unknown")
 
 
