@@ -196,6 +196,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -643,6 +646,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -902,6 +908,8 @@ paths:
           headers:
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1012,6 +1020,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1065,6 +1075,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1118,6 +1131,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1171,6 +1187,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1224,6 +1243,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1281,6 +1303,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1336,6 +1360,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1389,6 +1416,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1492,6 +1522,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1589,6 +1622,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1642,6 +1678,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1695,6 +1734,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1750,6 +1792,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1805,6 +1849,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1854,6 +1901,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1903,6 +1953,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1954,6 +2007,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2007,6 +2063,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2101,6 +2160,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2151,6 +2213,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2200,6 +2265,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2253,6 +2321,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2296,6 +2367,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2346,6 +2420,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2400,6 +2477,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2455,6 +2535,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2509,6 +2592,9 @@ paths:
       responses:
         '200':
           description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -3000,6 +3086,12 @@ components:
       description: Cursor for the next page. Pass it as the operation's `before` or `after` parameter.
       schema:
         type: string
+    Fencepost-Relayed:
+      description: This voter forwarded a request that only the owner can answer; another address is faster.
+      schema:
+        type: string
+        enum:
+        - 'true'
     Fencepost-Voter:
       description: The voter that supplied the database.
       schema:
@@ -3020,6 +3112,9 @@ components:
   responses:
     BadRequest:
       description: Invalid query, body or Idempotency-Key; see `detail`.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
@@ -3029,12 +3124,17 @@ components:
       headers:
         WWW-Authenticate:
           $ref: '#/components/headers/WWW-Authenticate'
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     Forbidden:
       description: The credential lacks permission, or a browser sent a cross-site request.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
@@ -3044,12 +3144,17 @@ components:
       headers:
         Fencepost-Stale:
           $ref: '#/components/headers/Fencepost-Stale'
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     Timeout:
       description: Timed out reading the request body.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
@@ -3059,30 +3164,44 @@ components:
       headers:
         Fencepost-Stale:
           $ref: '#/components/headers/Fencepost-Stale'
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     Gone:
       description: The data is no longer retained.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     TooLarge:
       description: The body exceeds the size limit or does not fit in one replicated command.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     UnsupportedMediaType:
       description: Content-Type is not JSON.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     Misdirected:
       description: The Host header is not an allowed name; see docs/reference/authentication.md.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
@@ -3092,6 +3211,8 @@ components:
       headers:
         Fencepost-Stale:
           $ref: '#/components/headers/Fencepost-Stale'
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
@@ -3101,18 +3222,26 @@ components:
       headers:
         Retry-After:
           $ref: '#/components/headers/Retry-After'
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     HeadersTooLarge:
       description: A header field or the request line is too long.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     Failed:
       description: Internal error; see the voter's log. The request's outcome is unknown.
+      headers:
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
@@ -3122,6 +3251,8 @@ components:
       headers:
         Retry-After:
           $ref: '#/components/headers/Retry-After'
+        Fencepost-Relayed:
+          $ref: '#/components/headers/Fencepost-Relayed'
       content:
         application/problem+json:
           schema:
@@ -6901,7 +7032,8 @@ components:
         by:
           type: string
     UncalledForm:
-      description: An enabled schedule (`NAMESPACE/NAME`) whose task no worker can currently run, and the reason.
+      description: An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run,
+        and the reason.
       type: object
       required:
       - name

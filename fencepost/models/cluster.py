@@ -116,7 +116,7 @@ class HeldUpForm(Struct, frozen=True):
 
 
 class UncalledForm(Struct, frozen=True):
-    """An enabled schedule (`NAMESPACE/NAME`) whose task no worker can currently run, and the reason."""
+    """An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run, and the reason."""
 
     name: str
     says: str

@@ -11,6 +11,7 @@ from fencepost.cluster.http.access import Reach
 from fencepost.models import cluster, common, credentials, definitions, deliveries, jobs, recovery, runs, schedules
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
+from fencepost.runner.management.api.routes import ENDPOINTS
 from fencepost.worker.protocol import targets
 from tests.contracts.management_operations import OPERATIONS, Operation
 from tests.contracts.management_parameters import parameters
@@ -51,12 +52,18 @@ HEADERS: Final = {
         "description": "Cursor for the next page. Pass it as the operation's `before` or `after` parameter.",
         "schema": {"type": "string"},
     },
+    "Fencepost-Relayed": {
+        "description": "This voter forwarded a request that only the owner can answer; another address is faster.",
+        "schema": {"type": "string", "enum": ["true"]},
+    },
     "Fencepost-Voter": {"description": "The voter that supplied the database.", "schema": {"type": "string"}},
     "Repr-Digest": {"description": "`sha-256=:BASE64:`, of the whole file (RFC 9530).", "schema": {"type": "string"}},
     **RETRY_AFTER,
     **CHALLENGE,
 }
-STALE, NEXT, VOTER, DIGEST, AGAIN, BEARER = ({name: {"$ref": f"#/components/headers/{name}"}} for name in HEADERS)
+STALE, NEXT, RELAYED, VOTER, DIGEST, AGAIN, BEARER = (
+    {name: {"$ref": f"#/components/headers/{name}"}} for name in HEADERS
+)
 PROBLEMS: Final[dict[int, tuple[str, str, dict[str, Any]]]] = {
     400: ("BadRequest", "Invalid query, body or Idempotency-Key; see `detail`.", {}),
     401: (
@@ -115,6 +122,7 @@ REFUSED: Final = {
 }
 
 _MODULES: Final = (cluster, common, credentials, definitions, deliveries, jobs, recovery, runs, schedules, targets)
+_VIA_OWNER: Final = {(each.method, each.path) for each in ENDPOINTS}
 _REQUEST_SCHEMAS: Final = msgspec.json.schema_components([each.body for each in OPERATIONS.values() if each.body])[1]
 
 
@@ -138,7 +146,7 @@ def document() -> dict[str, Any]:
             },
             "parameters": parameters(),
             "headers": HEADERS,
-            "responses": {name: problem(text, headers) for name, text, headers in PROBLEMS.values()},
+            "responses": {name: problem(text, headers | RELAYED) for name, text, headers in PROBLEMS.values()},
             "schemas": _schemas(),
         },
     }
@@ -161,7 +169,7 @@ def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
         **({"parameters": taken} if taken else {}),
         **({"requestBody": _body(operation.body)} if operation.body else {}),
         "responses": {
-            "200": _answer(operation),
+            "200": _answer(operation, via_owner=(method, path) in _VIA_OWNER),
             **{str(each): {"$ref": f"#/components/responses/{PROBLEMS[each][0]}"} for each in refused},
             **({"503": _not_ready()} if path == "/readyz" else {}),
         },
@@ -176,8 +184,10 @@ def _body(form: type) -> dict[str, Any]:
     }
 
 
-def _answer(operation: Operation) -> dict[str, Any]:
+def _answer(operation: Operation, *, via_owner: bool) -> dict[str, Any]:
     headers = (STALE if operation.stale else {}) | (NEXT if operation.paged else {})
+    if via_owner and (operation.body or not operation.stale):
+        headers |= RELAYED
     if operation.file is not None:
         headers |= VOTER | DIGEST
         content = {operation.file: {"schema": {"type": "string", "format": "binary"}}}  # generators need a schema

@@ -34,6 +34,7 @@ from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED
 from tests.contracts.management_operations import OPERATIONS
 from tests.contracts.schema_check import faults, resolved
 from tests.rigs import occurrences
+from tests.rigs.live_management import change, live_cluster
 from tests.rigs.management import TOKENS, Voter, put_run
 from tests.rigs.night import NOW_MS, BusyOwner, Night, a_bad_night, voters
 from tests.rigs.raw_http import RawAnswer, request_bytes, send_raw
@@ -125,7 +126,7 @@ class Rig:
             if name.startswith("fencepost-") or name in {"retry-after", "www-authenticate"}
         }
         assert told <= said, (path, answer)
-        assert answer.status not in {401, 429} or told == said
+        assert answer.status not in {401, 429} or told >= said - {"fencepost-relayed"}
 
 
 def template(method: str, target: str) -> str:
@@ -534,3 +535,14 @@ async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatc
         "Redelivered.cursor",
     }  # they take thousands of rows
     assert not (missing := sorted(told - at.members)), " ".join(missing)
+
+
+async def test_headers_of_relayed_responses_are_documented() -> None:
+    _, follower, _ = live_cluster()
+    for method, path, reply in (
+        ("POST", "/v1/freeze", await change(follower, "/v1/freeze", {}, 1)),
+        ("POST", "/v1/cancel", await change(follower, "/v1/cancel", {"run_id": "none"}, 2)),
+        ("GET", "/v1/workers", await follower.ask("GET", "/v1/workers")),
+    ):
+        headers = {"content-type": reply.content_type, "fencepost-relayed": reply.headers["Fencepost-Relayed"]}
+        Rig(follower, 0).hold(method, path, RawAnswer(reply.status, headers, reply.body))
