@@ -23,7 +23,7 @@ from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import Consume, Denied, End, Fence, KeepReceipt, Lose, NoteStop, Reserve
 from fencepost.worker.observation import await_result
-from fencepost.worker.outcome import refusal
+from fencepost.worker.outcome import refused_outcome
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
 from fencepost.worker.protocol.frozen_target import DIGEST_MISMATCH, target_digest
@@ -206,13 +206,15 @@ class Invocation:
 
     async def _record_refusal(self, why: str, *, job_at_fault: bool, retry_after_ms: int | None = None) -> None:
         """Finish the attempt in the ledger as refused, then wake the reporter."""
-        outcome = refusal(why, self._context.clock.wall_ms(), job_at_fault=job_at_fault, retry_after_ms=retry_after_ms)
+        outcome = refused_outcome(
+            why, self._context.clock.wall_ms(), job_at_fault=job_at_fault, retry_after_ms=retry_after_ms
+        )
         await self._context.ledger.step(*self.key, End(outcome))
         self._context.changed()
 
     async def _record_unknown_submission(self, why: str) -> None:
         """Mark the attempt lost in the ledger, with the engine's evidence of live work, then wake the reporter."""
         kind = ISOLATED_TASK if self._is_isolated else self.kind
-        host = self._context.engine.prove(WorkRef(*self.key, execution_id=None, kind=kind))
+        host = self._context.engine.check_liveness(WorkRef(*self.key, execution_id=None, kind=kind))
         await self._context.ledger.step(*self.key, Lose(f"submission_unknown: {why}; {host.description}", host.alive))
         self._context.changed()

@@ -39,7 +39,7 @@ class Outcome(Struct, frozen=True):
     retry_after_ms: int | None = None
 
 
-def refusal(why: str, now_ms: int, *, job_at_fault: bool = True, retry_after_ms: int | None = None) -> Outcome:
+def refused_outcome(why: str, now_ms: int, *, job_at_fault: bool = True, retry_after_ms: int | None = None) -> Outcome:
     """Return the outcome of work that definitely did not start: `refused` if the job is at fault, else `not_started`."""
     return Outcome(
         succeeded=False,

@@ -102,7 +102,7 @@ class OutputLog:
         row = self._ledger.row(*key)
         offsets = {"out": 0, "err": 0} if row is not None and row.kind == "command" else {}  # or an isolated task
         cursor = _Cursor(claim.binding.namespace, claim.schedule, *key, offsets)
-        self._save(cursor)
+        self._save_cursor(cursor)
         self._entries[key] = _Entry(cursor)
 
     def finish(self, key: Key) -> None:
@@ -138,28 +138,28 @@ class OutputLog:
             while True:
                 is_closing, entries, progressed = self._closing.is_set(), self._entries.copy(), False
                 if dropped := self._dropped - reported:
-                    self._sink.write(_encode(self._fields("job_output_dropped", None, attempts=dropped)))
+                    self._sink.write(_encode_lines(self._build_event("job_output_dropped", None, attempts=dropped)))
                     reported += dropped
                 for key, entry in entries.items():
                     with suppress(OSError):  # out of descriptors, for example; retried in the next round
-                        progressed |= self._advance(key, entry)
+                        progressed |= self._log_progress(key, entry)
                 if not progressed:
                     if is_closing:
                         return
                     followed = sum(bool(each.cursor.offsets) for each in entries.values())
                     self._closing.wait(max(_POLL_S, followed * _POLL_S_PER_JOB))
 
-    def _advance(self, key: Key, entry: _Entry) -> bool:
+    def _log_progress(self, key: Key, entry: _Entry) -> bool:
         """Log new output, save the cursor and return True; else, if finished, log the result and delete the cursor."""
         result, cursor = entry.result, entry.cursor  # read first: once there is a result, the files are complete
         progress = [self._log_chunk(entry, stream, is_complete=result is not None) for stream in cursor.offsets]
         if any(progress):
-            self._save(cursor)
+            self._save_cursor(cursor)
         elif result is not None:
             if result:
-                self._sink.write(_encode(self._fields("job_finished", cursor, **result)))
+                self._sink.write(_encode_lines(self._build_event("job_finished", cursor, **result)))
             del self._entries[key]
-            self._path(cursor).unlink(missing_ok=True)
+            self._cursor_path(cursor).unlink(missing_ok=True)
         return any(progress)
 
     def _log_chunk(self, entry: _Entry, stream: str, *, is_complete: bool) -> bool:
@@ -169,49 +169,49 @@ class OutputLog:
         start, data = self._output.read(cursor.run_id, cursor.attempt, stream, offset, _CHUNK_BYTES)
         if not data and not is_complete:
             return False
-        fields = self._fields("job_output", cursor, stream=f"std{stream}")
+        fields = self._build_event("job_output", cursor, stream=f"std{stream}")
         if held and (start > offset or not data):
-            self._sink.write(_encode(fields | {"message": held.decode(errors="replace")}))
+            self._sink.write(_encode_lines(fields | {"message": held.decode(errors="replace")}))
             held = b""
         if start > offset:
-            self._sink.write(_encode(fields | {"event": "job_output_dropped", "bytes": start - offset}))
+            self._sink.write(_encode_lines(fields | {"event": "job_output_dropped", "bytes": start - offset}))
         *lines, held = (held + data).split(b"\n")
         self._sink.write(
-            part for line in lines for part in _encode(fields | {"message": line.decode(errors="replace")})
+            part for line in lines for part in _encode_lines(fields | {"message": line.decode(errors="replace")})
         )
         if len(held) >= _CHUNK_BYTES:
             text, consumed = utf_8_decode(held, "replace")  # leaves an incomplete last character
-            self._sink.write(_encode(fields | {"message": text, "partial": True}))
+            self._sink.write(_encode_lines(fields | {"message": text, "partial": True}))
             held = held[consumed:]
         entry.unterminated[stream], cursor.offsets[stream] = held, start + len(data) - len(held)
         return bool(data)
 
-    def _fields(self, event: str, cursor: _Cursor | None, **extra: object) -> Fields:
+    def _build_event(self, event: str, cursor: _Cursor | None, **extra: object) -> Fields:
         """Return a log event with the timestamp, the worker and the attempt's labels."""
         at = datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC)
         names = () if cursor is None else ("namespace", "schedule", "run_id", "attempt")
         labels = {name: getattr(cursor, name) for name in names}
         return {"event": event, "level": "info", "at": at, "worker": self._ledger.worker, **labels, **extra}
 
-    def _path(self, cursor: _Cursor) -> Path:
+    def _cursor_path(self, cursor: _Cursor) -> Path:
         """Return the file in which the cursor is saved."""
         return self._cursors / f"{cursor.run_id}.{cursor.attempt}.json"
 
-    def _save(self, cursor: _Cursor) -> None:
+    def _save_cursor(self, cursor: _Cursor) -> None:
         """Replace a cursor file atomically. A failure only affects where the next incarnation resumes."""
         with suppress(OSError):
             self._cursors.mkdir(mode=0o700, exist_ok=True)
-            temporary = self._path(cursor).with_suffix(".tmp")
+            temporary = self._cursor_path(cursor).with_suffix(".tmp")
             temporary.write_bytes(msgspec.json.encode(cursor))
-            temporary.replace(self._path(cursor))
+            temporary.replace(self._cursor_path(cursor))
 
 
-def _encode(fields: Fields) -> Iterator[bytes]:
+def _encode_lines(fields: Fields) -> Iterator[bytes]:
     """Yield an event as JSON lines. A long message is split, and every part but the last is marked `partial`."""
     line, message = msgspec.json.encode(fields) + b"\n", str(fields.get("message", ""))
     middle = len(message) // 2
     if len(line) <= MAX_LINE_BYTES or not middle:
         yield line
     else:
-        yield from _encode(fields | {"message": message[:middle], "partial": True})
-        yield from _encode(fields | {"message": message[middle:]})
+        yield from _encode_lines(fields | {"message": message[:middle], "partial": True})
+        yield from _encode_lines(fields | {"message": message[middle:]})

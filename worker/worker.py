@@ -76,14 +76,14 @@ class Worker:
         self.incarnation = me.id
         self._ledger, self._engine, self._timing = ledger, engine, timing
         self._live, self._occupied = dict[Key, ActiveAttempt](), Occupancy(places)
-        self._ended, self._drain_requested = asyncio.Event(), asyncio.Event()
+        self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
         self._drain_s: float | None = timing.drain_s
         self._hands_over, self._host, self._output_log = hands_over, host, output_log
         self._group: asyncio.TaskGroup | None = None
         self._tasks: set[asyncio.Task[object]] = set()
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
         self._permits = PermitRequests(admission, me, backoff())
-        self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, forget=engine.forget)
+        self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=engine.delete_files)
         self._outputs = OutputSender(ledger, engine, admission, me, pods.refresh_log if pods else None)
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing) if pods else None
         self._poller = Poller(
@@ -100,7 +100,7 @@ class Worker:
             handler=self,
         )
         self._reporter = Reporter(
-            ledger, admission, me, backoff=backoff(), clock=clock, timing=timing, answered=self._poller.on_slot_freed
+            ledger, admission, me, backoff=backoff(), clock=clock, timing=timing, on_answered=self._poller.on_slot_freed
         )
         self._lost_work = LostWorkMonitor(ledger, engine, host, changed=self._reporter.wake)
         self._context = InvocationContext(
@@ -118,11 +118,11 @@ class Worker:
         Raises:
             LedgerBroken: a ledger write failed, and the process must exit.
         """
-        observed, commands = recovery.recover_rows(
+        reattached, commands = recovery.recover_rows(
             self._ledger.unanswered(), self._engine, self.incarnation, self._host
         )
         await self._ledger.steps(commands)
-        for row, work in observed:
+        for row, work in reattached:
             resumed = ResumedAttempt(row, work, self._ledger, self._reporter.wake)
             self._occupy_slot(resumed)  # before the first poll, which lists it as observable
         if self._output_log is not None:
@@ -130,8 +130,8 @@ class Worker:
         try:
             async with asyncio.TaskGroup() as group:
                 self._group = group
-                for watched in list(self._live.values()):
-                    self._track_task(group.create_task(self._run_and_free_slot(watched)))
+                for active in list(self._live.values()):
+                    self._track_task(group.create_task(self._run_and_free_slot(active)))
                 parts = (self._poller, self._permits, self._reporter, self._pruner, self._lost_work, self._pods)
                 for part in parts:
                     if part is not None:
@@ -151,10 +151,10 @@ class Worker:
 
     def drain(self) -> None:
         """Request graceful shutdown without blocking; `run` then fences unlaunched attempts and drains the rest."""
-        self._poller.close()
+        self._poller.stop_accepting_claims()
         self._drain_requested.set()
 
-    async def take(self, claims: Sequence[Claim]) -> bool:
+    async def start_claims(self, claims: Sequence[Claim]) -> bool:
         """Reserve claims in one commit and start the new ones; return whether any was started.
 
         During shutdown they are fenced immediately, so that their runs need not wait for the claim deadline.
@@ -179,9 +179,9 @@ class Worker:
         """Start stopping an attempt of any incarnation in the background, or report what is known of it."""
         assert self._group is not None, "stop requests arrive only while the worker runs"
         key = (stop.run_id, stop.attempt)
-        watched, row = self._live.get(key), self._ledger.row(*key)
-        if watched is not None:
-            self._track_task(self._group.create_task(watched.stop()))
+        active, row = self._live.get(key), self._ledger.row(*key)
+        if active is not None:
+            self._track_task(self._group.create_task(active.stop()))
         elif row is None:
             self._reporter.report_missing_row(key)
         elif row.claim is not None and row.state is RowState.LOST and row.answer is not None:
@@ -226,24 +226,24 @@ class Worker:
             self._drain_s, self._hands_over = None, False
             self.drain()
 
-    def _occupy_slot(self, watched: ActiveAttempt) -> None:
+    def _occupy_slot(self, active: ActiveAttempt) -> None:
         """Register an attempt as live and count it against the slots of its kind and pool."""
-        self._live[watched.key] = watched
-        self._occupied.add(watched.kind, watched.pool)
+        self._live[active.key] = active
+        self._occupied.add(active.kind, active.pool)
 
-    async def _run_and_free_slot(self, watched: ActiveAttempt) -> None:
+    async def _run_and_free_slot(self, active: ActiveAttempt) -> None:
         """Run an attempt and finish its output log, then free its slot and notify the poller and any waiters."""
         try:
-            await watched.run()
+            await active.run()
             if self._output_log is not None:
-                self._output_log.finish(watched.key)
+                self._output_log.finish(active.key)
         finally:
-            del self._live[watched.key]
-            self._occupied.add(watched.kind, watched.pool, -1)
-            row = self._ledger.row(*watched.key)
+            del self._live[active.key]
+            self._occupied.add(active.kind, active.pool, -1)
+            row = self._ledger.row(*active.key)
             if row is not None and row.state is RowState.LOST:
                 self._poller.on_attempt_lost()
-            self._ended.set()
+            self._attempt_finished.set()
             self._poller.on_slot_freed()
 
     async def _drain_work(self) -> None:
@@ -252,36 +252,36 @@ class Worker:
             names = [f"{run_id}.{attempt}" for run_id, attempt in awaited]
             _log.info("waiting_for_work", within_s=self._drain_s, running=len(names), attempts=names[:_MAX_LISTED])
         await self._wait_until_empty(self._attempts_to_await, self._drain_s)
-        for watched in list(self._live.values()):
-            watched.interrupt()
+        for active in list(self._live.values()):
+            active.interrupt()
         await self._wait_until_empty(self._in_process_attempts, self._timing.flush_s)
 
     def _attempts_to_await(self) -> list[Key]:
         """Return the attempts that shutdown waits for: all except those that are handed over."""
-        return [key for key, watched in self._live.items() if not (self._hands_over and watched.outlives_worker)]
+        return [key for key, active in self._live.items() if not (self._hands_over and active.outlives_worker)]
 
     def _in_process_attempts(self) -> list[Key]:
         """Return the keys of the active attempts that would not survive this process's exit."""
-        return [key for key, watched in self._live.items() if not watched.outlives_worker]
+        return [key for key, active in self._live.items() if not active.outlives_worker]
 
-    async def _wait_until_empty(self, left: Callable[[], Collection[Key]], within_s: float | None) -> None:
-        """Wait until `left()` is empty, rechecking as attempts finish; return silently on timeout."""
+    async def _wait_until_empty(self, remaining: Callable[[], Collection[Key]], within_s: float | None) -> None:
+        """Wait until `remaining()` is empty, rechecking as attempts finish; return silently on timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s):
-                while left():
-                    self._ended.clear()
-                    await self._ended.wait()
+                while remaining():
+                    self._attempt_finished.clear()
+                    await self._attempt_finished.wait()
 
     async def _shut_down(self, group: asyncio.TaskGroup) -> None:
         """Fence unlaunched attempts, drain or hand over work, flush reports and delete finished pods, with timeouts."""
-        given_up = [group.create_task(watched.fence_if_unlaunched(_STOPPING)) for watched in list(self._live.values())]
-        for task in given_up:
+        fencing = [group.create_task(active.fence_if_unlaunched(_STOPPING)) for active in list(self._live.values())]
+        for task in fencing:
             self._track_task(task)
-        if self._hands_over and given_up:
-            await asyncio.wait(given_up, timeout=self._timing.flush_s)
+        if self._hands_over and fencing:
+            await asyncio.wait(fencing, timeout=self._timing.flush_s)
         await self._drain_work()
         if self._hands_over:
-            self._reporter.hand_over(key for key, watched in self._live.items() if watched.outlives_worker)
+            self._reporter.hand_over(key for key, active in self._live.items() if active.outlives_worker)
         with suppress(TimeoutError):
             async with asyncio.timeout(_CLOSE_TIMEOUT_S):
                 await self._poller.wait_close_acknowledged()

@@ -11,7 +11,7 @@ from unittest.mock import patch
 from fencepost.config import files
 from fencepost.process import worker_process
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import HostEngine, Proof, WorkRef
+from fencepost.worker.engine.base import HostEngine, Liveness, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim
@@ -65,15 +65,15 @@ class StubEngine(HostEngine):
         del run_id, attempt, stream, max_bytes
         return 0 if back else offset, b""
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete_files(self, run_id: str, attempt: int) -> None:
         """Do nothing: the stub stores no state."""
 
     def reattach(self, ref: WorkRef) -> None:
         """Do nothing: there is no process to reattach to."""
 
-    def prove(self, ref: WorkRef) -> Proof:
+    def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report that the attempt is not running."""
-        return Proof(f"{ref.run_id}.{ref.attempt} was a no-op", alive=False)
+        return Liveness(f"{ref.run_id}.{ref.attempt} was a no-op", alive=False)
 
 
 def main() -> int:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.ids import idempotency_key
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_request import OURS, build_request
+from fencepost.worker.engine.webhook_request import RESERVED_HEADERS, build_request
 from fencepost.worker.protocol import Endpoint, WebhookTarget
 from tests.contracts.scheduler_document import HEADERS, OPTIONAL, document, text
 from tests.contracts.schema_check import faults
@@ -53,7 +53,7 @@ def test_every_header_of_a_delivery_is_as_it_was_on_the_first_day(tmp_path: Path
         scheduled_for=headers["X-Scheduled-For"],
     )
     request = build_request(made, SecretFiles(tmp_path / "secrets"), now_ms=vector["now_ms"])
-    assert {name: request.headers[name] for name in OURS} == headers
+    assert {name: request.headers[name] for name in RESERVED_HEADERS} == headers
     assert request.body == vector["body"].encode()
 
 
@@ -80,4 +80,4 @@ async def test_a_worker_sends_what_is_documented_and_no_other_header(tmp_path: P
     assert set(signed.names()) - set(unsigned.names()) == {name.lower() for name in OPTIONAL}
     for name, (_, schema) in HEADERS.items():
         assert list(faults(schema, signed[name], document())) == []
-    assert set(OURS) == set(HEADERS)
+    assert set(RESERVED_HEADERS) == set(HEADERS)

@@ -155,7 +155,7 @@ def test_an_agent_can_explain_an_unknown_run(tmp_path: Path) -> None:
         attempt = wait_for(
             "the launch", lambda: next((each for each in cluster.runs()[0]["attempts"] if each["execution_id"]), None)
         )
-        command = host.process(int(attempt["execution_id"].split("/")[1]))
+        command = host.read_process(int(attempt["execution_id"].split("/")[1]))
         assert command is not None
         cluster.kill("worker")
         os.kill(command.parent, signal.SIGKILL)  # the keeper: nobody saw how the command ended

@@ -118,7 +118,7 @@ def test_a_killed_keeper_leaves_unknown_and_nothing_is_retried(tmp_path: Path) -
         cluster.apply(SLOW)
         run_id = accepted(cluster)
         (attempt,) = cluster.json("show", run_id)["attempts"]
-        command = host.process(int(attempt["execution_id"].split("/")[1]))
+        command = host.read_process(int(attempt["execution_id"].split("/")[1]))
         assert command is not None
         cluster.kill("worker")
         os.kill(command.parent, signal.SIGKILL)

@@ -174,7 +174,7 @@ class Page:
     def kill_keeper(self) -> None:
         """Kill the worker, and the process that keeps its command, which is the command's parent."""
         (attempt,) = json.loads(self.cluster.cli("show", self.known["RUN"], "--json").stdout)["attempts"]
-        command = host.process(int(attempt["execution_id"].split("/")[1]))
+        command = host.read_process(int(attempt["execution_id"].split("/")[1]))
         assert command is not None
         self.cluster.kill("worker")
         os.kill(command.parent, signal.SIGKILL)

@@ -90,7 +90,7 @@ async def up(path: Path) -> None:
 async def pid_from(path: Path) -> host.Process:
     """Read a PID from a named pipe and return its process, marked dead if it has already exited."""
     pid = int(await asyncio.to_thread(path.read_text))
-    return host.process(pid) or host.Process(pid, 0, 0, 0, 0, "X", alive=False)
+    return host.read_process(pid) or host.Process(pid, 0, 0, 0, 0, "X", alive=False)
 
 
 def beside(*argv: str, stdout: Path | None = None) -> "subprocess.Popen[bytes]":
@@ -100,7 +100,7 @@ def beside(*argv: str, stdout: Path | None = None) -> "subprocess.Popen[bytes]":
 
 
 def is_alive(each: host.Process) -> bool:
-    now = host.process(each.pid)
+    now = host.read_process(each.pid)
     return now is not None and now.key == each.key and now.alive
 
 
@@ -124,7 +124,7 @@ def kill_all(folder: Path) -> None:
     """Kill the commands of `folder` and its subfolders, and close the engines."""
     for place in (folder, *folder.iterdir()):
         for each in living(place):
-            host.send(each.key, signal.SIGKILL)
+            host.send_signal(each.key, signal.SIGKILL)
     opened.close()
 
 

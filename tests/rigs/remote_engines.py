@@ -19,7 +19,7 @@ from tests.rigs.worker import claim
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 TOKEN = "a-token-for-tests"
-QUICK = PollSettings(first_s=0.01, max_s=0.05, missing_s=0.2, silent_s=0.4, again_s=0.0)
+QUICK = PollSettings(first_s=0.01, max_s=0.05, missing_s=0.2, silent_s=0.4, recheck_s=0.0)
 SERVICE = """
 import asyncio, sys
 from pathlib import Path

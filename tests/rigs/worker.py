@@ -13,7 +13,7 @@ from random import Random
 
 from fencepost.worker.admission.client import ReplyLost, Unreachable
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, WorkRef
+from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, WorkRef
 from fencepost.worker.engine.engines import Engines
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, Lineage
@@ -332,8 +332,8 @@ class Sending:
     def late_outcome(self, trace: WorkRef) -> None:
         pass
 
-    def prove(self, _: WorkRef) -> Proof:
-        return Proof("whether the endpoint got it is not known", alive=False)
+    def check_liveness(self, _: WorkRef) -> Liveness:
+        return Liveness("whether the endpoint got it is not known", alive=False)
 
 
 class World:
@@ -396,7 +396,7 @@ class World:
         begins = max(0, min(offset, len(written)) - most) if back else offset
         return begins, written[begins : offset if back else begins + most]
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete_files(self, run_id: str, attempt: int) -> None:
         pass
 
     def reattach(self, trace: WorkRef) -> Work | None:
@@ -410,12 +410,12 @@ class World:
     def late_outcome(self, trace: WorkRef) -> Outcome | None:
         return self.ended_late.get((trace.run_id, trace.attempt))
 
-    def is_empty(self, cgroup: str) -> bool:
+    def is_cgroup_empty(self, cgroup: str) -> bool:
         return cgroup in self.emptied
 
-    def prove(self, trace: WorkRef) -> Proof:
+    def check_liveness(self, trace: WorkRef) -> Liveness:
         alive = (trace.run_id, trace.attempt) in self.alive
-        return Proof("alive" if alive else "nothing alive", alive)
+        return Liveness("alive" if alive else "nothing alive", alive)
 
     # the admission port
 

@@ -35,7 +35,7 @@ async def ledger(folder):
 
 def write_output(folder, data, **options):
     files = BoundedOutput(str(OutputFolder(folder / "output").directory(*KEY) / "out"), **options)
-    files.take(data)
+    files.write(data)
     files.close()
 
 

@@ -12,11 +12,11 @@ class Backoff:
         self._max_s = max_s
         self._next_s = first_s
 
-    def pause_s(self) -> float:
+    def next_delay_s(self) -> float:
         """Return a random 50-100% of the current delay, then double that delay up to the maximum."""
-        pause_s = self._next_s * (0.5 + self._randomness.random() / 2)
+        delay_s = self._next_s * (0.5 + self._randomness.random() / 2)
         self._next_s = min(self._next_s * 2, self._max_s)
-        return pause_s
+        return delay_s
 
     def reset(self) -> None:
         """Return to the initial delay."""

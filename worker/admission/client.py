@@ -59,7 +59,7 @@ class Admission(Protocol):
         ...
 
 
-class Route:
+class UrlOrder:
     """The order in which to try the configured admission URLs. Hints can reorder them but never add one."""
 
     def __init__(self, urls: Iterable[str]) -> None:
@@ -72,13 +72,13 @@ class Route:
         """Return the URLs, the most likely owner first."""
         return list(self._urls)
 
-    def failed(self, url: str) -> None:
+    def demote(self, url: str) -> None:
         """Move a URL that did not reach the owner to the back."""
         self._urls.remove(url)
         self._urls.append(url)
 
-    def hinted(self, url: str, urls: Sequence[str]) -> None:
+    def apply_owner_hint(self, url: str, urls: Sequence[str]) -> None:
         """Apply the not-owner response from `url`: move it to the back, and any configured `urls` to the front."""
-        self.failed(url)
-        named = [each for each in self._urls if each in urls and each != url]
-        self._urls = named + [each for each in self._urls if each not in named]
+        self.demote(url)
+        hinted = [each for each in self._urls if each in urls and each != url]
+        self._urls = hinted + [each for each in self._urls if each not in hinted]

@@ -35,8 +35,8 @@ class HeldListing:
         self._listed.clear()
         self._due = dict.fromkeys((row.binding.run_id, row.binding.attempt) for row in self._ledger.unanswered())
 
-    def next(self) -> list[Held]:
-        """Return the next poll's entries and remember them for `answered`. At `MAX_ITEMS`, more may remain."""
+    def next_entries(self) -> list[Held]:
+        """Return the next poll's entries and remember them for `acknowledge`. At `MAX_ITEMS`, more may remain."""
         self._due.update(dict.fromkeys(sorted(self._changed)))
         self._changed.clear()
         self._sent.clear()
@@ -56,7 +56,7 @@ class HeldListing:
                 break
         return found
 
-    def answered(self, number: int) -> None:
+    def acknowledge(self, number: int) -> None:
         """Record poll `number` as acknowledged, and stop listing its entries unless they have changed since."""
         self.since = number
         for key in self._sent:

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.tls.faults import describe_tls_error
-from fencepost.worker.admission.client import NotAnswered, Rejected, ReplyLost, Route, Unreachable
+from fencepost.worker.admission.client import NotAnswered, Rejected, ReplyLost, Unreachable, UrlOrder
 from fencepost.worker.admission.poll_replies import read_poll_reply
 from fencepost.worker.protocol import (
     COPY_HEADER,
@@ -53,7 +53,7 @@ class HttpAdmission:
         urls: Sequence[str],
         token: bytes,
         copy: str = "",
-        present_token: Callable[[], bytes] | None = None,
+        reload_token: Callable[[], bytes] | None = None,
         *,
         tls: ssl.SSLContext | None = None,
     ) -> None:
@@ -61,12 +61,12 @@ class HttpAdmission:
 
         Args:
             copy: identifies this instance among workers that share a token (`protocol.COPY_HEADER`).
-            present_token: reloads the token; called after a 401 response.
+            reload_token: reloads the token; called after a 401 response.
             tls: the context for HTTPS; None for the system default.
         """
-        self._copy, self._reload_token = copy, present_token or (lambda: token)
+        self._instance_id, self._reload_token = copy, reload_token or (lambda: token)
         self._tls = tls
-        self._route = Route(url.rstrip("/") for url in urls)
+        self._route = UrlOrder(url.rstrip("/") for url in urls)
         self._token = token
         self._session: aiohttp.ClientSession | None = None
 
@@ -75,7 +75,7 @@ class HttpAdmission:
         self._session = aiohttp.ClientSession(
             headers={
                 "Content-Type": "application/json",
-                **({COPY_HEADER: self._copy} if self._copy else {}),
+                **({COPY_HEADER: self._instance_id} if self._instance_id else {}),
             },
             connector=aiohttp.TCPConnector(ssl=self._tls or True),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -114,7 +114,7 @@ class HttpAdmission:
 
         May wait a few seconds per voter. Raises NotAnswered.
         """
-        refused: NotAnswered | None = None
+        last_error: NotAnswered | None = None
         for url in self._route.order():
             try:
                 status, headers, raw = await self._post(url, "/v1/certificate", request, _REPLY_S)
@@ -122,9 +122,9 @@ class HttpAdmission:
                     return raw
                 raise _error_for_response(url, status, headers, raw)
             except NotAnswered as fault:
-                refused = fault
-        assert refused is not None, "a route has a URL"
-        raise refused
+                last_error = fault
+        assert last_error is not None, "a route has a URL"
+        raise last_error
 
     async def _send_batch(self, path: str, message: Permits | Fences | Reports | Outputs) -> Sequence[Answer]:
         """Send a batch, halving it until it fits the body limit; return one answer per item or raise NotAnswered."""
@@ -138,10 +138,10 @@ class HttpAdmission:
             raise ReplyLost(f"{path}: received {len(answers.items)} answers for {count} items")
         return answers.items
 
-    async def _send(self, path: str, body: bytes, read: Callable[[bytes], T], timeout_s: float) -> T:
+    async def _send(self, path: str, body: bytes, decode: Callable[[bytes], T], timeout_s: float) -> T:
         """Try each URL until one is the owner. Stop at a rejection or a lost reply.
 
-        Returns the response decoded with `read`. Raises NotAnswered, and moves a failing URL down the order.
+        Returns the response decoded with `decode`. Raises NotAnswered, and moves a failing URL down the order.
         """
         tried: dict[str, str] = {}
         for _ in self._route.order():
@@ -149,17 +149,17 @@ class HttpAdmission:
             if url is None:
                 break
             try:
-                return await self._send_to(url, path, body, read, timeout_s)
+                return await self._send_to(url, path, body, decode, timeout_s)
             except Unreachable as fault:
                 tried[url] = str(fault)
             except NotAnswered:
-                self._route.failed(url)
+                self._route.demote(url)
                 raise
         raise Unreachable(f"no owner found; {'; '.join(tried.values())}")
 
-    async def _send_to(self, url: str, path: str, body: bytes, read: Callable[[bytes], T], timeout_s: float) -> T:
-        """POST once to one voter and decode the response with `read`; raise NotAnswered on failure."""
-        return self._decode_response(url, *await self._post(url, path, body, timeout_s), read)
+    async def _send_to(self, url: str, path: str, body: bytes, decode: Callable[[bytes], T], timeout_s: float) -> T:
+        """POST once to one voter and decode the response with `decode`; raise NotAnswered on failure."""
+        return self._decode_response(url, *await self._post(url, path, body, timeout_s), decode)
 
     async def _post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, Mapping[str, str], bytes]:
         """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated.
@@ -177,7 +177,7 @@ class HttpAdmission:
             ) as reply:
                 status, headers, raw = reply.status, reply.headers, await _read_body(reply)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as fault:
-            self._route.failed(url)
+            self._route.demote(url)
             raise Unreachable(
                 f"{url}: {describe_tls_error(fault) or f'no connection ({type(fault).__name__})'}"
             ) from fault
@@ -185,20 +185,20 @@ class HttpAdmission:
             raise ReplyLost(
                 f"{url}{path}: the reply was lost ({describe_tls_error(fault) or type(fault).__name__})"
             ) from fault
-        if status == _UNAUTHORIZED and (present := self._reload_token()) != token:
-            self._token = present
+        if status == _UNAUTHORIZED and (reloaded := self._reload_token()) != token:
+            self._token = reloaded
             return await self._post(url, path, body, timeout_s)
         return status, headers, raw
 
     def _decode_response(
-        self, url: str, status: int, headers: Mapping[str, str], raw: bytes, read: Callable[[bytes], T]
+        self, url: str, status: int, headers: Mapping[str, str], raw: bytes, decode: Callable[[bytes], T]
     ) -> T:
-        """Decode a 200 response with `read`, or raise NotAnswered. A 421 also updates the route."""
+        """Decode a 200 response with `decode`, or raise NotAnswered. A 421 also updates the route."""
         try:
             if status == _OK:
-                return read(raw)
+                return decode(raw)
             if status == _MISDIRECTED:
-                self._route.hinted(url, msgspec.json.decode(raw, type=NotOwner).urls)
+                self._route.apply_owner_hint(url, msgspec.json.decode(raw, type=NotOwner).urls)
                 raise Unreachable(f"{url}: not the owner")
         except msgspec.MsgspecError as fault:
             raise ReplyLost(f"{url}: the reply cannot be read: {fault}") from fault
@@ -213,7 +213,7 @@ class _Problem(msgspec.Struct):
     detail: str = ""
 
     @property
-    def shown_detail(self) -> str:
+    def printable_detail(self) -> str:
         """The detail for this worker's log: one printable line of bounded length."""
         return "".join(letter if letter.isprintable() else " " for letter in self.detail[:_MAX_DETAIL_CHARS])
 
@@ -221,11 +221,11 @@ class _Problem(msgspec.Struct):
 def _error_for_response(url: str, status: int, headers: Mapping[str, str], raw: bytes) -> NotAnswered:
     """Return the exception for an error response: ReplyLost if the request may have had an effect, else Rejected."""
     problem = _parse_problem(raw)
-    text = ": ".join(part for part in (f"{url}: status {status}", problem.title, problem.shown_detail) if part)
-    pause_s = _retry_after_s(headers)
+    text = ": ".join(part for part in (f"{url}: status {status}", problem.title, problem.printable_detail) if part)
+    delay_s = _retry_after_s(headers)
     if status >= _SERVER_FAULT and problem.certainty != "not_done":
-        return ReplyLost(text, retry_after_s=pause_s)
-    return Rejected(text, retry_after_s=pause_s, status=status)
+        return ReplyLost(text, retry_after_s=delay_s)
+    return Rejected(text, retry_after_s=delay_s, status=status)
 
 
 def _parse_problem(raw: bytes) -> _Problem:

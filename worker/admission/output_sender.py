@@ -40,10 +40,10 @@ class OutputSender:
         if self._refresh is not None:
             keys = {(each.run_id, each.attempt) for each in wanted if each.stream == "out"}
             await asyncio.gather(*map(self._refresh, keys))
-        pieces = [self._read_chunk(each, may_grow=(each.run_id, each.attempt) in live) for each in wanted]
+        chunks = [self._read_chunk(each, may_grow=(each.run_id, each.attempt) in live) for each in wanted]
         lineage = (self._incarnation.lineage.cluster_id, self._incarnation.lineage.generation)
         try:
-            await self._admission.outputs(Outputs(VERSION, self._incarnation.next_number(), pieces, *lineage))
+            await self._admission.outputs(Outputs(VERSION, self._incarnation.next_number(), chunks, *lineage))
         except NotAnswered as fault:
             _log.debug("request_failed", why=str(fault))
 

@@ -5,7 +5,7 @@ import asyncio
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import BatchSize
 from fencepost.worker.admission.client import Admission, NotAnswered
-from fencepost.worker.admission.reports import NOT_YET
+from fencepost.worker.admission.reports import RETRYABLE_DENIALS
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.protocol import VERSION, Answer, PermitRequest, Permits
@@ -19,7 +19,7 @@ class PermitRequests:
         self._incarnation = incarnation
         self._backoff = backoff
         self._batch = BatchSize()
-        self._open: dict[Key, tuple[PermitRequest, asyncio.Future[Answer | None]]] = {}
+        self._pending: dict[Key, tuple[PermitRequest, asyncio.Future[Answer | None]]] = {}
         self._wakeup = asyncio.Event()
 
     async def request(self, request: PermitRequest) -> Answer | None:
@@ -29,16 +29,16 @@ class PermitRequests:
         """
         key = (request.binding.run_id, request.binding.attempt)
         answer: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
-        self._open[key] = (request, answer)
+        self._pending[key] = (request, answer)
         self._wakeup.set()
         try:
             return await answer
         finally:
-            del self._open[key]
+            del self._pending[key]
 
     def withdraw(self, key: Key) -> None:
         """Make an attempt's pending `request`, if any, return None. The owner is not notified."""
-        if key in self._open:
+        if key in self._pending:
             self._resolve_request(key, None)
 
     async def run(self) -> None:
@@ -47,25 +47,25 @@ class PermitRequests:
             await self._wakeup.wait()
             self._wakeup.clear()
             try:
-                answered, retry_after_s = await self._send(), 0.0
+                answered, retry_after_s = await self._send_batch(), 0.0
             except NotAnswered as fault:
                 answered, retry_after_s = False, fault.retry_after_s or 0.0
                 self._batch.shrink()
             if answered:
                 self._backoff.reset()
             else:
-                await asyncio.sleep(max(self._backoff.pause_s(), retry_after_s))
+                await asyncio.sleep(max(self._backoff.next_delay_s(), retry_after_s))
                 self._wakeup.set()
 
-    async def _send(self) -> bool:
+    async def _send_batch(self) -> bool:
         """Send the oldest batch and deliver its answers; return whether all were final. Raises NotAnswered.
 
         Success grows the batch size. Requests beyond this batch wake `run` again.
         """
-        requests = [request for request, answer in self._open.values() if not answer.done()][: self._batch.limit]
+        requests = [request for request, answer in self._pending.values() if not answer.done()][: self._batch.limit]
         if not requests:
             return True
-        if len(self._open) > len(requests):
+        if len(self._pending) > len(requests):
             self._wakeup.set()
         lineage = self._incarnation.lineage
         message = Permits(VERSION, self._incarnation.next_number(), requests, lineage.cluster_id, lineage.generation)
@@ -73,7 +73,7 @@ class PermitRequests:
         self._batch.grow()
         waiting = False
         for request, answer in zip(requests, answers, strict=True):
-            if answer.kind == "denied" and answer.reason in NOT_YET:
+            if answer.kind == "denied" and answer.reason in RETRYABLE_DENIALS:
                 waiting = True
             else:
                 self._resolve_request((request.binding.run_id, request.binding.attempt), answer)
@@ -81,6 +81,6 @@ class PermitRequests:
 
     def _resolve_request(self, key: Key, answer: Answer | None) -> None:
         """Pass the answer to the attempt's waiting request, if it is still open."""
-        _, waiting = self._open.get(key, (None, None))
+        _, waiting = self._pending.get(key, (None, None))
         if waiting is not None and not waiting.done():
             waiting.set_result(answer)

@@ -48,9 +48,15 @@ class PodReconciler:
     """Periodically compares the engine's cached pods with the ledger."""
 
     def __init__(
-        self, engine: PodEngine, ledger: Ledger, admission: Admission, me: Incarnation, clock: Clock, timing: Timing
+        self,
+        engine: PodEngine,
+        ledger: Ledger,
+        admission: Admission,
+        incarnation: Incarnation,
+        clock: Clock,
+        timing: Timing,
     ) -> None:
-        self._engine, self._ledger, self._admission, self._incarnation = engine, ledger, admission, me
+        self._engine, self._ledger, self._admission, self._incarnation = engine, ledger, admission, incarnation
         self._clock, self._timing = clock, timing
         self._reported: dict[Key, set[str]] = {}
         self._lost_answers: dict[Key, Answer] = {}
@@ -65,7 +71,7 @@ class PodReconciler:
             with suppress(NotAnswered):
                 await self._report_statuses()
                 if self._clock.mono_s() >= ask_at_s:
-                    await self._ask_about_lost()
+                    await self._resend_lost_reports()
                     ask_at_s = self._clock.mono_s() + self._timing.prune_every_s
             await self.clean_up()
 
@@ -103,10 +109,10 @@ class PodReconciler:
             is_notable = len(sent) < _MAX_STATUS_REPORTS if any(problems(pod)) else sent and is_running(pod)
             if is_notable and (report := status_report(row, describe(pod))).evidence not in sent:
                 reports[key] = report
-        for key in await self._send(reports):
+        for key in await self._send_reports(reports):
             self._reported.setdefault(key, set()).add(reports[key].evidence)
 
-    async def _ask_about_lost(self) -> None:
+    async def _resend_lost_reports(self) -> None:
         """Repeat the last report of each lost attempt that has a pod, and keep the answers, which show attestations."""
         reports: dict[Key, AnyReport] = {}
         for row in self._ledger.lost():
@@ -115,9 +121,9 @@ class PodReconciler:
                 report = last_report(row)
                 assert not isinstance(report, FenceRequest), "only fenced rows request a fence"
                 reports[key] = report
-        self._lost_answers = await self._send(reports)
+        self._lost_answers = await self._send_reports(reports)
 
-    async def _send(self, reports: Mapping[Key, AnyReport]) -> dict[Key, Answer]:
+    async def _send_reports(self, reports: Mapping[Key, AnyReport]) -> dict[Key, Answer]:
         """Send reports in batches and return their answers. Raises NotAnswered."""
         answers: list[Answer] = []
         remaining, lineage = iter(reports.values()), self._incarnation.lineage

@@ -11,7 +11,7 @@ from fencepost.worker.protocol.frozen_target import UNREADABLE
 
 _ITEMS: Final[Mapping[str, type]] = {"claims": Claim, "stops": Stop, "wanted": OutputWanted}
 
-_reply: Final = msgspec.json.Decoder(PollReply)
+_reply_decoder: Final = msgspec.json.Decoder(PollReply)
 _log = get_logger("worker.polling")
 
 
@@ -24,24 +24,24 @@ def read_poll_reply(raw: bytes) -> PollReply:
         msgspec.MsgspecError: the body is not a poll reply.
     """
     try:
-        return _reply.decode(raw)
+        return _reply_decoder.decode(raw)
     except msgspec.ValidationError:
         fields = msgspec.json.decode(raw, type=dict[str, Any])
-        items = {name: list(_readable_items(fields.get(name), form)) for name, form in _ITEMS.items()}
+        items = {name: list(_readable_items(fields.get(name), item_type)) for name, item_type in _ITEMS.items()}
         return msgspec.convert({**fields, **items}, PollReply)
 
 
-def _readable_items(items: object, form: type) -> Iterator[object]:
-    """Yield the items that are valid as `form`, and log the others. Claims may get a placeholder target."""
+def _readable_items(items: object, item_type: type) -> Iterator[object]:
+    """Yield the items that are valid as `item_type`, and log the others. Claims may get a placeholder target."""
     for item in items if isinstance(items, list) else ():
         try:
-            msgspec.convert(item, form)
+            msgspec.convert(item, item_type)
             yield item
         except msgspec.ValidationError as fault:
-            if form is Claim and (placeholder := _with_placeholder_target(item)) is not None:
+            if item_type is Claim and (placeholder := _with_placeholder_target(item)) is not None:
                 yield placeholder
             else:
-                _log.warning("ignored an unreadable item in a poll reply", what=form.__name__, why=str(fault))
+                _log.warning("ignored an unreadable item in a poll reply", what=item_type.__name__, why=str(fault))
 
 
 def _with_placeholder_target(claim: object) -> object | None:

@@ -8,7 +8,7 @@ from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission, NotAnswered
 from fencepost.worker.admission.held_listing import HeldListing
-from fencepost.worker.admission.reports import held
+from fencepost.worker.admission.reports import poll_entry
 from fencepost.worker.ledger.incarnation import Incarnation, lineage_of
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Lineage, LineageRelation
@@ -42,7 +42,7 @@ class ClaimHandler(Protocol):
         """The attempts that this incarnation is handling."""
         ...
 
-    async def take(self, claims: Sequence[Claim]) -> bool:
+    async def start_claims(self, claims: Sequence[Claim]) -> bool:
         """Durably reserve claims and start handling them; return whether any was started."""
         ...
 
@@ -100,17 +100,17 @@ class Poller:
         self._timing = timing
         self._handler = handler
         self._closed = False
-        self._answered = True
-        self._waiting: asyncio.Timeout | None = None
-        self._offers = 0
-        self._full: frozenset[Group] = frozenset()
+        self._in_contact = True
+        self._poll_timeout: asyncio.Timeout | None = None
+        self._offered_slots = 0
+        self._full_groups: frozenset[Group] = frozenset()
         self._close_acknowledged = asyncio.Event()
 
     async def wait_close_acknowledged(self) -> None:
         """Wait until the owner has acknowledged the shutdown, and so assigns no more work here."""
         await self._close_acknowledged.wait()
 
-    def close(self) -> None:
+    def stop_accepting_claims(self) -> None:
         """Stop accepting claims and notify the owner immediately. Polling continues."""
         self._closed = True
         self._interrupt_poll()
@@ -120,9 +120,11 @@ class Poller:
 
         During shutdown, always restart it: this is the last chance to update the list of held attempts.
         """
-        if self._waiting is None:
+        if self._poll_timeout is None:
             return
-        is_outdated = self._offers == 0 or (self._full and not self._full <= self._occupied.full)
+        is_outdated = self._offered_slots == 0 or (
+            self._full_groups and not self._full_groups <= self._occupied.full_groups
+        )
         if self._closed or (is_outdated and self._free_slots() > 0):  # last, because it queries the file system
             self._interrupt_poll()
 
@@ -132,9 +134,9 @@ class Poller:
 
     def _interrupt_poll(self) -> None:
         """Abort the poll in flight, if any, so that `run` sends a new one."""
-        if self._waiting is not None:
-            self._waiting.reschedule(asyncio.get_running_loop().time())
-            self._waiting = None
+        if self._poll_timeout is not None:
+            self._poll_timeout.reschedule(asyncio.get_running_loop().time())
+            self._poll_timeout = None
 
     async def run(self) -> None:
         """Poll the owner and pass its claims and requests to the handler until cancelled, backing off on failure."""
@@ -143,11 +145,11 @@ class Poller:
             message = self._build_poll()
             sent_mono_s = self._clock.mono_s()
             try:
-                reply = await self._send(message)
+                reply = await self._send_poll(message)
             except NotAnswered as fault:
                 self._listing.restart()
                 self._log_contact(answered=False, why=str(fault))
-                await asyncio.sleep(max(self._backoff.pause_s(), fault.retry_after_s or 0.0))
+                await asyncio.sleep(max(self._backoff.next_delay_s(), fault.retry_after_s or 0.0))
                 continue
             if reply is None:
                 continue  # interrupted
@@ -155,15 +157,15 @@ class Poller:
             if relation is LineageRelation.FOREIGN or reply.relist:
                 self._listing.restart()
             else:
-                self._listing.answered(message.number)
+                self._listing.acknowledge(message.number)
             if relation is LineageRelation.FOREIGN:
                 self._log_contact(answered=False, why=f"an owner of another cluster answered: {reply.cluster_id}")
-                await asyncio.sleep(self._backoff.pause_s())
+                await asyncio.sleep(self._backoff.next_delay_s())
                 continue
             self._log_contact(answered=True, why="")
             self._backoff.reset()
-            at_once = self._clock.mono_s() - sent_mono_s < self._timing.poll_pause_s
-            empty_replies = 0 if await self._handle_reply(reply, relation) or not at_once else empty_replies + 1
+            immediate = self._clock.mono_s() - sent_mono_s < self._timing.poll_pause_s
+            empty_replies = 0 if await self._handle_reply(reply, relation) or not immediate else empty_replies + 1
             if self._closed and message.slots == 0:
                 self._close_acknowledged.set()
             if empty_replies > _MAX_EMPTY_REPLIES:
@@ -171,10 +173,10 @@ class Poller:
 
     def _build_poll(self) -> Poll:
         """Build the next poll, atomically advancing the sequence number and held list; remember the full groups."""
-        listed, since = self._listing.next(), self._listing.since
+        listed, since = self._listing.next_entries(), self._listing.since
         is_complete = len(listed) < MAX_ITEMS
-        leaves = self._closed and not self._close_acknowledged.is_set()
-        self._full = self._occupied.full
+        announces_shutdown = self._closed and not self._close_acknowledged.is_set()
+        self._full_groups = self._occupied.full_groups
         return Poll(
             version=VERSION,
             incarnation=self._incarnation.id,
@@ -184,7 +186,7 @@ class Poller:
             epoch=self._incarnation.epoch,
             slots=self._free_slots(),
             held=listed,
-            wait_s=self._timing.poll_wait_s if is_complete and not leaves else 0.0,
+            wait_s=self._timing.poll_wait_s if is_complete and not announces_shutdown else 0.0,
             cluster_id=self._incarnation.lineage.cluster_id,
             generation=self._incarnation.lineage.generation,
             pools=self._pools,
@@ -199,24 +201,24 @@ class Poller:
 
     def _free_slots(self) -> int:
         """Return the number of slots to offer, limited by unacknowledged rows; 0 during shutdown or on a full disk."""
-        free = min(self._occupied.free_in_all, MAX_PLACES - self._ledger.open_rows)
+        free = min(self._occupied.total_free, MAX_PLACES - self._ledger.open_rows)
         return 0 if self._closed or not self._handler.has_disk_space() else max(0, free)
 
     def _poll_entry(self, row: LedgerRow) -> Held:
         """Describe a ledger row for a poll, including whether this process is observing the attempt."""
         live = (row.binding.run_id, row.binding.attempt) in self._handler.live
-        return held(row, self._incarnation.id, resumed=live)
+        return poll_entry(row, self._incarnation.id, resumed=live)
 
-    async def _send(self, message: Poll) -> PollReply | None:
+    async def _send_poll(self, message: Poll) -> PollReply | None:
         """Send one poll; return None if it was interrupted because its content became outdated."""
         try:
             async with asyncio.timeout(None) as waiting:
-                self._waiting, self._offers = waiting, message.slots
+                self._poll_timeout, self._offered_slots = waiting, message.slots
                 return await self._admission.poll(message)
         except TimeoutError:
             return None
         finally:
-            self._waiting = None
+            self._poll_timeout = None
 
     async def _handle_reply(self, reply: PollReply, relation: LineageRelation) -> bool:
         """Adopt a reply's epoch and lineage and dispatch its requests and claims; return whether work was started.
@@ -227,25 +229,25 @@ class Poller:
             return False
         if relation is LineageRelation.LATER:
             self._handler.adopt(lineage_of(reply))
-        self._incarnation.note_reply(reply)
+        self._incarnation.adopt_epoch_and_lineage(reply)
         if reply.retired:
             self._handler.retire()
         for stop in reply.stops:
             self._handler.stop(stop)
         if reply.wanted:
             self._handler.send_output(reply.wanted)
-        mine = [claim for claim in reply.claims if self._should_take(claim)]
+        claims = [claim for claim in reply.claims if self._should_take(claim)]
         if not self._closed:  # during shutdown, all claims are taken in order to fence them
-            mine = self._claims_that_fit(mine)
-        return bool(mine) and await self._handler.take(mine)
+            claims = self._claims_that_fit(claims)
+        return bool(claims) and await self._handler.start_claims(claims)
 
     def _claims_that_fit(self, claims: Sequence[Claim]) -> list[Claim]:
         """Return the claims that fit into the free slots. The owner resends the others."""
-        left, found = self._occupied.copy(), list[Claim]()
+        occupancy, found = self._occupied.copy(), list[Claim]()
         for claim in claims:
             kind, pool = kind_of(claim.target), claim.binding.authority
-            if left.free(kind, pool) > 0:
-                left.add(kind, pool)
+            if occupancy.free(kind, pool) > 0:
+                occupancy.add(kind, pool)
                 found.append(claim)
         return found
 
@@ -267,8 +269,8 @@ class Poller:
 
     def _log_contact(self, *, answered: bool, why: str) -> None:
         """Log loss and recovery of contact once each, at the same level so that a log filter shows both."""
-        if answered != self._answered:
-            self._answered = answered
+        if answered != self._in_contact:
+            self._in_contact = answered
             if answered:
                 _log.warning("in contact with the cluster again")
             else:

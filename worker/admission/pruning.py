@@ -10,7 +10,7 @@ from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, NotAnswered
-from fencepost.worker.admission.reports import OpenReport, key_of, last_report
+from fencepost.worker.admission.reports import PendingReport, key_of, last_report
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.row import ExtendRetention, LedgerRow
@@ -23,8 +23,8 @@ GONE: Final = "no_such_run"
 MAX_ANSWERED_ROWS: Final = 100_000  # acknowledged rows (about 60 MB) above which the retention period is ignored
 BATCH: Final = 256
 RETRY_S: Final = 60.0  # after a failed request
-PAUSE_S: Final = 1.0  # between batches; pruning is not urgent
-SHORT_PAUSE_S: Final = 0.1  # above the row limit, to keep up with 1,000 attempts per second
+BATCH_DELAY_S: Final = 1.0  # between batches; pruning is not urgent
+SHORT_DELAY_S: Final = 0.1  # above the row limit, to keep up with 1,000 attempts per second
 
 
 class LedgerPruner:
@@ -38,11 +38,11 @@ class LedgerPruner:
         *,
         clock: Clock,
         timing: Timing,
-        forget: Callable[[str, int], None],
+        delete_files: Callable[[str, int], None],
     ) -> None:
-        """`forget` deletes an attempt's files, and is called before its row is deleted."""
+        """`delete_files` deletes an attempt's files, and is called before its row is deleted."""
         self._ledger = ledger
-        self._forget = forget
+        self._delete_files = delete_files
         self._admission = admission
         self._incarnation = incarnation
         self._clock = clock
@@ -51,8 +51,8 @@ class LedgerPruner:
     async def run(self) -> None:
         """Prune until cancelled."""
         while True:
-            pause_s = await self._prune_batch()
-            await asyncio.sleep(pause_s)
+            delay_s = await self._prune_batch()
+            await asyncio.sleep(delay_s)
 
     async def _prune_batch(self) -> float:
         """Resend a batch of old reports, delete attempts that the owner has pruned, and return the seconds to wait.
@@ -65,7 +65,7 @@ class LedgerPruner:
         if not rows:
             return self._timing.prune_every_s
         known_gone = [row for row in rows if row.answer == GONE]
-        self._delete(known_gone)
+        self._delete_attempts(known_gone)
         asked = [row for row in rows if row.answer != GONE]
         try:
             answers = await self._resend([last_report(row) for row in asked])
@@ -73,21 +73,21 @@ class LedgerPruner:
             _log.debug("request_failed", why=str(fault))
             return max(RETRY_S, fault.retry_after_s or 0.0)
         gone = [row for row in asked if answers[_key(row)].kind == GONE]
-        self._delete(gone)
+        self._delete_attempts(gone)
         await self._ledger.steps([(_key(row), ExtendRetention()) for row in asked if row not in gone])
         if known_gone or gone:
             _log.debug("ledger_pruned", rows=len(known_gone) + len(gone))
         if too_many:
-            return SHORT_PAUSE_S if known_gone or gone else self._timing.prune_every_s  # the owner still has these runs
-        return PAUSE_S
+            return SHORT_DELAY_S if known_gone or gone else self._timing.prune_every_s  # the owner still has these runs
+        return BATCH_DELAY_S
 
-    def _delete(self, rows: Sequence[LedgerRow]) -> None:
+    def _delete_attempts(self, rows: Sequence[LedgerRow]) -> None:
         """Delete each attempt's files and then its row, so that a crash leaves no orphaned files."""
         for row in rows:
-            self._forget(*_key(row))
+            self._delete_files(*_key(row))
         self._ledger.forget([_key(row) for row in rows])
 
-    async def _resend(self, due: Sequence[OpenReport]) -> dict[tuple[str, int], Answer]:
+    async def _resend(self, due: Sequence[PendingReport]) -> dict[tuple[str, int], Answer]:
         """Resend reports and return the answers by attempt. Raises NotAnswered."""
         fences = [report for report in due if isinstance(report, FenceRequest)]
         reports = [report for report in due if not isinstance(report, FenceRequest)]
@@ -95,13 +95,13 @@ class LedgerPruner:
             self._incarnation.lineage.cluster_id,
             self._incarnation.lineage.generation,
         )  # other lineages must not answer
-        answers: list[tuple[OpenReport, Answer]] = []
+        answers: list[tuple[PendingReport, Answer]] = []
         if fences:
             message = Fences(VERSION, self._incarnation.next_number(), fences, *lineage)
             answers += zip(fences, await self._admission.fences(message), strict=True)
         if reports:
-            rest = Reports(VERSION, self._incarnation.next_number(), reports, *lineage)
-            answers += zip(reports, await self._admission.reports(rest), strict=True)
+            batch = Reports(VERSION, self._incarnation.next_number(), reports, *lineage)
+            answers += zip(reports, await self._admission.reports(batch), strict=True)
         return {key_of(report): answer for report, answer in answers}
 
 

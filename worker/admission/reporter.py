@@ -10,10 +10,10 @@ from fencepost.worker.admission.batch import BatchSize
 from fencepost.worker.admission.client import Admission, NotAnswered
 from fencepost.worker.admission.reports import (
     FINAL,
-    OpenReport,
+    PendingReport,
     command_for_answer,
     key_of,
-    open_reports,
+    pending_reports,
     report_delay_s,
 )
 from fencepost.worker.ledger.incarnation import Incarnation
@@ -47,22 +47,22 @@ class Reporter:
         backoff: Backoff,
         clock: Clock,
         timing: Timing,
-        answered: Callable[[], None],
+        on_answered: Callable[[], None],
     ) -> None:
-        """Load the ledger's pending reports and follow its changes. `answered` is called once answers are stored."""
+        """Load the ledger's pending reports and follow its changes. `on_answered` is called once answers are stored."""
         self._ledger = ledger
         self._admission = admission
         self._incarnation = incarnation
         self._backoff = backoff
         self._clock = clock
         self._timing = timing
-        self._on_answered = answered
+        self._on_answered = on_answered
         self._batch = BatchSize()
         self._wakeup = asyncio.Event()
         self._flushed = asyncio.Event()
         self._changed = ledger.changes()
         self._pending = {
-            key_of(reports[0]): (row, reports) for row in ledger.unanswered() if (reports := open_reports(row))
+            key_of(reports[0]): (row, reports) for row in ledger.unanswered() if (reports := pending_reports(row))
         }
         self._not_before_mono_s: dict[Key, float] = {}
         self._extra_reports: dict[
@@ -113,32 +113,32 @@ class Reporter:
         while True:
             self._wakeup.clear()
             await self._ledger.steps([])  # wait for writes in progress, to report them in the same batch
-            due, pause_s = self._due()
+            due, delay_s = self._collect_due_reports()
             if due:
-                pause_s = await self._send(due)
-            elif pause_s is None:
+                delay_s = await self._send_reports(due)
+            elif delay_s is None:
                 self._flushed.set()
             with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
+                async with asyncio.timeout(delay_s):
                     await self._wakeup.wait()
 
-    def _due(self) -> tuple[list[OpenReport], float | None]:
+    def _collect_due_reports(self) -> tuple[list[PendingReport], float | None]:
         """Refresh pending reports; return a batch of due ones, or else the seconds to wait (None: until `wake`)."""
         mono_s, now_ms = self._clock.mono_s(), self._clock.wall_ms()
         self._not_before_mono_s = {key: at_s for key, at_s in self._not_before_mono_s.items() if at_s > mono_s}
         for key in sorted(self._changed):  # only changed rows: most have no new report for hours
             row = self._ledger.open_row(key)
             self._pending.pop(key, None)
-            if row is not None and (reports := open_reports(row)):
+            if row is not None and (reports := pending_reports(row)):
                 self._pending[key] = row, reports
         self._changed.clear()
-        open_ones = [
+        candidates = [
             (report, report_delay_s(row, now_ms)) for row, reports in self._pending.values() for report in reports
         ]
-        open_ones += [(report, 0.0) for report in self._extra_reports.values() if report is not None]
-        due: list[OpenReport] = []
+        candidates += [(report, 0.0) for report in self._extra_reports.values() if report is not None]
+        due: list[PendingReport] = []
         waits_s: list[float] = []
-        for report, held_s in open_ones:
+        for report, held_s in candidates:
             wait_s = held_s
             if self._not_before_mono_s:
                 wait_s = max(held_s, self._not_before_mono_s.get(key_of(report), mono_s) - mono_s)
@@ -148,7 +148,7 @@ class Reporter:
                 due.append(report)
         return due[: self._batch.limit], None if due else min(waits_s, default=None)
 
-    async def _send(self, due: Sequence[OpenReport]) -> float:
+    async def _send_reports(self, due: Sequence[PendingReport]) -> float:
         """Send reports and store the answers; return the delay before the next batch, in seconds.
 
         On failure, shrink the batch size and sleep for any Retry-After first.
@@ -161,18 +161,18 @@ class Reporter:
                 message = Fences(VERSION, self._incarnation.next_number(), fences, *lineage)
                 await self._store_answers(fences, await self._admission.fences(message))
             if reports:
-                rest = Reports(VERSION, self._incarnation.next_number(), reports, *lineage)
-                await self._store_answers(reports, await self._admission.reports(rest))
+                batch = Reports(VERSION, self._incarnation.next_number(), reports, *lineage)
+                await self._store_answers(reports, await self._admission.reports(batch))
         except NotAnswered as fault:
             _log.debug("request_failed", why=str(fault), items=len(due))
             self._batch.shrink()
             await asyncio.sleep(fault.retry_after_s or 0.0)  # `wake` must not shorten Retry-After
-            return self._backoff.pause_s()
+            return self._backoff.next_delay_s()
         self._batch.grow()
         self._backoff.reset()
         return 0.0
 
-    async def _store_answers(self, due: Sequence[OpenReport], answers: Sequence[Answer]) -> None:
+    async def _store_answers(self, due: Sequence[PendingReport], answers: Sequence[Answer]) -> None:
         """Record the owner's answers in the ledger, delay repeats of denied reports and call `answered`."""
         changes: list[tuple[Key, Command]] = []
         for report, answer in zip(due, answers, strict=True):

@@ -20,23 +20,23 @@ from fencepost.worker.protocol import (
     Quiet,
 )
 
-OpenReport = AnyReport | FenceRequest
+PendingReport = AnyReport | FenceRequest
 """A message that the worker repeats until it gets a final answer."""
 
 FINAL: Final = frozenset({"recorded", "evidence", "no_such_run"})
-SHORT_MS: Final = 100
+SHORT_RUN_MS: Final = 100
 """Work that finishes within this time needs one report, which includes the acceptance."""
-NOT_YET: Final = frozenset({"not_due", "frozen"})  # a permit denied for these may be granted later
+RETRYABLE_DENIALS: Final = frozenset({"not_due", "frozen"})  # a permit denied for these may be granted later
 
 
-def key_of(report: OpenReport) -> tuple[str, int]:
+def key_of(report: PendingReport) -> tuple[str, int]:
     """Return the run ID and attempt number of a report."""
     if isinstance(report, FenceRequest):
         return report.binding.run_id, report.binding.attempt
     return report.run_id, report.attempt
 
 
-def open_reports(row: LedgerRow) -> tuple[OpenReport, ...]:
+def pending_reports(row: LedgerRow) -> tuple[PendingReport, ...]:
     """Return a row's unacknowledged reports, in sending order.
 
     A fenced row first requests a fence, which proves that no permit exists; if one does, the row forfeits it. After a
@@ -51,15 +51,15 @@ def open_reports(row: LedgerRow) -> tuple[OpenReport, ...]:
         case RowState.ACCEPTED:
             return _accept_reports(row)
         case RowState.ENDED:
-            won = row.stop_noted_ms is None or (row.outcome is not None and row.outcome.before_stop)
-            return (_finish_report(row) if won else _stop_report(row, consumed=True),)
+            before_stop = row.stop_noted_ms is None or (row.outcome is not None and row.outcome.before_stop)
+            return (_finish_report(row) if before_stop else _stop_report(row, consumed=True),)
         case RowState.FENCED:
             return (_fenced_report(row),)
         case RowState.LOST:
             if row.quiet:
-                lost: AnyReport = Quiet(**_subject(row), evidence=row.evidence)
+                lost: AnyReport = Quiet(**_report_identity(row), evidence=row.evidence)
             else:
-                lost = CannotTell(**_subject(row), evidence=row.evidence, alive=row.alive)
+                lost = CannotTell(**_report_identity(row), evidence=row.evidence, alive=row.alive)
             return (*_accept_reports(row), lost)
 
 
@@ -68,13 +68,13 @@ def report_delay_s(row: LedgerRow, now_ms: int) -> float:
     if row.state is not RowState.ACCEPTED or row.receipt is None:
         return 0.0
     age_ms = now_ms - row.receipt.started_ms
-    return (SHORT_MS - age_ms) / 1000 if 0 <= age_ms < SHORT_MS else 0.0  # no delay if the clock stepped back
+    return (SHORT_RUN_MS - age_ms) / 1000 if 0 <= age_ms < SHORT_RUN_MS else 0.0  # no delay if the clock stepped back
 
 
-def last_report(row: LedgerRow) -> OpenReport:
+def last_report(row: LedgerRow) -> PendingReport:
     """Return the final report of an acknowledged row. Resending it has no effect."""
     assert row.answer is not None, "the row has no final answer"
-    return open_reports(replace(row, answer=None))[-1]
+    return pending_reports(replace(row, answer=None))[-1]
 
 
 def status_report(row: LedgerRow, status: str) -> Accept:
@@ -83,7 +83,7 @@ def status_report(row: LedgerRow, status: str) -> Accept:
     return replace(accept, evidence=status[:MAX_EVIDENCE])
 
 
-def command_for_answer(report: OpenReport, answer: Answer) -> Command | None:
+def command_for_answer(report: PendingReport, answer: Answer) -> Command | None:
     """Return the ledger command that records an answer, or None if the report must be repeated."""
     if isinstance(report, Accept):
         return SettleAccept()  # not retried even if denied: the final report supersedes it
@@ -96,33 +96,35 @@ def command_for_answer(report: OpenReport, answer: Answer) -> Command | None:
     return None
 
 
-def held(row: LedgerRow, incarnation: str, *, resumed: bool = False) -> Held:
+def poll_entry(row: LedgerRow, incarnation: str, *, resumed: bool = False) -> Held:
     """Return a row's poll entry: its phase, and whether this incarnation can observe the work or its result.
 
     Args:
         resumed: this incarnation has reattached to work that an earlier one launched.
     """
-    phase: Phase = "ended" if row.state is RowState.ENDED else _phase(row)
-    seen = row.state in {RowState.ENDED, RowState.FENCED} or (
+    phase: Phase = "ended" if row.state is RowState.ENDED else _launch_phase(row)
+    observable = row.state in {RowState.ENDED, RowState.FENCED} or (
         row.state is not RowState.LOST and (resumed or row.binding.incarnation == incarnation)
     )
-    return Held(run_id=row.binding.run_id, attempt=row.binding.attempt, phase=phase, observable=seen)
+    return Held(run_id=row.binding.run_id, attempt=row.binding.attempt, phase=phase, observable=observable)
 
 
-class _Subject(TypedDict):
+class _ReportIdentity(TypedDict):
     run_id: str
     attempt: int
     incarnation: str
     ledger: str
 
 
-def _subject(row: LedgerRow) -> _Subject:
+def _report_identity(row: LedgerRow) -> _ReportIdentity:
     """Return the fields that identify the attempt in every report."""
-    of = row.binding
-    return _Subject(run_id=of.run_id, attempt=of.attempt, incarnation=of.incarnation, ledger=of.ledger)
+    binding = row.binding
+    return _ReportIdentity(
+        run_id=binding.run_id, attempt=binding.attempt, incarnation=binding.incarnation, ledger=binding.ledger
+    )
 
 
-def _phase(row: LedgerRow) -> Phase:
+def _launch_phase(row: LedgerRow) -> Phase:
     """Return the furthest launch step that a row reached."""
     if row.receipt is not None:
         return "accepted"
@@ -141,7 +143,7 @@ def _accept_reports(row: LedgerRow) -> tuple[Accept, ...]:
     accepted = _pending_acceptance(row)
     if accepted is None:
         return ()
-    return (Accept(**_subject(row), execution_id=accepted.execution_id, started_ms=accepted.started_ms),)
+    return (Accept(**_report_identity(row), execution_id=accepted.execution_id, started_ms=accepted.started_ms),)
 
 
 def _finish_report(row: LedgerRow) -> Finish:
@@ -149,7 +151,7 @@ def _finish_report(row: LedgerRow) -> Finish:
     outcome = row.outcome
     assert outcome is not None, "an ended row has an outcome"
     return Finish(
-        **_subject(row),
+        **_report_identity(row),
         evidence=outcome.evidence[:MAX_EVIDENCE],
         succeeded=outcome.succeeded,
         reason=outcome.reason,
@@ -172,7 +174,7 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
         result = "success" if outcome.succeeded else f"failure ({outcome.reason})"
         evidence = f"finished after the stop request; its own result was {result}. {outcome.evidence}"
     return ConfirmStopped(
-        **_subject(row),
+        **_report_identity(row),
         evidence=evidence.strip()[:MAX_EVIDENCE],
         consumed=consumed,
         exit_code=outcome.exit_code if outcome is not None else None,
@@ -181,10 +183,10 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
     )
 
 
-def _fenced_report(row: LedgerRow) -> OpenReport:
+def _fenced_report(row: LedgerRow) -> PendingReport:
     """Return a fenced row's next message: a confirmed stop if cancelled, else a fence request or a forfeit."""
     if row.stop_noted_ms is not None:
         return _stop_report(row, consumed=False)
     if not row.permit_known:
         return FenceRequest(row.binding)
-    return Forfeit(**_subject(row), evidence=row.evidence)
+    return Forfeit(**_report_identity(row), evidence=row.evidence)

@@ -19,11 +19,11 @@ _PUBLIC_IPV6: Final = ip_network("2000::/3")
 _TUNNELS: Final = (ip_network("2002::/16"), ip_network("2001::/32"))  # 6to4 and Teredo can reach any IPv4 address
 
 
-class Forbidden(OSError):
+class AddressBlocked(OSError):
     """The address is blocked. The message names it and the setting that would allow it."""
 
 
-def connector(allowed: Sequence[Network]) -> TCPConnector:
+def filtering_connector(allowed: Sequence[Network]) -> TCPConnector:
     """Return an aiohttp connector restricted to public addresses and the allowed networks.
 
     Connections are not reused, so a response cannot be attributed to the wrong request. The session closes it.
@@ -53,7 +53,7 @@ def check_address(text: str, allowed: Sequence[Network]) -> None:
     address = _unwrap_ipv4(ip_address(text.partition("%")[0]))
     if any(address in network for network in allowed) or _is_public(address):
         return
-    raise Forbidden(f"private address {address} is blocked; add it to `networks` in worker.toml")
+    raise AddressBlocked(f"private address {address} is blocked; add it to `networks` in worker.toml")
 
 
 def _unwrap_ipv4(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:

@@ -104,7 +104,7 @@ class Work(Protocol):
         ...
 
 
-class Proof(Struct, frozen=True):
+class Liveness(Struct, frozen=True):
     """Evidence on whether lost work is still running.
 
     Attributes:
@@ -146,7 +146,7 @@ class Engine(Protocol):
         """Return the outcome, if it has become known since `observe` raised OutcomeUnknown."""
         ...
 
-    def prove(self, ref: WorkRef) -> Proof:
+    def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report whether lost work is still running, without side effects."""
         ...
 
@@ -171,10 +171,10 @@ class HostEngine(Engine, Protocol):
         """
         ...
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete_files(self, run_id: str, attempt: int) -> None:
         """Delete the files of an attempt whose run was pruned. Idempotent."""
         ...
 
-    def is_empty(self, cgroup: str) -> bool:
+    def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether the kernel confirms that an earlier incarnation's cgroup has no processes."""
         ...

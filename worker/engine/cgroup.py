@@ -24,9 +24,9 @@ def enter_own() -> str:
         OSError: the current cgroup is not delegated, or contains other processes.
     """
     unit = _current_cgroup()
-    for left in unit.glob(f"{_PREFIX}*"):
+    for stale in unit.glob(f"{_PREFIX}*"):
         with suppress(OSError):  # it still has processes
-            left.rmdir()
+            stale.rmdir()
     own = tempfile.mkdtemp(prefix=_PREFIX, dir=unit)
     Path(own, "cgroup.procs").write_text("0")
     others = Path(unit, "cgroup.procs").read_text().split()

@@ -13,7 +13,14 @@ from typing import Final, Self
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import host
-from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, SubmissionUnknown, TemporarilyRefused, WorkRef
+from fencepost.worker.engine.base import (
+    Liveness,
+    OutcomeUnknown,
+    Refused,
+    SubmissionUnknown,
+    TemporarilyRefused,
+    WorkRef,
+)
 from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.command_tree import leftover_warning
 from fencepost.worker.engine.disk_space import DiskSpace
@@ -21,7 +28,7 @@ from fencepost.worker.engine.keeper_pool import Keeper, KeeperPool
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.outcome import Outcome, Receipt, refusal
+from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, CommandTarget, SecretName, StreamName
 
@@ -99,13 +106,13 @@ class CommandEngine:
         assert isinstance(target, CommandTarget), "engines get targets of their kind"
         if target.user is not None and target.user not in self._users:
             raise Refused(f"user {target.user} is not allowed on this worker; add it to `users` in worker.toml")
-        own = {name: self._secrets.resolve(binding.namespace, value) for name, value in target.env.items()}
-        identity = environment(claim, token)
+        job_env = {name: self._secrets.resolve(binding.namespace, value) for name, value in target.env.items()}
+        identity = attempt_environment(claim, token)
         job = Job(
             run_id=binding.run_id,
             attempt=binding.attempt,
             argv=list(target.argv),
-            env={**_merge_environment(self._host_env, own, target.user), **identity},
+            env={**_merge_environment(self._host_env, job_env, target.user), **identity},
             cwd=target.cwd,
             timeout_s=target.timeout_ms / 1000 if target.timeout_ms is not None else None,
             output=str(self._output.directory(binding.run_id, binding.attempt)),
@@ -116,7 +123,7 @@ class CommandEngine:
             nofile=target.nofile,
             memory_bytes=None if target.memory_mib is None else target.memory_mib << 20,
             cpu_s=target.cpu_s,
-            secret_variables=[name for name in own.keys() - identity if isinstance(target.env[name], SecretName)],
+            secret_variables=[name for name in job_env.keys() - identity if isinstance(target.env[name], SecretName)],
         ).encoded()
         if len(job) > MAX_JOB_BYTES:
             raise Refused(f"argv and environment are too long: {len(job)} bytes, limit {MAX_JOB_BYTES}")
@@ -131,10 +138,10 @@ class CommandEngine:
             keeper = await self._keepers.assign(job)
         except OSError as fault:
             raise TemporarilyRefused(f"cannot create a supervisor process: {fault.strerror}") from fault
-        record = await keeper.next()
+        record = await keeper.next_record()
         if record is not None and record.state == "running":
             return CommandWork(keeper, record, self._limits)
-        has_begun = record is None and keeper.has_begun(*key)
+        has_begun = record is None and keeper.may_have_started(*key)
         keeper.release()
         if has_begun:
             await _kill_orphans(*key, self._limits)
@@ -150,46 +157,46 @@ class CommandEngine:
         self, run_id: str, attempt: int, stream: StreamName, offset: int, max_bytes: int, *, back: bool = False
     ) -> tuple[int, bytes]:
         """Return the start offset and data of stored output from `offset` on or, with `back`, before it."""
-        read = self._output.read_back if back else self._output.read
+        read = self._output.read_backward if back else self._output.read
         return read(run_id, attempt, stream, offset, max_bytes)
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete_files(self, run_id: str, attempt: int) -> None:
         """Delete an attempt's output and keeper record."""
-        self._output.forget(run_id, attempt)
-        self._keepers.forget(run_id, attempt)
+        self._output.delete(run_id, attempt)
+        self._keepers.delete_record(run_id, attempt)
 
     def reattach(self, ref: WorkRef) -> "CommandWork | None":
         """Adopt an earlier incarnation's command; None if it has no record or was interrupted by a reboot."""
-        record = self._keepers.earlier(ref.run_id, ref.attempt)
+        record = self._keepers.detached_record(ref.run_id, ref.attempt)
         if record is None or (record.boot != self._boot and not record.is_final):
             return None
         return CommandWork(self._keepers.adopt(record), record, self._limits)
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the outcome if the keeper has recorded one since it reported a problem."""
-        record = self._keepers.earlier(ref.run_id, ref.attempt)
+        record = self._keepers.detached_record(ref.run_id, ref.attempt)
         return _outcome_from_record(record) if record is not None and record.is_final else None
 
-    def is_empty(self, cgroup: str) -> bool:
+    def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether an earlier incarnation's cgroup provably has no processes."""
         return is_empty(cgroup)
 
-    def prove(self, ref: WorkRef) -> Proof:
+    def check_liveness(self, ref: WorkRef) -> Liveness:
         """Scan /proc for an attempt's surviving processes and describe them."""
-        record = self._keepers.earlier(ref.run_id, ref.attempt)
-        kept = record.keeper if record is not None and record.boot == self._boot else None
+        record = self._keepers.detached_record(ref.run_id, ref.attempt)
+        keeper = record.keeper if record is not None and record.boot == self._boot else None
         if ref.execution_id is None:
-            return _describe_survivors(host.find_related(ref.run_id, ref.attempt, keeper=kept, leader=None))
+            return _describe_survivors(host.find_related(ref.run_id, ref.attempt, keeper=keeper, leader=None))
         boot, pid, started = ref.execution_id.split("/")
         if boot != self._boot:
-            return Proof("the host was restarted (its boot ID changed), so the job is not running", alive=False)
-        alive = host.find_related(ref.run_id, ref.attempt, keeper=kept, leader=(int(pid), int(started)))
+            return Liveness("the host was restarted (its boot ID changed), so the job is not running", alive=False)
+        alive = host.find_related(ref.run_id, ref.attempt, keeper=keeper, leader=(int(pid), int(started)))
         prefix = f"it was process {pid}; "
-        if host.process(int(pid)) is not None:
+        if host.read_process(int(pid)) is not None:
             return _describe_survivors(alive, prefix=prefix)
-        sure = host.find_related(ref.run_id, ref.attempt, keeper=kept, leader=None)
-        known = {each.key for each in sure}
-        return _describe_survivors(sure, [each for each in alive if each.key not in known], prefix)
+        certain = host.find_related(ref.run_id, ref.attempt, keeper=keeper, leader=None)
+        known = {each.key for each in certain}
+        return _describe_survivors(certain, [each for each in alive if each.key not in known], prefix)
 
 
 class CommandWork:
@@ -222,7 +229,7 @@ class CommandWork:
 
         If the keeper dies, the job's processes are killed first.
         """
-        record = await self._keeper.next()
+        record = await self._keeper.next_record()
         if record is None:
             await _kill_orphans(self._record.run_id, self._record.attempt, self._limits)
             raise OutcomeUnknown(
@@ -245,21 +252,21 @@ async def _kill_orphans(run_id: str, attempt: int, limits: Limits) -> None:
     Sends SIGTERM, then SIGKILL after the grace period, and gives up silently after `limits.kill_s` more.
     """
     loop = asyncio.get_running_loop()
-    late_s = loop.time() + limits.stop_grace_s
+    kill_at_s = loop.time() + limits.stop_grace_s
     alive = host.find_by_environment(run_id, attempt)
     for each in alive:
-        host.send(each.key, SIGTERM)
-    while alive and loop.time() < late_s + limits.kill_s:
+        host.send_signal(each.key, SIGTERM)
+    while alive and loop.time() < kill_at_s + limits.kill_s:
         await asyncio.sleep(_SCAN_INTERVAL_S)
         alive = host.find_by_environment(run_id, attempt)
-        for each in alive if loop.time() >= late_s else ():
-            host.send(each.key, SIGKILL)
+        for each in alive if loop.time() >= kill_at_s else ():
+            host.send_signal(each.key, SIGKILL)
 
 
 def _outcome_from_record(record: Record) -> Outcome:
     """Convert a keeper's final record, possibly a refusal. Only exiting with 0 before any stop or timeout succeeds."""
     if record.state == "refused":
-        return refusal(record.why, record.started_ms, job_at_fault=not record.not_now)
+        return refused_outcome(record.why, record.started_ms, job_at_fault=not record.not_now)
     succeeded = (record.cause, record.exit_code) == ("exited", 0)
     return Outcome(
         succeeded=succeeded,
@@ -286,14 +293,14 @@ def _default_environment(host_env: Mapping[str, str]) -> dict[str, str]:
     return defaults | inherited
 
 
-def _merge_environment(defaults: Mapping[str, str], own: Mapping[str, str], user: str | None) -> dict[str, str]:
+def _merge_environment(defaults: Mapping[str, str], job_env: Mapping[str, str], user: str | None) -> dict[str, str]:
     """Return the schedule's variables plus the defaults that do not contradict them."""
     dropped = set(_IDENTITY if user is not None else ())  # the keeper looks up the other user's
-    if "LANG" in own:
+    if "LANG" in job_env:
         dropped.update(filter(_overrides_lang, defaults))
-    elif any(name.startswith("LC_") for name in own):
+    elif any(name.startswith("LC_") for name in job_env):
         dropped.add("LC_ALL")
-    return {**{name: value for name, value in defaults.items() if name not in dropped}, **own}
+    return {**{name: value for name, value in defaults.items() if name not in dropped}, **job_env}
 
 
 def _overrides_lang(name: str) -> bool:
@@ -301,7 +308,7 @@ def _overrides_lang(name: str) -> bool:
     return name == "LANGUAGE" or name.startswith("LC_")
 
 
-def environment(claim: Claim, token: int) -> dict[str, str]:
+def attempt_environment(claim: Claim, token: int) -> dict[str, str]:
     """Return the FENCEPOST_* variables that identify the attempt. A schedule cannot override them."""
     binding = claim.binding
     return {
@@ -316,13 +323,15 @@ def environment(claim: Claim, token: int) -> dict[str, str]:
     }
 
 
-def _describe_survivors(alive: Sequence[host.Process], perhaps: Sequence[host.Process] = (), prefix: str = "") -> Proof:
-    """Describe the surviving processes. Those in `perhaps` may be unrelated, but count as alive."""
-    if not alive and not perhaps:
+def _describe_survivors(
+    alive: Sequence[host.Process], uncertain: Sequence[host.Process] = (), prefix: str = ""
+) -> Liveness:
+    """Describe the surviving processes. Those in `uncertain` may be unrelated, but count as alive."""
+    if not alive and not uncertain:
         gone = "no process of the job was found by parent, session, group or environment; its result is unknown"
-        return Proof(prefix + gone, alive=False)
+        return Liveness(prefix + gone, alive=False)
     parts = [f"process(es) {host.format_pids(alive)}"] if alive else []
-    if perhaps:
-        who = host.format_pids(perhaps)
-        parts.append(f"possibly {who}, matched only by a session or group ID that may have been reused")
-    return Proof(f"{prefix}alive now: {'; '.join(parts)}", alive=True)
+    if uncertain:
+        pids = host.format_pids(uncertain)
+        parts.append(f"possibly {pids}, matched only by a session or group ID that may have been reused")
+    return Liveness(f"{prefix}alive now: {'; '.join(parts)}", alive=True)

@@ -45,7 +45,7 @@ class CommandTree:
         """
         self._record = record
         self._streams = streams
-        self._open = {stream.source: stream for stream in streams}
+        self._open_streams = {stream.source: stream for stream in streams}
         self._limits = limits
         self._job = job
         self._timeout_mono_s = _NEVER if job.timeout_s is None else time.monotonic() + job.timeout_s
@@ -53,27 +53,27 @@ class CommandTree:
         self._stop_mono_s = self._stop_ticks = _NEVER  # when termination began
         self._emptied_mono_s = _NEVER
         self._next_scan_mono_s = 0.0
-        self._pause_s = _MIN_SCAN_S
+        self._scan_delay_s = _MIN_SCAN_S
         self._signalled: set[host.Key] = set()
 
     def drain(self, source: int) -> bool:
         """Store the output available on one pipe; at EOF, stop tracking the pipe and return False."""
-        if self._open[source].drain():
+        if self._open_streams[source].drain():
             return True
-        del self._open[source]
+        del self._open_streams[source]
         return False
 
-    def supervise(self, *, stop_asked: bool) -> float | None:
+    def supervise(self, *, stop_requested: bool) -> float | None:
         """Reap and signal processes; return the seconds until the next call, or None once the record is final."""
         empty = self._reap()  # first, so that an exit takes precedence over a later stop
         now_s = time.monotonic()
         if self._record.cause is None:
-            self._record_cause(now_s, stop_asked=stop_asked)
+            self._record_cause(now_s, stop_requested=stop_requested)
         if not empty:
             return self._terminate(now_s) if self._record.cause is not None else self._timeout_mono_s - now_s
         self._emptied_mono_s = min(self._emptied_mono_s, now_s)
-        if self._open:
-            return self._wait_for_output(now_s)
+        if self._open_streams:
+            return self._check_output_timeout(now_s)
         self._finish()
         return None
 
@@ -104,11 +104,11 @@ class CommandTree:
                 self._record.exit_code = os.waitstatus_to_exitcode(status)
                 self._record.ended_ms = time.time_ns() // 1_000_000
 
-    def _record_cause(self, now_s: float, *, stop_asked: bool) -> None:
+    def _record_cause(self, now_s: float, *, stop_requested: bool) -> None:
         """Record why the tree must terminate, if it must: exit, stop request or timeout, in that order."""
         if self._record.exit_code is not None:
             self._record.cause = "exited"
-        elif stop_asked:
+        elif stop_requested:
             self._record.cause = "stopped"
         elif now_s >= self._timeout_mono_s:
             self._record.cause = "timed_out"
@@ -125,48 +125,48 @@ class CommandTree:
         """
         if now_s < self._next_scan_mono_s:
             return self._next_scan_mono_s - now_s
-        by_itself, limits = self._record.cause == "exited", self._limits
-        late_s = now_s - self._stop_mono_s - (limits.leftover_grace_s if by_itself else limits.stop_grace_s)
+        has_exited, limits = self._record.cause == "exited", self._limits
+        past_grace_s = now_s - self._stop_mono_s - (limits.leftover_grace_s if has_exited else limits.stop_grace_s)
         alive = host.descendants(self._record.keeper)
-        fresh = [each for each in alive if each.key not in self._signalled]
-        if late_s >= 0:
+        unsignalled = [each for each in alive if each.key not in self._signalled]
+        if past_grace_s >= 0:
             for each in alive:
                 # The tree has its own sessions, so its groups contain no unrelated process.
                 host.kill_with_group(each.key)
         else:
             if self._signalled:  # the first scan precedes any cleanup; later ones signal only what it missed
-                fresh = [each for each in fresh if each.started_ticks < self._stop_ticks]
-            fresh = [each for each in fresh if host.send(each.key, signal.SIGTERM)]
-        self._signalled.update(each.key for each in fresh)
-        if by_itself:
+                unsignalled = [each for each in unsignalled if each.started_ticks < self._stop_ticks]
+            unsignalled = [each for each in unsignalled if host.send_signal(each.key, signal.SIGTERM)]
+        self._signalled.update(each.key for each in unsignalled)
+        if has_exited:
             self._record.ended = len(self._signalled)
-        if late_s >= limits.kill_s and not self._record.trouble:
+        if past_grace_s >= limits.kill_s and not self._record.trouble:
             self._report_unconfirmed(
                 f"still running {limits.kill_s:.0f} s after SIGKILL; alive: process(es) {host.format_pids(alive)}",
                 alive=True,
             )
-        self._pause_s = self._next_scan_delay_s(late_s, grows=bool(fresh))
-        self._next_scan_mono_s = now_s + self._pause_s
-        return self._pause_s
+        self._scan_delay_s = self._next_scan_delay_s(past_grace_s, grows=bool(unsignalled))
+        self._next_scan_mono_s = now_s + self._scan_delay_s
+        return self._scan_delay_s
 
-    def _next_scan_delay_s(self, late_s: float, *, grows: bool) -> float:
-        """Return a doubling delay, reset if the tree grows past the kill deadline; `late_s` is negative before it."""
+    def _next_scan_delay_s(self, past_grace_s: float, *, grows: bool) -> float:
+        """Return a doubling delay, reset if the tree grows past the kill deadline; `past_grace_s` is negative before it."""
         if self._record.trouble:
             return _STUCK_SCAN_S
-        if late_s >= 0:  # rescan quickly, before new processes can fork again
-            return _MIN_SCAN_S if grows else min(max(2 * self._pause_s, _MIN_SCAN_S), _MAX_SCAN_S)
-        return min(2 * self._pause_s, _MAX_SCAN_S, -late_s)
+        if past_grace_s >= 0:  # rescan quickly, before new processes can fork again
+            return _MIN_SCAN_S if grows else min(max(2 * self._scan_delay_s, _MIN_SCAN_S), _MAX_SCAN_S)
+        return min(2 * self._scan_delay_s, _MAX_SCAN_S, -past_grace_s)
 
-    def _wait_for_output(self, now_s: float) -> float:
+    def _check_output_timeout(self, now_s: float) -> float:
         """Return how long to wait for EOF; report a problem if a process outside the tree keeps the pipes open."""
         left_s = self._emptied_mono_s + self._limits.drain_s - now_s
         if left_s > 0:
             return left_s
         if not self._record.trouble:
-            pids = host.pipe_holders(os.fstat(source).st_ino for source in self._open)
-            who = f"process(es) {host.format_pids(pids)}" if pids else "not visible to the worker's user"
+            pids = host.pipe_holders(os.fstat(source).st_ino for source in self._open_streams)
+            holders = f"process(es) {host.format_pids(pids)}" if pids else "not visible to the worker's user"
             self._report_unconfirmed(
-                f"the job's processes exited, but another process still holds its output open: {who}"
+                f"the job's processes exited, but another process still holds its output open: {holders}"
             )
         return _NEVER
 

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import Engine, HostEngine, Proof, Work, WorkRef
+from fencepost.worker.engine.base import Engine, HostEngine, Liveness, Work, WorkRef
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
 
@@ -47,10 +47,10 @@ class Engines:
         engine = self._engines.get(ref.kind)
         return None if engine is None else engine.late_outcome(ref)
 
-    def prove(self, ref: WorkRef) -> Proof:
+    def check_liveness(self, ref: WorkRef) -> Liveness:
         """Ask the work's engine whether it is still running. A kind without an engine yields no proof."""
         engine = self._engines.get(ref.kind)
-        return Proof(_UNSUPPORTED_KIND, alive=False) if engine is None else engine.prove(ref)
+        return Liveness(_UNSUPPORTED_KIND, alive=False) if engine is None else engine.check_liveness(ref)
 
     def has_disk_space(self) -> bool:
         return self._host.has_disk_space()
@@ -61,10 +61,10 @@ class Engines:
         """Return the start offset and data of stored output from `offset` on or, with `back`, before it."""
         return self._host.read_output(run_id, attempt, stream, offset, max_bytes, back=back)
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete_files(self, run_id: str, attempt: int) -> None:
         """Delete the stored output and keeper record of a pruned attempt."""
-        self._host.forget(run_id, attempt)
+        self._host.delete_files(run_id, attempt)
 
-    def is_empty(self, cgroup: str) -> bool:
+    def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether an earlier incarnation's cgroup provably has no processes."""
-        return self._host.is_empty(cgroup)
+        return self._host.is_cgroup_empty(cgroup)

@@ -48,7 +48,7 @@ def _unblock_signals() -> None:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
-def _in_child() -> None:
+def _reset_after_fork() -> None:
     """After a fork, drop the worker's tracker, signal handlers and registered resources."""
     CURRENT_TRACKER.set(None)  # another thread may have held the tracker's lock
     if getattr(_forking, "mask", None) is not None:
@@ -63,4 +63,4 @@ def _in_child() -> None:
     _unblock_signals()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_unblock_signals, after_in_child=_in_child)
+os.register_at_fork(before=_before_fork, after_in_parent=_unblock_signals, after_in_child=_reset_after_fork)

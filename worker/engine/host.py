@@ -63,15 +63,15 @@ def machine() -> str | None:
     try:
         if os.readlink("/proc/self/ns/pid") != _HOST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
             return None
-        cards = sorted(card for card in Path("/sys/class/net").iterdir() if (card / "device").exists())
-        addresses = [(card / "address").read_text().strip() for card in cards]
+        interfaces = sorted(card for card in Path("/sys/class/net").iterdir() if (card / "device").exists())
+        addresses = [(card / "address").read_text().strip() for card in interfaces]
         name = Path("/etc/machine-id").read_text().strip()
     except OSError:
         return None
     return " ".join((name, *addresses)) if name and addresses else None
 
 
-def process(pid: int) -> Process | None:
+def read_process(pid: int) -> Process | None:
     """Read /proc/PID/stat; return None if the process does not exist or cannot be read.
 
     The command name may contain any character, so fields are counted from the last parenthesis.
@@ -100,8 +100,8 @@ def key_of(pid: int) -> Key:
 
 def is_alive(key: Key) -> bool:
     """Return whether the process with this PID and start time is running."""
-    now = process(key[0])
-    return now is not None and now.alive and now.key == key
+    current = read_process(key[0])
+    return current is not None and current.alive and current.key == key
 
 
 def now_ticks() -> int:
@@ -138,8 +138,10 @@ def find_related(run_id: str, attempt: int, *, keeper: Key | None, leader: Key |
     table = _process_table()
     if leader is not None and leader[0] in table and table[leader[0]].key != leader:
         leader = None
-    kept = keeper is not None and keeper[0] in table and table[keeper[0]].key == keeper
-    found = {each.pid: each for each in (_descendants_in(table, keeper[0]) if kept and keeper is not None else ())}
+    keeper_exists = keeper is not None and keeper[0] in table and table[keeper[0]].key == keeper
+    found = {
+        each.pid: each for each in (_descendants_in(table, keeper[0]) if keeper_exists and keeper is not None else ())
+    }
     for each in table.values():
         linked = leader is not None and leader[0] in {each.session, each.group} and each.started_ticks >= leader[1]
         if each.alive and (linked or _has_attempt_variables(each.pid, run_id, attempt)):
@@ -168,7 +170,7 @@ def has_pidfd() -> bool:
     return True
 
 
-def send(target: Key, number: int) -> bool:
+def send_signal(target: Key, signum: int) -> bool:
     """Signal exactly this process; nothing happens if it has exited, even if its PID was reused.
 
     Without pidfds this falls back to kill(2) directly after checking the start time. That can hit another process
@@ -179,23 +181,23 @@ def send(target: Key, number: int) -> bool:
     """
     try:
         try:
-            _send_by_pidfd(target, number)
+            _send_by_pidfd(target, signum)
         except OSError as fault:
             if fault.errno in _EXHAUSTED:
                 raise
             if key_of(target[0]) == target:
-                os.kill(target[0], number)
+                os.kill(target[0], signum)
     except OSError as fault:
         return fault.errno not in _EXHAUSTED  # otherwise it has exited, or is not ours to signal
     return True
 
 
-def _send_by_pidfd(target: Key, number: int) -> None:
+def _send_by_pidfd(target: Key, signum: int) -> None:
     """Signal the process through a pidfd, unless its PID has been reused."""
     handle = linux.pidfd_open(target[0])
     try:
         if key_of(target[0]) == target:  # read after opening: if it matches, the descriptor is that process's
-            linux.pidfd_send_signal(handle, number)
+            linux.pidfd_send_signal(handle, signum)
     finally:
         os.close(handle)
 
@@ -206,12 +208,12 @@ def kill_with_group(target: Key) -> None:
     The group is signalled only while the process is confirmed stopped, which guarantees that the group ID is not
     reused.
     """
-    send(target, signal.SIGSTOP)
-    now = process(target[0])
-    if now is not None and now.key == target and now.state == _STOPPED and now.group != os.getpgrp():
+    send_signal(target, signal.SIGSTOP)
+    current = read_process(target[0])
+    if current is not None and current.key == target and current.state == _STOPPED and current.group != os.getpgrp():
         with suppress(OSError):  # not permitted; the process itself is tried below
-            os.killpg(now.group, signal.SIGKILL)
-    send(target, signal.SIGKILL)
+            os.killpg(current.group, signal.SIGKILL)
+    send_signal(target, signal.SIGKILL)
 
 
 def _descendants_in(table: Mapping[int, Process], root: int) -> list[Process]:
@@ -220,12 +222,12 @@ def _descendants_in(table: Mapping[int, Process], root: int) -> list[Process]:
     for each in table.values():
         children[each.parent].append(each)
     found: dict[int, Process] = {}
-    ahead = [root]
-    while ahead:
-        for each in children[ahead.pop()]:
+    stack = [root]
+    while stack:
+        for each in children[stack.pop()]:
             if each.pid not in found:
                 found[each.pid] = each
-                ahead.append(each.pid)
+                stack.append(each.pid)
     return [found[pid] for pid in sorted(found) if found[pid].alive]
 
 
@@ -239,7 +241,7 @@ def _pids() -> list[int]:
 
 def _process_table() -> dict[int, Process]:
     """Return all processes by PID, including zombies, which still link to their descendants."""
-    return {pid: found for pid in _pids() if (found := process(pid)) is not None}
+    return {pid: found for pid in _pids() if (found := read_process(pid)) is not None}
 
 
 def initial_environment(pid: int) -> list[bytes]:

@@ -42,21 +42,21 @@ def install() -> None:
     forks.reset_signals_in_children(
         lambda: CURRENT_TRACKER.get() is not None or hasattr(threading.current_thread(), _MARK)
     )
-    _wrap(ThreadPoolExecutor, "submit", _submit_to_thread)
-    _wrap(ProcessPoolExecutor, "submit", _submit_to_process)
-    _wrap(threading.Thread, "start", _start_thread)
-    _wrap(subprocess.Popen, "__init__", _start_process)
-    _wrap(BaseProcess, "start", _start_process)
-    _wrap(subprocess.Popen, "send_signal", _signal_process)
-    _wrap(BaseProcess, "terminate", _signal_process)
-    _wrap(BaseProcess, "kill", _signal_process)
-    _wrap(ApplyResult, "__init__", _submit_to_pool)
-    _wrap(IMapIterator, "__init__", _submit_to_pool)
-    _wrap(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
+    _patch_with_tracking(ThreadPoolExecutor, "submit", _submit_to_thread)
+    _patch_with_tracking(ProcessPoolExecutor, "submit", _submit_to_process)
+    _patch_with_tracking(threading.Thread, "start", _start_thread)
+    _patch_with_tracking(subprocess.Popen, "__init__", _start_process)
+    _patch_with_tracking(BaseProcess, "start", _start_process)
+    _patch_with_tracking(subprocess.Popen, "send_signal", _signal_process)
+    _patch_with_tracking(BaseProcess, "terminate", _signal_process)
+    _patch_with_tracking(BaseProcess, "kill", _signal_process)
+    _patch_with_tracking(ApplyResult, "__init__", _submit_to_pool)
+    _patch_with_tracking(IMapIterator, "__init__", _submit_to_pool)
+    _patch_with_tracking(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
     with suppress(ImportError):  # imported now, because a task may import anyio only when it runs
         backend = import_module("anyio._backends._asyncio")
         owner = getattr(backend, "AsyncIOBackend", backend)  # anyio 3 has module-level functions
-        _wrap(owner, "run_sync_in_worker_thread", _run_in_anyio_thread)
+        _patch_with_tracking(owner, "run_sync_in_worker_thread", _run_in_anyio_thread)
 
 
 def install_task_factory(loop: asyncio.AbstractEventLoop) -> None:
@@ -66,7 +66,7 @@ def install_task_factory(loop: asyncio.AbstractEventLoop) -> None:
         loop.set_task_factory(partial(_create_task, previous))
 
 
-def _wrap(owner: object, name: str, tracked: Original) -> None:
+def _patch_with_tracking(owner: object, name: str, tracked: Original) -> None:
     """Patch `owner.name` to call `tracked(tracker, original, ...)` while an attempt is active."""
     original = getattr(owner, name)
 
@@ -81,7 +81,7 @@ def _wrap(owner: object, name: str, tracked: Original) -> None:
     setattr(owner, name, staticmethod(wrapper) if inspect.ismethod(original) else wrapper)
 
 
-def _run_with(tracker: Tracker, function: Original, /, *args: Any, **kwargs: Any) -> Any:
+def _run_with_tracker(tracker: Tracker, function: Original, /, *args: Any, **kwargs: Any) -> Any:
     """Call a function in this thread with `tracker` as the current one, so that work it starts is tracked too."""
     token = CURRENT_TRACKER.set(tracker)
     try:
@@ -93,7 +93,7 @@ def _run_with(tracker: Tracker, function: Original, /, *args: Any, **kwargs: Any
 def _submit_to_thread(tracker: Tracker, submit: Original, pool: Any, job: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Submit a thread pool job and track its future; the job inherits the tracker if it shares memory."""
     shares_memory = not any(each.__name__ == "InterpreterPoolExecutor" for each in type(pool).__mro__)
-    future = submit(pool, partial(_run_with, tracker, job) if shares_memory else job, *args, **kwargs)
+    future = submit(pool, partial(_run_with_tracker, tracker, job) if shares_memory else job, *args, **kwargs)
     tracker.add_future(future, "thread pool job")
     return future
 
@@ -157,7 +157,7 @@ def _start_thread(tracker: Tracker, start: Original, thread: Any) -> None:
     def run_tracked() -> None:
         """Remove this override from the thread, then call its original `run` under the tracker."""
         vars(thread).pop("run", None)  # break the reference cycle
-        _run_with(tracker, run)
+        _run_with_tracker(tracker, run)
 
     thread.run = run_tracked
     start(thread)
@@ -193,7 +193,7 @@ def _create_task(previous: Original | None, loop: asyncio.AbstractEventLoop, cor
     tracker = CURRENT_TRACKER.get()
     if tracker is None or not asyncio.iscoroutine(coro):
         return asyncio.Task(coro, loop=loop, **options) if previous is None else previous(loop, coro, **options)
-    guarded: Any = _contain_exit(coro)
+    guarded: Any = _await_converting_exit(coro)
     guarded.__qualname__ = name = getattr(coro, "__qualname__", "coroutine")
     task = asyncio.Task(guarded, loop=loop, **options) if previous is None else previous(loop, guarded, **options)
     task.add_done_callback(lambda _: coro.close())  # never awaited if the task is cancelled before its first step
@@ -201,7 +201,7 @@ def _create_task(previous: Original | None, loop: asyncio.AbstractEventLoop, cor
     return task
 
 
-async def _contain_exit(coro: Any) -> Any:
+async def _await_converting_exit(coro: Any) -> Any:
     """Await a coroutine, converting SystemExit and KeyboardInterrupt to ChildTaskExit."""
     try:
         return await coro

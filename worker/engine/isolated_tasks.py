@@ -14,11 +14,11 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import Proof, Refused, TemporarilyRefused, WorkRef
+from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.command import CommandEngine, CommandWork
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.signature import BadArguments, Signature
-from fencepost.worker.engine.task_process import REQUEST, RESULT, Request, resolve
+from fencepost.worker.engine.task_process import REQUEST, RESULT, Request, import_object
 from fencepost.worker.errors import Unfit
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.ports import Clock
@@ -46,7 +46,7 @@ def isolated_names(tasks: Mapping[str, Signature]) -> frozenset[str]:
 def check_importable(tasks: Mapping[str, Signature]) -> None:
     """Raise Unfit if a new process could not import an isolated task, a hook or a setup function."""
     for name in sorted(isolated_names(tasks)):
-        _imports_of(name)
+        _required_imports(name)
 
 
 class IsolatedTaskEngine:
@@ -99,15 +99,15 @@ class IsolatedTaskEngine:
         outcome = self._commands.late_outcome(ref)
         return None if outcome is None else task_outcome(outcome, self._output.directory(ref.run_id, ref.attempt))
 
-    def prove(self, ref: WorkRef) -> Proof:
+    def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report which processes of the attempt are alive (see `base.Engine`)."""
-        return self._commands.prove(ref)
+        return self._commands.check_liveness(ref)
 
     def _write_request(self, target: TaskTarget, folder: Path) -> None:
         """Validate the arguments and create the task's request file, keeping an existing one. Raises Refused."""
         try:
             self._tasks[target.task].arguments(target.args)
-            module, setups, hooks = _imports_of(target.task)
+            module, setups, hooks = _required_imports(target.task)
         except BadArguments as fault:
             raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault
         except Unfit as fault:
@@ -178,22 +178,22 @@ def task_outcome(process: Outcome, folder: Path) -> Outcome:
     )
 
 
-def _imports_of(task: str) -> tuple[str, list[str], list[str]]:
+def _required_imports(task: str) -> tuple[str, list[str], list[str]]:
     """Return a task's module, and references to the setup functions and hooks. Raises Unfit."""
     module = isolated_modules()[task]
     if module in _SCRIPTS:
         raise Unfit(
             f'task {task} has isolation="process": define it at the top level of a module, not in the main script'
         )
-    setups = [_reference(task, each) for each in registered_setups()]
-    return module, setups, [_reference(task, each) for each in registered_hooks()]
+    setups = [_import_reference(task, each) for each in registered_setups()]
+    return module, setups, [_import_reference(task, each) for each in registered_hooks()]
 
 
-def _reference(task: str, function: Function) -> str:
+def _import_reference(task: str, function: Function) -> str:
     """Return the `module:name` by which a new process can import a hook. Raises Unfit if it cannot."""
     with suppress(AttributeError, ImportError):
         reference = f"{function.__module__}:{function.__qualname__}"
-        if function.__module__ not in _SCRIPTS and resolve(reference) == function:
+        if function.__module__ not in _SCRIPTS and import_object(reference) == function:
             return reference
     raise Unfit(
         f'task {task} has isolation="process", but its process cannot import the hook {function!r}:'

@@ -25,7 +25,7 @@ from typing import Final
 
 from fencepost.worker.engine import host
 from fencepost.worker.engine.command_tree import CommandTree
-from fencepost.worker.engine.deadline import Deadline
+from fencepost.worker.engine.deadline import KillTimer
 from fencepost.worker.engine.masking import mask_text
 from fencepost.worker.engine.output import Stream
 from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_MESSAGE_CHARS, STOP, Job, Limits, Record
@@ -87,14 +87,14 @@ class Keeper:
         self._subreaper = libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
         self._socket, self._file, self._limits, self._reset_signals = sock, file, limits, reset_signals
         self._boot, self._key = host.boot_id(), host.key_of(os.getpid())
-        self._begin_by = Deadline()
+        self._start_timer = KillTimer()
         self._stop_requested = False
-        self._woken, wakes = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
-        signal.set_wakeup_fd(wakes, warn_on_full_buffer=False)
+        self._wakeup_fd, wakeup_write_fd = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        signal.set_wakeup_fd(wakeup_write_fd, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)  # only wakes the poll
         signal.signal(STOP, lambda *_: setattr(self, "_stop_requested", True))
         self._events = select.poll()
-        self._events.register(self._woken, select.POLLIN)
+        self._events.register(self._wakeup_fd, select.POLLIN)
 
     def serve(self) -> None:
         """Run jobs one at a time until the worker closes the socket."""
@@ -112,12 +112,12 @@ class Keeper:
         try:
             os.pwrite(self._file, record.encoded(), 0)
             self._check_may_start(job)
-            self._begin_by.set(job.begin_by_s)  # a keeper that stalls here must not start the job late
+            self._start_timer.set(job.begin_by_s)  # a keeper that stalls here must not start the job late
             streams += [Stream(f"{job.output}/out", job.secrets), Stream(f"{job.output}/err", job.secrets)]
             pid = spawn(job, streams[0].write_end, streams[1].write_end, self._reset_signals)
-            self._begin_by.clear()
+            self._start_timer.clear()
         except (NotStarted, OSError) as fault:
-            self._begin_by.clear()
+            self._start_timer.clear()
             refusal = NotStarted.from_os_error(fault) if isinstance(fault, OSError) else fault
             hint = "" if refusal.not_now else script_hint(job)
             why = "; ".join(mask_text(part, job.secrets) for part in (str(refusal), hint) if part)
@@ -134,8 +134,8 @@ class Keeper:
             self._events.register(stream.source, select.POLLIN)
         publish = partial(self._publish, record)
         tree = CommandTree(record, streams, limits=self._limits, job=job, publish=publish)
-        while (pause_s := tree.supervise(stop_asked=self._stop_requested)) is not None:
-            self._wait(tree, pause_s)
+        while (timeout_s := tree.supervise(stop_requested=self._stop_requested)) is not None:
+            self._wait_and_drain_output(tree, timeout_s)
         self._publish(record)
 
     def _check_may_start(self, job: Job) -> None:
@@ -161,10 +161,10 @@ class Keeper:
         with suppress(OSError):
             self._socket.send(line, socket.MSG_NOSIGNAL)
 
-    def _wait(self, tree: CommandTree, pause_s: float) -> None:
+    def _wait_and_drain_output(self, tree: CommandTree, timeout_s: float) -> None:
         """Wait for output, a signal or the timeout, and store any output."""
-        for handle, _ in self._events.poll(None if pause_s == float("inf") else max(0.0, pause_s) * 1000):
-            if handle == self._woken:
+        for handle, _ in self._events.poll(None if timeout_s == float("inf") else max(0.0, timeout_s) * 1000):
+            if handle == self._wakeup_fd:
                 os.read(handle, 512)
             elif not tree.drain(handle):
                 self._events.unregister(handle)

@@ -35,7 +35,7 @@ _POLL_S: Final = 0.2  # poll interval for the record of an earlier incarnation's
 class Keeper(Protocol):
     """The keeper of one attempt."""
 
-    async def next(self) -> Record | None:
+    async def next_record(self) -> Record | None:
         """Wait for the keeper's next record; return None if the keeper died."""
         ...
 
@@ -55,28 +55,28 @@ class OwnKeeper:
         """Start reading a keeper's records from `sock`. `path` is its record file; `release` calls `on_release`."""
         self.path = path
         self.is_reusable = True
-        self.trouble: Record | None = None
+        self.unconfirmed_record: Record | None = None
         self._socket = sock
         self._on_release = on_release
         self._records = asyncio.Queue[Record | None]()
         self._key: host.Key | None = None
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(sock, self._read)
+        self._loop.add_reader(sock, self._receive_record)
 
     def assign(self, job: bytes) -> None:
         """Send an encoded job to the keeper. Raises OSError if it was not delivered."""
         self._socket.send(job)
 
-    def has_begun(self, run_id: str, attempt: int) -> bool:
+    def may_have_started(self, run_id: str, attempt: int) -> bool:
         """Return whether the record file names this attempt, in which case the command may have started."""
         record = read_record(self.path)
         return record is not None and (record.run_id, record.attempt) == (run_id, attempt)
 
-    async def next(self) -> Record | None:
+    async def next_record(self) -> Record | None:
         """Wait for the next record, or None if the keeper is gone; that or a reported problem prevents its reuse."""
         record = await self._records.get()
         if record is None or record.trouble:
-            self.is_reusable, self.trouble = False, record
+            self.is_reusable, self.unconfirmed_record = False, record
         elif record.command is not None:
             self._key = record.keeper
         return record
@@ -85,7 +85,7 @@ class OwnKeeper:
         """Signal the keeper to stop its command and prevent its reuse; return False if this must be retried."""
         assert self._key is not None, "it has started a command"
         self.is_reusable = False  # the signal may come late, and must not hit another command
-        return host.send(self._key, STOP)
+        return host.send_signal(self._key, STOP)
 
     def release(self) -> None:
         """Return the keeper to the pool."""
@@ -97,7 +97,7 @@ class OwnKeeper:
             self._loop.remove_reader(self._socket)
             self._socket.close()
 
-    def _read(self) -> None:
+    def _receive_record(self) -> None:
         """Queue the next record from the socket. At EOF, close the socket, prevent reuse and queue None."""
         try:
             raw = self._socket.recv(RECORD_BYTES)
@@ -118,7 +118,7 @@ class InheritedKeeper:
         self.record = record
         self._path = path
 
-    async def next(self) -> Record | None:
+    async def next_record(self) -> Record | None:
         """Poll until the record is final or reports a problem; return None if the keeper died first."""
         while True:
             is_alive = host.is_alive(self.record.keeper)  # checked first: a dead keeper's record cannot change
@@ -132,7 +132,7 @@ class InheritedKeeper:
 
     def stop(self) -> bool:
         """Signal the keeper to stop its command, without waiting; return False if this must be retried."""
-        return host.send(self.record.keeper, STOP)
+        return host.send_signal(self.record.keeper, STOP)
 
     def release(self) -> None:
         """Delete the record, unless termination is still unconfirmed."""
@@ -153,9 +153,9 @@ class KeeperPool:
         self._limits = limits
         self._own = set[OwnKeeper]()
         self._idle: list[OwnKeeper] = []
-        self._spare = 0
+        self._unused_since_sweep = 0
         self._sweep: asyncio.TimerHandle | None = None
-        self._earlier = dict[tuple[str, int], tuple[Path, Record]]()
+        self._detached = dict[tuple[str, int], tuple[Path, Record]]()
         self._unclaimed = set[Path]()
         self._fork_server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 
@@ -172,8 +172,8 @@ class KeeperPool:
                 self._unclaimed.discard(path)
             # One keeper may have refused the attempt for lack of resources before another started it.
             key = (record.run_id, record.attempt)
-            if key not in self._earlier or record.state != "refused":
-                self._earlier[key] = (path, record)
+            if key not in self._detached or record.state != "refused":
+                self._detached[key] = (path, record)
         self._fork_server = self._start_fork_server()
         return self
 
@@ -185,20 +185,20 @@ class KeeperPool:
             keeper.close()
         self._stop_fork_server()
 
-    def earlier(self, run_id: str, attempt: int) -> Record | None:
+    def detached_record(self, run_id: str, attempt: int) -> Record | None:
         """Return an attempt's current record if its keeper is inherited or detached from the pool; otherwise None."""
-        path, record = self._earlier.get((run_id, attempt), (None, None))
+        path, record = self._detached.get((run_id, attempt), (None, None))
         return record if path is None else read_record(path) or record
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete_record(self, run_id: str, attempt: int) -> None:
         """Delete an attempt's leftover record, if any."""
-        path, _ = self._earlier.pop((run_id, attempt), (None, None))
+        path, _ = self._detached.pop((run_id, attempt), (None, None))
         if path is not None:
             path.unlink(missing_ok=True)
 
     def adopt(self, record: Record) -> InheritedKeeper:
         """Claim a record and return its keeper. Call before the first `assign`, which deletes unclaimed records."""
-        path, _ = self._earlier[record.run_id, record.attempt]
+        path, _ = self._detached[record.run_id, record.attempt]
         self._unclaimed.discard(path)
         return InheritedKeeper(path, record)
 
@@ -214,7 +214,7 @@ class KeeperPool:
             self._unclaimed.pop().unlink(missing_ok=True)
         while self._idle:
             keeper = self._idle.pop()
-            self._spare = min(self._spare, len(self._idle))
+            self._unused_since_sweep = min(self._unused_since_sweep, len(self._idle))
             with suppress(BrokenPipeError, ConnectionResetError):  # it died while idle
                 if keeper.is_reusable:
                     keeper.assign(job)
@@ -224,10 +224,13 @@ class KeeperPool:
         keeper.assign(job)
         return keeper
 
-    def take_back(self, keeper: OwnKeeper) -> None:
+    def recycle(self, keeper: OwnKeeper) -> None:
         """Make a released keeper idle and schedule the idle sweep; detach or discard it if it cannot be reused."""
-        if keeper.trouble is not None:  # it keeps running, and may still confirm termination
-            self._earlier[keeper.trouble.run_id, keeper.trouble.attempt] = (keeper.path, keeper.trouble)
+        if keeper.unconfirmed_record is not None:  # it keeps running, and may still confirm termination
+            self._detached[keeper.unconfirmed_record.run_id, keeper.unconfirmed_record.attempt] = (
+                keeper.path,
+                keeper.unconfirmed_record,
+            )
             keeper.close()
             self._own.discard(keeper)
             return
@@ -236,15 +239,15 @@ class KeeperPool:
             return
         self._idle.append(keeper)
         if self._sweep is None:
-            self._spare = len(self._idle)
+            self._unused_since_sweep = len(self._idle)
             self._sweep = asyncio.get_running_loop().call_later(_IDLE_TIMEOUT_S, self._sweep_idle)
 
     def _sweep_idle(self) -> None:
         """Discard keepers idle since the last sweep (the bottom of the stack); schedule another if any remain."""
-        for keeper in self._idle[: self._spare]:
+        for keeper in self._idle[: self._unused_since_sweep]:
             self._discard(keeper)
-        del self._idle[: self._spare]
-        self._spare = len(self._idle)
+        del self._idle[: self._unused_since_sweep]
+        self._unused_since_sweep = len(self._idle)
         self._sweep = asyncio.get_running_loop().call_later(_IDLE_TIMEOUT_S, self._sweep_idle) if self._idle else None
 
     def _discard(self, keeper: OwnKeeper) -> None:
@@ -266,7 +269,7 @@ class KeeperPool:
             ours.setblocking(False)  # noqa: FBT003 - positional-only
             await self._request_fork([theirs.fileno(), file])
             undo.pop_all()
-        keeper = OwnKeeper(ours, Path(name), self.take_back)
+        keeper = OwnKeeper(ours, Path(name), self.recycle)
         self._own.add(keeper)
         return keeper
 

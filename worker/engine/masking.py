@@ -25,20 +25,20 @@ class Masker:
         if not self._secrets:
             return chunk
         data = self._held + chunk
-        return self._release(data, min(_partial_match_start(data, each) for each in self._secrets))
+        return self._emit_masked(data, min(_partial_match_start(data, each) for each in self._secrets))
 
     def flush(self) -> bytes:
         """Return the bytes held at the end of the stream; a long enough prefix of a secret is masked too."""
         if len(self._held) < MIN_TRUNCATED_BYTES:
-            return self._release(self._held, len(self._held))
+            return self._emit_masked(self._held, len(self._held))
         rest = b"" if self._masked_to else MASK
         self._held, self._masked_to = b"", 0
         return rest
 
-    def _release(self, data: bytes, limit: int) -> bytes:
+    def _emit_masked(self, data: bytes, limit: int) -> bytes:
         """Return `data[:limit]` with every secret that starts there masked, and hold the rest."""
         parts, position = [], self._masked_to
-        for start, end in sorted(span for each in self._secrets for span in _matches(data, each, limit)):
+        for start, end in sorted(span for each in self._secrets for span in _find_spans(data, each, limit)):
             if start >= position:
                 parts += [data[position:start], MASK]
             position = max(position, end)
@@ -53,7 +53,7 @@ def mask_text(text: str, secrets: Iterable[str]) -> str:
     return (masker.feed(text.encode(errors="replace")) + masker.flush()).decode(errors="replace")
 
 
-def _matches(data: bytes, secret: bytes, limit: int) -> Iterator[tuple[int, int]]:
+def _find_spans(data: bytes, secret: bytes, limit: int) -> Iterator[tuple[int, int]]:
     """Yield the span of each occurrence that starts before `limit`, including overlapping ones."""
     start = -1
     while 0 <= (start := data.find(secret, start + 1)) < limit:

@@ -12,8 +12,14 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
-from fencepost.worker.engine.address_filter import Forbidden, Network, connector, proxy_connector, resolve_allowed
-from fencepost.worker.engine.proxy import Proxy, matches
+from fencepost.worker.engine.address_filter import (
+    AddressBlocked,
+    Network,
+    filtering_connector,
+    proxy_connector,
+    resolve_allowed,
+)
+from fencepost.worker.engine.proxy import Proxy, host_matches
 from fencepost.worker.engine.webhook_request import Request
 
 MAX_READ_BYTES: Final = 16 * 1024
@@ -31,8 +37,8 @@ class HttpClient:
         """Open a direct session, with address filtering, and a session for the proxy."""
         self._networks = networks
         self._proxy = proxy
-        self._direct = _session(connector(networks))
-        self._proxied = _session(proxy_connector(), None if proxy is None else URL(proxy.url))
+        self._direct = _new_session(filtering_connector(networks))
+        self._proxied = _new_session(proxy_connector(), None if proxy is None else URL(proxy.url))
         self.secrets = frozenset[str]() if proxy is None else proxy.secrets
 
     async def close(self) -> None:
@@ -46,10 +52,10 @@ class HttpClient:
         Uses the proxy unless the host bypasses it, and never follows redirects.
         """
         proxy, url, host = self._proxy, request.url, request.url.raw_host or ""
-        is_direct = proxy is None or matches(host, proxy.bypass)
+        is_direct = proxy is None or host_matches(host, proxy.bypass)
         send = partial((self._direct if is_direct else self._proxied).request, method, allow_redirects=False)
         send = partial(send, data=request.body or None, timeout=aiohttp.ClientTimeout(connect=connect_s))
-        if proxy is None or is_direct or matches(host, proxy.hosts):
+        if proxy is None or is_direct or host_matches(host, proxy.hosts):
             return await send(url, headers=request.headers)
         # The proxy gets the address that was checked. Given the name, it might resolve it to another one.
         *others, last = await self._checked_urls(url, connect_s)
@@ -60,7 +66,7 @@ class HttpClient:
                 return await send(each)
         return await send(last)
 
-    async def _checked_urls(self, url: URL, limit_s: float | None) -> list[URL]:
+    async def _checked_urls(self, url: URL, timeout_s: float | None) -> list[URL]:
         """Return the URL once for each address of its host, IPv4 first. Raises Forbidden or _LookupFailed."""
         host = url.raw_host or ""
         # A proxy replaces Host with the URL's host (RFC 9112, 3.2.2), so a name cannot be pinned.
@@ -68,18 +74,18 @@ class HttpClient:
             try:
                 ip_address(host)
             except ValueError:
-                raise Forbidden("use https, or add the host to `proxy.hosts` or `proxy.bypass`") from None
+                raise AddressBlocked("use https, or add the host to `proxy.hosts` or `proxy.bypass`") from None
         try:
-            async with asyncio.timeout(limit_s):
+            async with asyncio.timeout(timeout_s):
                 found = await resolve_allowed(host, self._networks)
-        except Forbidden:
+        except AddressBlocked:
             raise
         except OSError as fault:
             raise _LookupFailed from fault
         return [url.with_host(each["host"]) for each in sorted(found, key=lambda one: one["family"] != socket.AF_INET)]
 
 
-def _session(connections: aiohttp.TCPConnector, proxy: URL | None = None) -> aiohttp.ClientSession:
+def _new_session(connections: aiohttp.TCPConnector, proxy: URL | None = None) -> aiohttp.ClientSession:
     """Create an HTTP session with bounded headers and no cookies, decompression or automatic resending."""
     return aiohttp.ClientSession(
         connector=connections,
@@ -106,14 +112,14 @@ async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandler
 async def read_limited(content: aiohttp.StreamReader, max_bytes: int = MAX_READ_BYTES) -> bytes:
     """Return a response body, truncated to `max_bytes`."""
     read = bytearray()
-    while piece := await content.read(max_bytes - len(read)):  # reading 0 bytes returns nothing
-        read += piece
+    while chunk := await content.read(max_bytes - len(read)):  # reading 0 bytes returns nothing
+        read += chunk
     return bytes(read)
 
 
 def blocked_reason(fault: BaseException) -> str | None:
     """Return why the destination is not allowed; None for any other error."""
-    refused = next((each for each in _causes(fault) if isinstance(each, Forbidden)), None)
+    refused = next((each for each in _cause_chain(fault) if isinstance(each, AddressBlocked)), None)
     if refused is not None:
         return f"destination not allowed: {refused}"
     return "invalid address" if isinstance(fault, aiohttp.InvalidURL) else None
@@ -148,7 +154,7 @@ def describe_error(fault: Exception) -> str:
     return message
 
 
-def _causes(fault: BaseException | None) -> Iterator[BaseException]:
+def _cause_chain(fault: BaseException | None) -> Iterator[BaseException]:
     """Yield the exception itself, then its chain of explicit causes."""
     while fault is not None:
         yield fault

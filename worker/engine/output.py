@@ -42,7 +42,7 @@ class BoundedOutput:
         """The last 1 KiB of the stream."""
         return self._last
 
-    def take(self, chunk: bytes) -> None:
+    def write(self, chunk: bytes) -> None:
         """Append a chunk, rotating files as needed. After a write error, only the in-memory tail is updated."""
         self._last = (self._last + chunk[-_LAST_BYTES:])[-_LAST_BYTES:]
         rest = memoryview(chunk)
@@ -106,13 +106,13 @@ class Stream:
     def drain(self) -> bool:
         """Read one chunk and store it with secrets masked; return False at EOF. Blocks if the pipe is empty."""
         chunk = os.read(self.source, _CHUNK_BYTES)
-        self._files.take(self._masker.feed(chunk) if chunk else self._masker.flush())
+        self._files.write(self._masker.feed(chunk) if chunk else self._masker.flush())
         return bool(chunk)
 
     def annotate(self, message: str) -> None:
         """Append `fencepost: MESSAGE` to the command's output on its own line, with secrets masked."""
         separator = "" if self.last[-1:] in {b"", b"\n"} else "\n"
-        self._files.take(f"{separator}fencepost: {mask_text(message, self._secrets)}\n".encode(errors="replace"))
+        self._files.write(f"{separator}fencepost: {mask_text(message, self._secrets)}\n".encode(errors="replace"))
 
     def close(self) -> None:
         """Close the pipe's read end and the output file. Call once."""

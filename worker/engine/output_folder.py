@@ -31,7 +31,7 @@ class OutputFolder:
         At the end of the output, the data is empty and the offset unchanged.
         """
         directory = self.directory(run_id, attempt)
-        parts = self._parts(directory, stream)
+        parts = self._list_parts(directory, stream)
         within = max((begin for begin in parts if begin <= offset), default=None)
         for begin in sorted(begin for begin in parts if begin == within or begin > offset):
             with (
@@ -44,34 +44,34 @@ class OutputFolder:
                     return max(begin, offset), found
         return offset, b""
 
-    def read_back(self, run_id: str, attempt: int, stream: str, end: int, max_bytes: int) -> tuple[int, bytes]:
+    def read_backward(self, run_id: str, attempt: int, stream: str, end: int, max_bytes: int) -> tuple[int, bytes]:
         """Read the chunk that ends at `end`, or at the end of the output; return its start offset and the data.
 
         The chunk never spans discarded bytes.
         """
         directory = self.directory(run_id, attempt)
-        begins, found = end, b""
-        for begin, name in sorted(self._parts(directory, stream).items(), reverse=True):
-            if begin >= begins or len(found) == max_bytes:
+        start, found = end, b""
+        for begin, name in sorted(self._list_parts(directory, stream).items(), reverse=True):
+            if begin >= start or len(found) == max_bytes:
                 continue
             with suppress(FileNotFoundError), (directory / name).open("rb") as file:
-                kept_to = begin + file.seek(0, os.SEEK_END)
-                if found and kept_to < begins:
+                part_end = begin + file.seek(0, os.SEEK_END)
+                if found and part_end < start:
                     break
-                until = min(begins, kept_to)
-                begins = max(begin, until - max_bytes + len(found))
-                file.seek(begins - begin)
-                found = file.read(until - begins) + found
-        return begins if found else 0, found
+                until = min(start, part_end)
+                start = max(begin, until - max_bytes + len(found))
+                file.seek(start - begin)
+                found = file.read(until - start) + found
+        return start if found else 0, found
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete(self, run_id: str, attempt: int) -> None:
         """Delete an attempt's output, and the day's directory if it becomes empty."""
         directory = self.directory(run_id, attempt)
         shutil.rmtree(directory, ignore_errors=True)
         with suppress(OSError):
             directory.parent.rmdir()
 
-    def _parts(self, directory: Path, stream: str) -> dict[int, str]:
+    def _list_parts(self, directory: Path, stream: str) -> dict[int, str]:
         """Return a stream's file names by start offset."""
         names = os.listdir(directory) if directory.exists() else []  # noqa: PTH208 - only names are needed
         return {

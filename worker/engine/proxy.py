@@ -29,7 +29,7 @@ class Proxy:
         return frozenset({credentials, b64encode(credentials.encode()).decode()} - {""})
 
 
-def matches(host: str, patterns: Iterable[str]) -> bool:
+def host_matches(host: str, patterns: Iterable[str]) -> bool:
     """Return whether a host equals one of the lower-case patterns, or is a subdomain covered by `*.DOMAIN`."""
     host = host.lower().removesuffix(".")
     return any(host.endswith(each[1:]) if each.startswith("*.") else host == each for each in patterns)

@@ -12,15 +12,15 @@ import aiohttp
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.address_filter import Network
-from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, TemporarilyRefused, WorkRef, claim_to_store
+from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, TemporarilyRefused, WorkRef, claim_to_store
 from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, is_unsent, read_limited
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.remote_response import (
     MAX_BODY_BYTES,
-    Answer,
+    EngineResponse,
+    InconclusiveResponse,
     Job,
     JobNotFound,
-    NoAnswer,
     parse_location,
     parse_status,
     require_accepted,
@@ -40,7 +40,7 @@ Method = Literal["POST", "GET", "DELETE"]
 _log = get_logger("worker.remote")
 
 
-class _NotSent(NoAnswer):
+class _NotSent(InconclusiveResponse):
     """The connection failed, so the request was definitely not sent."""
 
 
@@ -54,7 +54,7 @@ class PollSettings:
         max_per_second: the approximate rate limit across all jobs; a poll costs about 1 ms of CPU.
         missing_s: see `Timing.engine_missing_s`.
         silent_s: see `Timing.engine_silent_s`.
-        again_s: the interval for jobs whose outcome is unknown.
+        recheck_s: the interval for jobs whose outcome is unknown.
         max_rechecks: the maximum number of concurrent polls for such jobs.
     """
 
@@ -63,7 +63,7 @@ class PollSettings:
     max_per_second: float = 100.0
     missing_s: float = 60.0
     silent_s: float = 300.0
-    again_s: float = 60.0
+    recheck_s: float = 60.0
     max_rechecks: int = 32
 
 
@@ -73,7 +73,7 @@ class RemoteEngine:
     A job holds no connection between polls.
 
     Attributes:
-        watched: the number of jobs being polled.
+        polled_jobs: the number of jobs being polled.
     """
 
     def __init__(
@@ -87,14 +87,14 @@ class RemoteEngine:
     ) -> None:
         """Configure access to public addresses and `networks`. The HTTP client opens in `__aenter__`."""
         self.clock = clock
-        self.pace = pace or PollSettings()
+        self.polling = pace or PollSettings()
         self._secrets = secrets
         self._networks = networks
         self._proxy = proxy
         self._rechecks: dict[tuple[str, int], tuple[float, asyncio.Task[Outcome | None]]] = {}
         self._rechecks_in_flight = 0  # polls of lost jobs in flight
         self._reattached = 0
-        self.watched = 0
+        self.polled_jobs = 0
 
     async def __aenter__(self) -> Self:
         self._client = HttpClient(self._networks, self._proxy)
@@ -117,42 +117,42 @@ class RemoteEngine:
         left_s = capability.expires_at_s - self.clock.mono_s()
         if left_s <= 0:
             raise TemporarilyRefused("the permit expired before the job was submitted")
-        began_ms, pause_s, receipt = self.clock.wall_ms(), None, None
+        began_ms, delay_s, receipt = self.clock.wall_ms(), None, None
         try:
-            answer, location = await self._send("POST", claim, token=token, within_s=left_s)
-            require_accepted(answer)
+            response, location = await self._send("POST", claim, token=token, within_s=left_s)
+            require_accepted(response)
         except _NotSent as fault:
             raise TemporarilyRefused(str(fault)) from None
-        except NoAnswer as fault:
+        except InconclusiveResponse as fault:
             _log.warning("acceptance_lost", run_id=claim.binding.run_id, attempt=claim.binding.attempt, why=str(fault))
-            pause_s = min(fault.pause_s, self.pace.silent_s)
+            delay_s = min(fault.retry_after_s, self.polling.silent_s)
         else:
             receipt = Receipt(location or _lookup_query(claim), began_ms)
-            pause_s = answer.pause_s
-        kept = claim_to_store(claim)
-        assert kept is not None, "engines get targets of their kind"
-        return RemoteJob(self, kept, receipt, began_ms, pause_s=pause_s or 0.0)
+            delay_s = response.retry_after_s
+        stored_claim = claim_to_store(claim)
+        assert stored_claim is not None, "engines get targets of their kind"
+        return RemoteJob(self, stored_claim, receipt, began_ms, delay_s=delay_s or 0.0)
 
     @property
-    def round_s(self) -> float:
+    def poll_cycle_s(self) -> float:
         """The time needed to poll every job once at the rate limit."""
-        return self.watched / self.pace.max_per_second
+        return self.polled_jobs / self.polling.max_per_second
 
     def reattach(self, ref: WorkRef) -> "RemoteJob | None":
         """Return a handle to an earlier job, or None if `ref` lacks its claim or launch time.
 
         Each successive handle delays its first poll further, to stagger them.
         """
-        job = self._rebuild_job(ref, pause_s=self._reattached / self.pace.max_per_second)
+        job = self._rebuild_job(ref, delay_s=self._reattached / self.polling.max_per_second)
         self._reattached += job is not None
         return job
 
-    def _rebuild_job(self, ref: WorkRef, pause_s: float = 0.0) -> "RemoteJob | None":
+    def _rebuild_job(self, ref: WorkRef, delay_s: float = 0.0) -> "RemoteJob | None":
         """Recreate a job's handle without resubmitting it; None if `ref` lacks the claim or the launch time."""
         if ref.claim is None or ref.consumed_ms is None:
             return None
         receipt = None if ref.execution_id is None else Receipt(ref.execution_id, ref.consumed_ms)
-        return RemoteJob(self, ref.claim, receipt, ref.consumed_ms, pause_s=pause_s)
+        return RemoteJob(self, ref.claim, receipt, ref.consumed_ms, delay_s=delay_s)
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return a lost job's outcome if a background poll has found it; otherwise start a poll if one is due."""
@@ -162,7 +162,7 @@ class RemoteEngine:
             del self._rechecks[key]
             return outcome
         is_open = recheck is not None and not recheck.done()
-        if is_open or now_s - since_s < self.pace.again_s or self._rechecks_in_flight >= self.pace.max_rechecks:
+        if is_open or now_s - since_s < self.polling.recheck_s or self._rechecks_in_flight >= self.polling.max_rechecks:
             return None
         job = self._rebuild_job(ref)
         if job is not None:
@@ -176,23 +176,23 @@ class RemoteEngine:
         """Free a slot for another concurrent recheck."""
         self._rechecks_in_flight -= 1
 
-    def prove(self, _ref: WorkRef) -> Proof:
+    def check_liveness(self, _ref: WorkRef) -> Liveness:
         """Return no proof: only the remote service knows whether the job is running."""
-        return Proof("only the remote engine knows whether the job is running", alive=False)
+        return Liveness("only the remote engine knows whether the job is running", alive=False)
 
     async def fetch_status(self, claim: Claim, status_path: str) -> tuple[Job, float | None]:
         """Fetch a job's status, and the delay that the service requests before the next poll.
 
         Raises:
             JobNotFound: the service does not know the job.
-            NoAnswer: there was no usable response.
+            InconclusiveResponse: there was no usable response.
         """
-        answer, _ = await self._send("GET", claim, status_path)
-        return parse_status(answer), answer.pause_s
+        response, _ = await self._send("GET", claim, status_path)
+        return parse_status(response), response.retry_after_s
 
     async def request_stop(self, claim: Claim, status_path: str) -> None:
         """Send a stop request. The response is ignored: only the job's status confirms a stop."""
-        with suppress(NoAnswer):
+        with suppress(InconclusiveResponse):
             await self._send("DELETE", claim, status_path)
 
     async def _send(
@@ -203,49 +203,49 @@ class RemoteEngine:
         *,
         token: int | None = None,
         within_s: float = float("inf"),
-    ) -> tuple[Answer, str | None]:
+    ) -> tuple[EngineResponse, str | None]:
         """Send one request; return the response and the path in its `Location` header.
 
         Raises:
             Refused: a POST is invalid or its destination is blocked.
-            NoAnswer: any other failure.
+            InconclusiveResponse: any other failure.
         """
         try:
             return await self._request(method, claim, status_path, token=token, within_s=within_s)
         except Refused as fault:
             if method == "POST":
                 raise
-            raise NoAnswer(str(fault)) from None
+            raise InconclusiveResponse(str(fault)) from None
 
     async def _request(
         self, method: Method, claim: Claim, status_path: str, *, token: int | None, within_s: float
-    ) -> tuple[Answer, str | None]:
+    ) -> tuple[EngineResponse, str | None]:
         """Send one signed request, with any fencing `token`; return the response and its Location, if safe to store.
 
-        Raises Refused if it is invalid or blocked, _NotSent if it was never sent, and NoAnswer for other failures.
+        Raises Refused if it is invalid or blocked, _NotSent if it was never sent, and InconclusiveResponse for other failures.
         """
         request = build_request(claim, self._secrets, now_ms=self.clock.wall_ms(), status_path=status_path)
         assert claim.endpoint is not None, "there is no request without one"
-        limit_s = min(claim.endpoint.timeout_ms / 1000, within_s)
+        timeout_s = min(claim.endpoint.timeout_ms / 1000, within_s)
         request.headers[SUBMISSION_KEY] = _submission_key(claim)
         if token is not None:
             request.headers[FENCING_TOKEN] = str(token)
         try:
             async with (
-                asyncio.timeout(limit_s),
+                asyncio.timeout(timeout_s),
                 # A separate connect timeout shows whether anything was sent.
-                await self._client.send(method, request, connect_s=limit_s / 2) as response,
+                await self._client.send(method, request, connect_s=timeout_s / 2) as response,
             ):
                 body = await read_limited(response.content, MAX_BODY_BYTES + 1)
                 response.close()  # discard the rest of the body
         except aiohttp.ConnectionTimeoutError:
-            raise _NotSent(f"{request.host}: no connection within {limit_s / 2:g} s") from None
+            raise _NotSent(f"{request.host}: no connection within {timeout_s / 2:g} s") from None
         except TimeoutError:
-            raise NoAnswer(f"{request.host}: no complete response within {limit_s:g} s") from None
+            raise InconclusiveResponse(f"{request.host}: no complete response within {timeout_s:g} s") from None
         except (aiohttp.ClientError, OSError, ValueError) as fault:
             if (why := blocked_reason(fault)) is not None:
                 raise Refused(f"{request.host}: {why}") from None
-            kind = _NotSent if is_unsent(fault) else NoAnswer
+            kind = _NotSent if is_unsent(fault) else InconclusiveResponse
             raise kind(f"{request.host}: {describe_error(fault)}") from None
         is_secret = isinstance(claim.endpoint.url, SecretName)  # then no part of the URL may be stored or shown
         location = None if is_secret else parse_location(response.headers.get("Location"), request.url)
@@ -254,7 +254,9 @@ class RemoteEngine:
         wait_ms = retry_after_ms(
             response.headers.get("Retry-After"), response.headers.get("Date"), now_ms=self.clock.wall_ms()
         )
-        return Answer(request.host, response.status, body, request.hidden | self._client.secrets, wait_ms), location
+        return EngineResponse(
+            request.host, response.status, body, request.hidden | self._client.secrets, wait_ms
+        ), location
 
 
 class PollFailures:
@@ -262,19 +264,19 @@ class PollFailures:
 
     def __init__(self, pace: PollSettings, now_s: float) -> None:
         """`now_s` is the time of the last successful poll, or the start of polling."""
-        self._pace = pace
+        self._polling = pace
         self._since_s = now_s
         self._missing_s: float | None = None
 
-    def record(self, fault: NoAnswer, now_s: float) -> None:
+    def record(self, fault: InconclusiveResponse, now_s: float) -> None:
         """Record a failed poll. Raises OutcomeUnknown if the failures have lasted too long."""
         if not isinstance(fault, JobNotFound):
             self._missing_s = None
         elif self._missing_s is None:
             self._missing_s = now_s
-        if self._missing_s is not None and now_s - self._missing_s >= self._pace.missing_s:
+        if self._missing_s is not None and now_s - self._missing_s >= self._polling.missing_s:
             raise OutcomeUnknown(f"the remote engine cannot find the job: {fault}")
-        if now_s - self._since_s >= self._pace.silent_s:
+        if now_s - self._since_s >= self._polling.silent_s:
             raise OutcomeUnknown(f"no job status from the remote engine: {fault}")
 
 
@@ -282,7 +284,7 @@ class RemoteJob:
     """A job that was submitted, or may have been: implements `base.Work`."""
 
     def __init__(
-        self, engine: RemoteEngine, claim: Claim, receipt: Receipt | None, began_ms: int, *, pause_s: float = 0.0
+        self, engine: RemoteEngine, claim: Claim, receipt: Receipt | None, began_ms: int, *, delay_s: float = 0.0
     ) -> None:
         """Prepare to poll a job.
 
@@ -290,14 +292,14 @@ class RemoteJob:
             claim: the claim without its body.
             receipt: holds the status path; without it, the job is looked up by submission key.
             began_ms: the submission time, from which the timeout counts.
-            pause_s: the delay before the first poll.
+            delay_s: the delay before the first poll.
         """
         self.receipt = receipt
         self._engine = engine
         self._claim = claim
         self._began_ms = began_ms
         self._status_path = _lookup_query(claim) if receipt is None else receipt.execution_id
-        self._pause_s = pause_s
+        self._first_delay_s = delay_s
         self._now_s = engine.clock.mono_s
         self._deadline_s = self._now_s() + _time_left_s(claim, engine.clock.wall_ms() - began_ms)
         self._stop_requested = asyncio.Event()
@@ -315,51 +317,51 @@ class RemoteJob:
 
         Counts in the engine's `watched` meanwhile. Returns early with a late receipt; may raise OutcomeUnknown.
         """
-        self._engine.watched += 1
+        self._engine.polled_jobs += 1
         try:
             return await self._poll_until_done()
         finally:
-            self._engine.watched -= 1
+            self._engine.polled_jobs -= 1
 
     async def _poll_until_done(self) -> Outcome | Receipt:
         """Poll with backoff, sending stop requests when needed; return the outcome or a late receipt.
 
         Raises OutcomeUnknown if the service stays unreachable, or cannot find the job, for too long.
         """
-        pace, failures = self._engine.pace, PollFailures(self._engine.pace, self._now_s())
-        pause_s, next_s = self._pause_s, pace.first_s
+        pace, failures = self._engine.polling, PollFailures(self._engine.polling, self._now_s())
+        delay_s, next_s = self._first_delay_s, pace.first_s
         while True:
-            await self._pause(pause_s)
-            pause_s, next_s = next_s, min(next_s * 2, max(pace.max_s, self._engine.round_s))
+            await self._wait_for_next_poll(delay_s)
+            delay_s, next_s = next_s, min(next_s * 2, max(pace.max_s, self._engine.poll_cycle_s))
             try:
-                job, asked_s = await self._engine.fetch_status(self._claim, self._status_path)
-            except NoAnswer as fault:
+                job, requested_s = await self._engine.fetch_status(self._claim, self._status_path)
+            except InconclusiveResponse as fault:
                 failures.record(fault, self._now_s())
-                pause_s = max(pause_s, min(fault.pause_s, pace.silent_s))
+                delay_s = max(delay_s, min(fault.retry_after_s, pace.silent_s))
             else:
                 if job.state != "running":
                     return self._outcome_from_status(job)
                 failures = PollFailures(pace, self._now_s())
-                pause_s = pause_s if asked_s is None else max(asked_s, pace.first_s, self._engine.round_s)
+                delay_s = delay_s if requested_s is None else max(requested_s, pace.first_s, self._engine.poll_cycle_s)
                 if self.receipt is None:
-                    self.receipt, self._pause_s = Receipt(self._status_path, self._began_ms), pause_s
+                    self.receipt, self._first_delay_s = Receipt(self._status_path, self._began_ms), delay_s
                     return self.receipt
             if self._stop_reason is None:
                 self._stop_reason = self._reason_to_stop()
                 next_s = next_s if self._stop_reason is None else pace.first_s
             if self._stop_reason is not None:
                 await self._engine.request_stop(self._claim, self._status_path)
-                pause_s = min(pause_s, next_s)
+                delay_s = min(delay_s, next_s)
 
     async def poll_outcome(self) -> Outcome | None:
         """Poll once; return the outcome, or None if the job is running or the poll fails."""
         try:
             job, _ = await self._engine.fetch_status(self._claim, self._status_path)
-        except NoAnswer:
+        except InconclusiveResponse:
             return None
         return None if job.state == "running" else self._outcome_from_status(job)
 
-    async def _pause(self, delay_s: float) -> None:
+    async def _wait_for_next_poll(self, delay_s: float) -> None:
         """Sleep until the next poll, waking early for a new stop request or the job's timeout."""
         if self._stop_reason is not None:
             await asyncio.sleep(delay_s)
@@ -392,11 +394,11 @@ class RemoteJob:
 _PAST: Final = {"succeeded": "succeeded", "failed": "failed", "stopped": "was stopped"}
 
 
-def _time_left_s(claim: Claim, passed_ms: int) -> float:
+def _time_left_s(claim: Claim, elapsed_ms: int) -> float:
     """Return the seconds left until the job's timeout; never more than the timeout, even if the clock stepped back."""
     assert isinstance(claim.target, RemoteTarget), "engines get targets of their kind"
     limit_ms = claim.target.timeout_ms
-    return float("inf") if limit_ms is None else (limit_ms - max(0, passed_ms)) / 1000
+    return float("inf") if limit_ms is None else (limit_ms - max(0, elapsed_ms)) / 1000
 
 
 def _submission_key(claim: Claim) -> str:

@@ -22,16 +22,16 @@ _NOT_STARTED: Final = frozenset({301, 307, 308, *range(400, 500)})
 """Not 302 or 303, which servers send after processing a POST (RFC 9110, 15.4.3 and 15.4.4)."""
 
 
-class NoAnswer(Exception):
+class InconclusiveResponse(Exception):
     """The request yielded no information about the job. The message describes the failure."""
 
-    def __init__(self, message: str, pause_s: float | None = None) -> None:
-        """`pause_s` is the retry delay that the service requested; None is stored as 0."""
+    def __init__(self, message: str, retry_after_s: float | None = None) -> None:
+        """`retry_after_s` is the retry delay that the service requested; None is stored as 0."""
         super().__init__(message)
-        self.pause_s = pause_s or 0.0
+        self.retry_after_s = retry_after_s or 0.0
 
 
-class JobNotFound(NoAnswer):
+class JobNotFound(InconclusiveResponse):
     """The service does not currently know the job."""
 
 
@@ -47,11 +47,11 @@ class Job(Struct, frozen=True):
     message: str = ""
 
 
-_job: Final = msgspec.json.Decoder(Job)
+_job_decoder: Final = msgspec.json.Decoder(Job)
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class EngineResponse:
     """An HTTP response from a remote engine.
 
     Attributes:
@@ -70,25 +70,25 @@ class Answer:
         return f"{self.host} answered {self.status}: {excerpt}".removesuffix(": ")
 
     @property
-    def pause_s(self) -> float | None:
+    def retry_after_s(self) -> float | None:
         """`Retry-After` in seconds."""
         return None if self.retry_after_ms is None else self.retry_after_ms / 1000
 
 
-def require_accepted(answer: Answer) -> None:
+def require_accepted(response: EngineResponse) -> None:
     """Raise unless the response to a submission is 202 Accepted.
 
     Raises:
         TemporarilyRefused: the job was rate limited.
         Refused: the job was rejected.
-        NoAnswer: the job may have started; the response could be from an intermediary.
+        InconclusiveResponse: the job may have started; the response could be from an intermediary.
     """
-    if answer.status == _TOO_MANY:
-        raise TemporarilyRefused(str(answer), retry_after_ms=answer.retry_after_ms)
-    if answer.status in _NOT_STARTED and answer.status != _REQUEST_TIMEOUT:
-        raise Refused(str(answer), retry_after_ms=answer.retry_after_ms)
-    if answer.status != _ACCEPTED:
-        raise NoAnswer(str(answer), answer.pause_s)
+    if response.status == _TOO_MANY:
+        raise TemporarilyRefused(str(response), retry_after_ms=response.retry_after_ms)
+    if response.status in _NOT_STARTED and response.status != _REQUEST_TIMEOUT:
+        raise Refused(str(response), retry_after_ms=response.retry_after_ms)
+    if response.status != _ACCEPTED:
+        raise InconclusiveResponse(str(response), response.retry_after_s)
 
 
 def parse_location(location: str | None, request_url: URL) -> str | None:
@@ -107,21 +107,21 @@ def parse_location(location: str | None, request_url: URL) -> str | None:
     return path if 0 < len(path) <= MAX_PATH_CHARS else None
 
 
-def parse_status(answer: Answer) -> Job:
+def parse_status(response: EngineResponse) -> Job:
     """Parse a status response and redact its message.
 
     Raises:
         JobNotFound: the service does not know the job.
-        NoAnswer: the response is an error or is malformed.
+        InconclusiveResponse: the response is an error or is malformed.
     """
-    if answer.status in _GONE:
-        raise JobNotFound(str(answer))
-    if answer.status != _OK:
-        raise NoAnswer(str(answer), answer.pause_s)
-    if len(answer.body) > MAX_BODY_BYTES:
-        raise NoAnswer(f"{answer.host}: the status response is larger than {MAX_BODY_BYTES} bytes")
+    if response.status in _GONE:
+        raise JobNotFound(str(response))
+    if response.status != _OK:
+        raise InconclusiveResponse(str(response), response.retry_after_s)
+    if len(response.body) > MAX_BODY_BYTES:
+        raise InconclusiveResponse(f"{response.host}: the status response is larger than {MAX_BODY_BYTES} bytes")
     try:
-        job = _job.decode(answer.body)
+        job = _job_decoder.decode(response.body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        raise NoAnswer(f"{answer} (not a valid job status)") from None
-    return Job(job.state, redacted_excerpt(job.message, answer.hidden))
+        raise InconclusiveResponse(f"{response} (not a valid job status)") from None
+    return Job(job.state, redacted_excerpt(job.message, response.hidden))

@@ -20,7 +20,7 @@ _MAX_SCRIPTS: Final = 8
 
 def script_hint(job: Job) -> str:
     """Read a job's scripts and return advice on CRLF line endings or a missing interpreter; "" if neither applies."""
-    for path, is_executed in islice(_scripts(job, job.argv), _MAX_SCRIPTS):
+    for path, is_executed in islice(_find_scripts(job, job.argv), _MAX_SCRIPTS):
         line = _first_line(path)
         has_shebang = line.startswith(b"#!")
         if line.endswith(b"\r\n") and (has_shebang or not is_executed):
@@ -31,7 +31,7 @@ def script_hint(job: Job) -> str:
     return ""
 
 
-def _scripts(job: Job, argv: list[str]) -> Iterator[tuple[Path, bool]]:
+def _find_scripts(job: Job, argv: list[str]) -> Iterator[tuple[Path, bool]]:
     """Yield the files that a command line runs, and whether each is executed directly rather than read by a shell."""
     if not argv:
         return
@@ -45,7 +45,7 @@ def _scripts(job: Job, argv: list[str]) -> Iterator[tuple[Path, bool]]:
         return
     if any(re.fullmatch(r"-[a-z]*c", each) for each in arguments):
         for command in re.split(r"[;&|\n]+", operand)[:_MAX_SCRIPTS]:
-            yield from _scripts(job, command.split())
+            yield from _find_scripts(job, command.split())
     else:
         yield cwd / operand, False
 

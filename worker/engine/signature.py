@@ -77,20 +77,22 @@ def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
     Raises:
         Unfit: a task requires a parameter that a schedule cannot supply.
     """
-    return MappingProxyType({name: _signature(name, function) for name, function in sorted(tasks.items())})
+    return MappingProxyType({name: _build_signature(name, function) for name, function in sorted(tasks.items())})
 
 
-def _signature(name: str, function: Function) -> Signature:
+def _build_signature(name: str, function: Function) -> Signature:
     """Build a task's parameter descriptions and converters; raise `Unfit` if JSON cannot supply a required one.
 
     Such a parameter is omitted if it has a default. A synchronous wrapper of an `async def` is made awaitable.
     """
-    inner = _innermost(function)
+    inner = _unwrap_function(function)
     described, converters = [], {}
-    for each in _parameters(name, function):
-        kind = _annotation(name, each, getattr(inner, "__globals__", {}))
+    for each in _task_parameters(name, function):
+        kind = _evaluate_annotation(name, each, getattr(inner, "__globals__", {}))
         try:
-            converters[each.name], schema = _pydantic_type(kind) if _uses_pydantic(kind) else _plain_type(kind)
+            converters[each.name], schema = (
+                _pydantic_converter(kind) if _uses_pydantic(kind) else _msgspec_converter(kind)
+            )
         except Exception as fault:
             if each.default is not each.empty:
                 continue  # schedules cannot set it, and the default applies
@@ -98,7 +100,7 @@ def _signature(name: str, function: Function) -> Signature:
                 f"task {name}: parameter {each.name} has type {inspect.formatannotation(kind)}, which cannot be read"
                 f" from JSON ({describe_exception(fault)}); change the type or give it a default"
             ) from fault
-        described.append(_parameter(each, schema, schema.get("$defs", {})))
+        described.append(_describe_parameter(each, schema, schema.get("$defs", {})))
     try:
         form = msgspec.convert(msgspec.to_builtins(TaskForm(name, tuple(described))), TaskForm)  # as the owner will
     except msgspec.ValidationError as fault:
@@ -112,17 +114,17 @@ def _signature(name: str, function: Function) -> Signature:
     return Signature(function, is_async, form, package, converters)
 
 
-def _innermost(function: Function) -> Function:
+def _unwrap_function(function: Function) -> Function:
     """Return the function behind decorators, partials and callable objects."""
     function = inspect.unwrap(function)
     if isinstance(function, partial):
-        return _innermost(function.func)
+        return _unwrap_function(function.func)
     if inspect.isroutine(function):
         return function
     return function.__init__ if isinstance(function, type) else type(function).__call__  # type: ignore[misc]
 
 
-def _parameters(name: str, function: Function) -> list[inspect.Parameter]:
+def _task_parameters(name: str, function: Function) -> list[inspect.Parameter]:
     """Return the parameters after the run. A wrapper that names all its parameters overrides the function it wraps.
 
     Raises Unfit if the run parameter is missing or another parameter cannot be passed by name.
@@ -144,7 +146,7 @@ def _parameters(name: str, function: Function) -> list[inspect.Parameter]:
     return parameters[1:]
 
 
-def _annotation(task: str, parameter: inspect.Parameter, namespace: dict[str, Any]) -> object:
+def _evaluate_annotation(task: str, parameter: inspect.Parameter, namespace: dict[str, Any]) -> object:
     """Evaluate one annotation; return Any if it is absent or, with a logged warning, cannot be evaluated."""
     if parameter.annotation is parameter.empty:
         return Any
@@ -163,7 +165,7 @@ def _uses_pydantic(kind: object) -> bool:
     return hasattr(kind, "__get_pydantic_core_schema__") or any(map(_uses_pydantic, get_args(kind)))
 
 
-def _pydantic_type(kind: object) -> tuple[Converter, dict[str, Any]]:
+def _pydantic_converter(kind: object) -> tuple[Converter, dict[str, Any]]:
     """Return a converter and a schema. It validates in JSON mode, where strict models accept dates as strings.
 
     The schema is left empty: pydantic coerces values, so the owner would reject arguments that the model accepts.
@@ -172,7 +174,7 @@ def _pydantic_type(kind: object) -> tuple[Converter, dict[str, Any]]:
     return lambda value: adapter.validate_json(msgspec.json.encode(value)), {}
 
 
-def _plain_type(kind: object) -> tuple[Converter, dict[str, Any]]:
+def _msgspec_converter(kind: object) -> tuple[Converter, dict[str, Any]]:
     """Return the msgspec converter and JSON schema for a type that does not use pydantic."""
     if get_origin(kind) in {Union, UnionType} and str in get_args(kind):  # msgspec rejects `str | Path`
         kind = Union[tuple(each for each in get_args(kind) if not _is_path(each))]  # noqa: UP007 - built at run time
@@ -192,32 +194,34 @@ def _path_schema(kind: type) -> dict[str, Any]:
     return {"type": "string"}
 
 
-def _parameter(parameter: inspect.Parameter, schema: Mapping[str, Any], named: Mapping[str, Any]) -> Parameter:
+def _describe_parameter(
+    parameter: inspect.Parameter, schema: Mapping[str, Any], definitions: Mapping[str, Any]
+) -> Parameter:
     """Return the part of a parameter's type that the owner can check without importing the application."""
-    parts = list(_parts(schema, named))
-    shapes = {each for part in parts for each in _shapes_of(part)}
+    parts = list(_schema_alternatives(schema, definitions))
+    shapes = {each for part in parts for each in _json_types(part)}
     choices = [each for part in parts for each in part.get("enum", ())]
-    only = all("enum" in part for part in parts) and len(choices) <= MAX_PARAMETERS
+    is_enum = all("enum" in part for part in parts) and len(choices) <= MAX_PARAMETERS
     return Parameter(
         parameter.name,
         shapes=tuple(sorted(shapes)) if shapes <= _SHAPES else None,
-        choices=tuple(choices) if only and all(isinstance(each, str | int) for each in choices) else None,
+        choices=tuple(choices) if is_enum and all(isinstance(each, str | int) for each in choices) else None,
         required=parameter.default is inspect.Parameter.empty,
     )
 
 
-def _parts(schema: Mapping[str, Any], named: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """Yield the alternatives of a JSON Schema, flattening `anyOf` and resolving `$ref` in `named`."""
+def _schema_alternatives(schema: Mapping[str, Any], definitions: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    """Yield the alternatives of a JSON Schema, flattening `anyOf` and resolving `$ref` in `definitions`."""
     if "$ref" in schema:
-        yield from _parts(named[schema["$ref"].rpartition("/")[2]], named)
+        yield from _schema_alternatives(definitions[schema["$ref"].rpartition("/")[2]], definitions)
     elif "anyOf" in schema:
         for each in schema["anyOf"]:
-            yield from _parts(each, named)
+            yield from _schema_alternatives(each, definitions)
     else:
         yield schema
 
 
-def _shapes_of(schema: Mapping[str, Any]) -> set[Any]:
+def _json_types(schema: Mapping[str, Any]) -> set[Any]:
     """Return the JSON types of a schema; the set contains None if they are unknown."""
     if "enum" in schema:
         return {

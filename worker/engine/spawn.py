@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final, Self
 
-from fencepost.worker.engine.deadline import Deadline
+from fencepost.worker.engine.deadline import KillTimer
 from fencepost.worker.engine.record import MAX_MESSAGE_CHARS, Job
 
 _OUT_OF_RESOURCES: Final = frozenset({errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE})
@@ -44,7 +44,7 @@ def spawn(job: Job, out: int, err: int, reset_signals: Sequence[int]) -> int:
         NotStarted: the command did not start.
     """
     try:
-        home = os.open(".", os.O_PATH | os.O_CLOEXEC)
+        original_cwd = os.open(".", os.O_PATH | os.O_CLOEXEC)
     except OSError as fault:
         raise NotStarted.from_os_error(fault) from fault
     is_plain = (job.user, job.umask, job.nofile, job.memory_bytes, job.cpu_s) == (None,) * 5
@@ -65,8 +65,8 @@ def spawn(job: Job, out: int, err: int, reset_signals: Sequence[int]) -> int:
     except ValueError as fault:  # a NUL byte or "=" where the system allows none
         raise NotStarted(f"invalid argv, environment or working directory: {fault}") from fault
     finally:
-        os.fchdir(home)
-        os.close(home)
+        os.fchdir(original_cwd)
+        os.close(original_cwd)
 
 
 def _fork_and_exec(job: Job, path: str, output: tuple[int, int], reset_signals: Iterable[int]) -> int:
@@ -97,7 +97,7 @@ def _exec_command(job: Job, path: str, output: tuple[int, int], reset_signals: I
 
     Also starts a session, redirects output, resets signals and arms a timer that kills the child if exec is late.
     """
-    Deadline().set(job.begin_by_s)  # a user lookup can be slow; exec deletes the timer
+    KillTimer().set(job.begin_by_s)  # a user lookup can be slow; exec deletes the timer
     os.setsid()
     for number, handle in enumerate(output, 1):
         os.dup2(handle, number)
@@ -115,14 +115,14 @@ def _exec_command(job: Job, path: str, output: tuple[int, int], reset_signals: I
         os.umask(job.umask)
     env = job.env
     if job.user is not None:
-        who = pwd.getpwnam(job.user)
-        env = {"HOME": who.pw_dir, "USER": who.pw_name, "LOGNAME": who.pw_name, **env}
+        account = pwd.getpwnam(job.user)
+        env = {"HOME": account.pw_dir, "USER": account.pw_name, "LOGNAME": account.pw_name, **env}
         for handle in output:  # opening /dev/stdout or /dev/stderr checks the owner of the pipe
             with suppress(PermissionError):  # without CAP_CHOWN, the inherited descriptors still work
-                os.fchown(handle, who.pw_uid, who.pw_gid)
-        os.initgroups(who.pw_name, who.pw_gid)
-        os.setgid(who.pw_gid)
-        os.setuid(who.pw_uid)
+                os.fchown(handle, account.pw_uid, account.pw_gid)
+        os.initgroups(account.pw_name, account.pw_gid)
+        os.setgid(account.pw_gid)
+        os.setuid(account.pw_uid)
     os.execve(path, job.argv, env)  # noqa: S606 - no shell, on purpose
 
 

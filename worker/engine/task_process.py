@@ -57,9 +57,9 @@ def main(folder: str) -> NoReturn:
     faulthandler.enable()
     forks.reset_signals_in_children()
     request: Request = json.loads(Path(folder, REQUEST).read_bytes())
-    run = _run_of(request)
+    run = _build_run(request)
     try:
-        result = _call(request, run)
+        result = _load_and_call(request, run)
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
         result = task_result.from_exception(fault, run, exit_succeeds=False)
     record = partial(_write_result, Path(folder, RESULT), result, os.getpid())
@@ -70,14 +70,14 @@ def main(folder: str) -> NoReturn:
     sys.exit(0 if result.succeeded else 1)
 
 
-def resolve(reference: str) -> Function:
+def import_object(reference: str) -> Function:
     """Import `module:name`."""
     module, _, name = reference.partition(":")
     found: Function = attrgetter(name)(import_module(module))
     return found
 
 
-def _run_of(request: Request) -> Run:
+def _build_run(request: Request) -> Run:
     """Build the task's `Run` from the request and the FENCEPOST_* environment variables."""
     deadline_ms = request["deadline_ms"]
     return Run(
@@ -91,7 +91,7 @@ def _run_of(request: Request) -> Run:
     )
 
 
-def _call(request: Request, run: Run) -> Result:
+def _load_and_call(request: Request, run: Run) -> Result:
     """Load and call the task. SIGTERM kills the process while it loads, and cancels the task afterwards.
 
     First takes the request's shared file lock, if any, and runs its setup functions.
@@ -99,14 +99,14 @@ def _call(request: Request, run: Run) -> Result:
     if request["lock"] is not None:
         fcntl.flock(os.open(request["lock"], os.O_RDONLY), fcntl.LOCK_SH | fcntl.LOCK_NB)
     for setup in request["setups"]:
-        resolve(setup)()
+        import_object(setup)()
     import_module(request["module"])
     if run.task not in registered():
         raise LookupError(
             f"importing {request['module']} did not register task {run.task}; define it at module level, and restart"
             " the worker after changing its code"
         )
-    hooks = list(dict.fromkeys([*map(resolve, request["hooks"]), *registered_hooks()]))
+    hooks = list(dict.fromkeys([*map(import_object, request["hooks"]), *registered_hooks()]))
     task = signatures({run.task: registered()[run.task]})[run.task]
     function = partial(task.function, run, **task.arguments(request["args"]))
     if task.is_async:

@@ -14,7 +14,7 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import instrumentation
-from fencepost.worker.engine.base import Proof, Refused, TemporarilyRefused, WorkRef
+from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.loop_watchdog import LoopWatchdog
@@ -23,7 +23,7 @@ from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_hooks import call_async, call_blocking
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.tracking import Tracker
-from fencepost.worker.outcome import Outcome, Receipt, refusal
+from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget
 from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks
@@ -72,14 +72,16 @@ class TaskEngine:
             arguments = task.arguments(target.args)
         except BadArguments as fault:
             raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault
-        limit_s = None if target.timeout_ms is None else target.timeout_ms / 1000
+        timeout_s = None if target.timeout_ms is None else target.timeout_ms / 1000
         run = Run(
             id=claim.binding.run_id,
             instant=datetime.fromisoformat(claim.scheduled_for),
             idempotency_key=claim.idempotency_key,
             fencing_token=token,
             attempt=claim.binding.attempt,
-            deadline=None if limit_s is None else datetime.fromtimestamp(self._clock.wall_ms() / 1000 + limit_s, UTC),
+            deadline=None
+            if timeout_s is None
+            else datetime.fromtimestamp(self._clock.wall_ms() / 1000 + timeout_s, UTC),
             task=target.task,
         )
         if task.is_async:
@@ -91,7 +93,7 @@ class TaskEngine:
             self._clock,
             Tracker(task.package),
             is_async=task.is_async,
-            limit_s=limit_s,
+            timeout_s=timeout_s,
             expires_at_s=capability.expires_at_s,
         )
 
@@ -106,15 +108,15 @@ class TaskEngine:
     def late_outcome(self, _ref: WorkRef) -> None:
         """Return None: the result of an interrupted function is lost (see `base.Engine`)."""
 
-    def prove(self, ref: WorkRef) -> Proof:
+    def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report that the function died with its process. Work that it started elsewhere may continue.
 
         Without a receipt, report instead that it was provably never called.
         """
         if ref.execution_id is None:
-            return Proof("the task was never called: no receipt was stored", alive=False, quiet=True)
+            return Liveness("the task was never called: no receipt was stored", alive=False, quiet=True)
         process = ref.execution_id.removeprefix("process ")
-        return Proof(
+        return Liveness(
             f"process {process} exited, which stopped the task; work that the task started in other processes"
             " or over the network may still be running",
             alive=False,
@@ -129,10 +131,10 @@ class TaskEngine:
         """Return nothing: in-process tasks write to the application's log (see `base.HostEngine`)."""
         return 0 if back else offset, b""
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete_files(self, run_id: str, attempt: int) -> None:
         """Do nothing: in-process tasks leave no files (see `base.HostEngine`)."""
 
-    def is_empty(self, cgroup: str) -> bool:
+    def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether an earlier incarnation's cgroup is empty (see `base.HostEngine`)."""
         return is_empty(cgroup)
 
@@ -149,7 +151,7 @@ class Call:
         tracker: Tracker,
         *,
         is_async: bool,
-        limit_s: float | None,
+        timeout_s: float | None,
         expires_at_s: float,
     ) -> None:
         """Prepare the call and its receipt. `observe` starts it; it is in `calls` while any part of it runs."""
@@ -160,7 +162,7 @@ class Call:
         self._clock = clock
         self._tracker = tracker
         self._is_async = is_async
-        self._limit_s = limit_s
+        self._timeout_s = timeout_s
         self._expires_at_s = expires_at_s
         self._loop = asyncio.get_running_loop()
         self._body: asyncio.Task[None] | None = None
@@ -192,17 +194,17 @@ class Call:
             self._calls.add(self)
             self._body = self._loop.create_task(self._run_async(), context=context)
             if not self._body.done():  # an eager task factory may have run it already
-                self._body.add_done_callback(self._never_started)
+                self._body.add_done_callback(self._on_cancelled_before_start)
         else:
             thread = threading.Thread(target=context.run, args=(self._run_blocking,), name=self._run.id, daemon=True)
             try:
                 thread.start()
             except RuntimeError as fault:
-                return refusal(
+                return refused_outcome(
                     f"cannot start a thread for the task: {fault}", self._clock.wall_ms(), job_at_fault=False
                 )
             self._calls.add(self)
-        timer = None if self._limit_s is None else self._loop.call_later(self._limit_s, self._interrupt, "timeout")
+        timer = None if self._timeout_s is None else self._loop.call_later(self._timeout_s, self._interrupt, "timeout")
         outcome = await self._outcome
         if timer is not None:
             timer.cancel()
@@ -233,22 +235,22 @@ class Call:
         """Await the task and its hooks if it may still start, then settle the call."""
         result = await call_async(self._function, self._run, registered_hooks()) if self._may_start() else None
         if self._body is not None:
-            self._body.remove_done_callback(self._never_started)
-        self._settle(result, self._cause)
+            self._body.remove_done_callback(self._on_cancelled_before_start)
+        self._finish_when_idle(result, self._cause)
 
-    def _never_started(self, _body: "asyncio.Task[None]") -> None:
+    def _on_cancelled_before_start(self, _body: "asyncio.Task[None]") -> None:
         """Finish a call whose asyncio task was cancelled before its first step."""
-        self._settle(None, self._cause)
+        self._finish_when_idle(None, self._cause)
 
     def _run_blocking(self) -> None:
         """Run the task and its hooks in this thread if it may still start, then settle the call on the event loop."""
         result = call_blocking(self._function, self._run, registered_hooks()) if self._may_start() else None
         try:
-            self._loop.call_soon_threadsafe(self._settle, result, self._cause)
+            self._loop.call_soon_threadsafe(self._finish_when_idle, result, self._cause)
         except RuntimeError:  # the loop is closed; the next incarnation reports the attempt
             _log.warning("task_ended_after_its_worker", run_id=self._run.id, attempt=self._run.attempt)
 
-    def _settle(self, result: Result | None, cause: str | None, poll_s: float = _FIRST_POLL_S) -> None:
+    def _finish_when_idle(self, result: Result | None, cause: str | None, poll_s: float = _FIRST_POLL_S) -> None:
         """Publish the outcome once tracked work has finished. `result` is None if the function was never called.
 
         Until then it reschedules itself with backoff, and cancels child asyncio tasks after the grace period.
@@ -258,18 +260,18 @@ class Call:
         if self._tracker.is_closed:
             self._calls.discard(self)
             if not self._outcome.done():
-                self._outcome.set_result(self._outcome_of(result, cause, running))
+                self._outcome.set_result(self._build_outcome(result, cause, running))
             return
         if self._clock.mono_s() >= self._grace_until_s:
             self._tracker.cancel_tasks()
         if poll_s < _MAX_POLL_S <= 2 * poll_s:
             _log.warning("task_work_still_running", task=self._run.task, run_id=self._run.id, waiting_for=running)
-        self._loop.call_later(poll_s, lambda: self._settle(result, self._cause, min(2 * poll_s, _MAX_POLL_S)))
+        self._loop.call_later(poll_s, lambda: self._finish_when_idle(result, self._cause, min(2 * poll_s, _MAX_POLL_S)))
 
-    def _outcome_of(self, result: Result | None, cause: str | None, left_running: str) -> Outcome:
+    def _build_outcome(self, result: Result | None, cause: str | None, left_running: str) -> Outcome:
         """Build the outcome, noting leftover work and a blocked loop; no result means the task was never called."""
         if result is None:
-            return refusal(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
+            return refused_outcome(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
         if left_running:
             result = result.with_note(f"left running: {left_running}")
         if self._blocked_at:

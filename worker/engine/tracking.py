@@ -65,7 +65,7 @@ class Tracker:
 
     def add_process(self, pid: int, *, background: bool) -> None:
         """Track a process through /proc, which leaves its exit status to whoever started it."""
-        found = host.process(pid)
+        found = host.read_process(pid)
         key = (pid, _UNKNOWN_START) if found is None else found.key
         self._add(key, _Item(f"process {pid}", partial(_may_be_alive, key), background))
 
@@ -125,7 +125,7 @@ class Tracker:
 def _may_be_alive(key: host.Key) -> bool:
     """Return whether a process may be running. Unlike in `host.is_alive`, an unreadable /proc entry counts."""
     pid, started = key
-    found = host.process(pid)
+    found = host.read_process(pid)
     if found is None:
         return os.access(f"/proc/{pid}", os.F_OK)
     return found.alive and started in {found.started_ticks, _UNKNOWN_START}

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.address_filter import Network
-from fencepost.worker.engine.base import Proof, Refused, WorkRef
+from fencepost.worker.engine.base import Liveness, Refused, WorkRef
 from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, read_limited
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import Request, build_request
 from fencepost.worker.engine.webhook_response import failure_outcome, response_outcome
-from fencepost.worker.outcome import Outcome, Receipt, refusal
+from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, FailureReason
 
@@ -46,9 +46,14 @@ class WebhookEngine:
             raise Refused("the claim names no endpoint")
         now_ms = self._clock.wall_ms()
         request = build_request(claim, self._secrets, now_ms=now_ms)
-        limit_s = claim.endpoint.timeout_ms / 1000
+        timeout_s = claim.endpoint.timeout_ms / 1000
         return Delivery(
-            self._client, request, self._clock, limit_s=limit_s, expires_at_s=capability.expires_at_s, began_ms=now_ms
+            self._client,
+            request,
+            self._clock,
+            timeout_s=timeout_s,
+            expires_at_s=capability.expires_at_s,
+            began_ms=now_ms,
         )
 
     def reattach(self, _ref: WorkRef) -> None:
@@ -57,9 +62,9 @@ class WebhookEngine:
     def late_outcome(self, _ref: WorkRef) -> None:
         """Return None: the response to an interrupted request is lost."""
 
-    def prove(self, _ref: WorkRef) -> Proof:
+    def check_liveness(self, _ref: WorkRef) -> Liveness:
         """Report that the request is no longer in flight, but may have been received."""
-        return Proof("the endpoint may or may not have received it", alive=False)
+        return Liveness("the endpoint may or may not have received it", alive=False)
 
 
 class Delivery:
@@ -71,16 +76,16 @@ class Delivery:
         request: Request,
         clock: Clock,
         *,
-        limit_s: float,
+        timeout_s: float,
         expires_at_s: float,
         began_ms: int,
     ) -> None:
-        """Prepare an unsent request and its receipt. `limit_s` is its timeout, `expires_at_s` its latest start."""
+        """Prepare an unsent request and its receipt. `timeout_s` is its timeout, `expires_at_s` its latest start."""
         self.receipt = Receipt(f"{request.method} {request.host}"[:256], began_ms)
         self._client = client
         self._request = request
         self._clock = clock
-        self._limit_s = limit_s
+        self._timeout_s = timeout_s
         self._expires_at_s = expires_at_s
         self._sending: asyncio.Timeout | None = None
         self._is_stopped = False
@@ -101,11 +106,11 @@ class Delivery:
         Network errors are failed outcomes. After a stop or permit expiry, returns a refusal without sending.
         """
         if self._clock.mono_s() > self._expires_at_s:
-            return refusal("not sent: the attempt was stopped or its permit expired", self._clock.wall_ms())
+            return refused_outcome("not sent: the attempt was stopped or its permit expired", self._clock.wall_ms())
         status: int | None = None
         try:
             async with (
-                asyncio.timeout(self._limit_s) as self._sending,
+                asyncio.timeout(self._timeout_s) as self._sending,
                 await self._client.send(self._request.method, self._request) as response,
             ):
                 status = response.status
@@ -115,7 +120,7 @@ class Delivery:
             if self._is_stopped:
                 outcome = self._failure_outcome("no_answer", "stopped before the endpoint responded", status)
             else:
-                outcome = self._failure_outcome("timeout", f"no complete response within {self._limit_s:g} s", status)
+                outcome = self._failure_outcome("timeout", f"no complete response within {self._timeout_s:g} s", status)
         except (aiohttp.ClientError, OSError, ValueError) as fault:
             outcome = self._error_outcome(fault, status)
         else:
@@ -127,7 +132,7 @@ class Delivery:
     def _error_outcome(self, fault: Exception, status: int | None) -> Outcome:
         """Return the outcome for a connection error, without its text, which may contain a secret URL."""
         if (why := blocked_reason(fault)) is not None:
-            return refusal(f"{self._request.host}: {why}", self._clock.wall_ms())
+            return refused_outcome(f"{self._request.host}: {why}", self._clock.wall_ms())
         return self._failure_outcome("no_answer", describe_error(fault), status)
 
     def _failure_outcome(self, reason: FailureReason, message: str, status: int | None) -> Outcome:

@@ -21,14 +21,14 @@ from fencepost.worker.protocol.http_rules import Unsendable, check_header, split
 from fencepost.worker.protocol.targets import method_of
 
 SIGNATURES: Final = ("webhook-signature", "X-Signature")
-OURS: Final = (
+RESERVED_HEADERS: Final = (
     *("X-Idempotency-Key", "X-Schedule-Id", "X-Run-Id", "X-Attempt", "X-Scheduled-For"),
     *("webhook-id", "webhook-timestamp", *SIGNATURES),
 )
 """The headers defined in `contracts/openapi/scheduler.yaml`, which an endpoint cannot override."""
 
-_HARMLESS: Final = frozenset({"content-type", "accept", "user-agent"})
-_PIECES: Final = re.compile(r"[/?&=;:,\s]+")
+_NON_SECRET_HEADERS: Final = frozenset({"content-type", "accept", "user-agent"})
+_SEPARATORS: Final = re.compile(r"[/?&=;:,\s]+")
 _PLAIN_WORD: Final = re.compile(r"[a-z]{1,15}")
 _MIN_REDACTED_CHARS: Final = 6
 _MIN_KEY_BYTES: Final = 24
@@ -70,10 +70,10 @@ def build_request(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_pat
     try:
         url_text = secrets.resolve(namespace, endpoint.url)
         url, credentials = _build_url(url_text, status_path)
-        own = {name: secrets.resolve(namespace, value) for name, value in endpoint.headers.items()}
-        if credentials is not None and "authorization" not in {name.lower() for name in own}:
-            own["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
-        headers = _own_headers(own, method)
+        configured = {name: secrets.resolve(namespace, value) for name, value in endpoint.headers.items()}
+        if credentials is not None and "authorization" not in {name.lower() for name in configured}:
+            configured["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
+        headers = _endpoint_headers(configured, method)
     except Unsendable as fault:
         raise Refused(f"endpoint {target.endpoint}: {fault}") from None
     body = b"" if method == "GET" else target.body.encode(errors="surrogatepass")
@@ -84,10 +84,13 @@ def build_request(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_pat
     headers.update(_contract_headers(claim, now_ms))
     signing = {name: secrets.read(namespace, name) for name in endpoint.sign_with}
     if signing:
-        signature = _signature(claim.idempotency_key, body, signing, now_ms)
+        signature = _signature_header(claim.idempotency_key, body, signing, now_ms)
         headers.update(dict.fromkeys(SIGNATURES, signature))
-    secret = [credentials or "", *(value for name, value in own.items() if name.lower() not in _HARMLESS)]
-    values = [own[name] for name, value in endpoint.headers.items() if isinstance(value, SecretName)]
+    secret = [
+        credentials or "",
+        *(value for name, value in configured.items() if name.lower() not in _NON_SECRET_HEADERS),
+    ]
+    values = [configured[name] for name, value in endpoint.headers.items() if isinstance(value, SecretName)]
     values += [form for each in signing.values() for form in (each, each.removeprefix("whsec_"))]
     values += fields.values()
     from_files = _strings_to_redact(values, "").union(
@@ -125,15 +128,15 @@ def _build_url(text: str, status_path: str) -> tuple[URL, str | None]:
     return url, unquote(userinfo if ":" in userinfo else f"{userinfo}:")  # RFC 7617 requires the colon
 
 
-def _own_headers(own: Mapping[str, str], method: str) -> CIMultiDict[str]:
+def _endpoint_headers(configured: Mapping[str, str], method: str) -> CIMultiDict[str]:
     """Return the endpoint's headers on top of the defaults, without those the worker sets itself. Raises Unsendable."""
     # A GET that is answered from a cache would succeed without running the job.
     default = {"Cache-Control": "no-cache"} if method == "GET" else {"Content-Type": "application/json; charset=utf-8"}
     headers = CIMultiDict({**default, "User-Agent": "Fencepost"})
-    for name, value in own.items():
+    for name, value in configured.items():
         check_header(name, value)
         headers[name] = value
-    for name in OURS:
+    for name in RESERVED_HEADERS:
         headers.popall(name, None)
     return headers
 
@@ -152,7 +155,7 @@ def _contract_headers(claim: Claim, now_ms: int) -> dict[str, str]:
     }
 
 
-def _signature(key: str, body: bytes, signing: Mapping[str, str], now_ms: int) -> str:
+def _signature_header(key: str, body: bytes, signing: Mapping[str, str], now_ms: int) -> str:
     """Return one signature per signing secret, space-separated, newest first."""
     signed_at = datetime.fromtimestamp(now_ms // 1000, UTC)
     signers = [Webhook(_decode_signing_key(value, name)) for name, value in signing.items()]
@@ -177,7 +180,7 @@ def _strings_to_redact(secret: list[str], path: str) -> frozenset[str]:
 
     Short lower-case words in the path are exempt, because they help to diagnose errors.
     """
-    pieces = {path, *(piece for part in secret for piece in (part, *_PIECES.split(part)))}
-    pieces |= {piece for piece in _PIECES.split(path) if _PLAIN_WORD.fullmatch(piece) is None}
+    pieces = {path, *(piece for part in secret for piece in (part, *_SEPARATORS.split(part)))}
+    pieces |= {piece for piece in _SEPARATORS.split(path) if _PLAIN_WORD.fullmatch(piece) is None}
     written = {form for piece in pieces for form in (piece, unquote(piece), piece.replace("/", "\\/"))}
     return frozenset(word for word in written if len(word) >= _MIN_REDACTED_CHARS)

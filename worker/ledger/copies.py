@@ -28,13 +28,13 @@ def open_copy(data_dir: Path, *, credential: str, clock: Clock, randomness: Rand
         raise Unfit(f"data_dir {data_dir} cannot be used: {fault.strerror}") from fault
     for folder in known:
         try:
-            return _open(folder, credential, clock, randomness), folder
+            return _open_ledger(folder, credential, clock, randomness), folder
         except Unfit:
             continue  # locked by a running instance
     folder = data_dir / f"{randomness.getrandbits(_BITS):08x}"
-    return _open(folder, credential, clock, randomness), folder
+    return _open_ledger(folder, credential, clock, randomness), folder
 
 
-def _open(folder: Path, credential: str, clock: Clock, randomness: Randomness) -> Ledger:
+def _open_ledger(folder: Path, credential: str, clock: Clock, randomness: Randomness) -> Ledger:
     """Open and lock the ledger of the worker instance named `credential/<folder name>`."""
     return Ledger.open(folder, worker=f"{credential}/{folder.name}", clock=clock, randomness=randomness, is_copy=True)

@@ -2,7 +2,7 @@
 
 from itertools import count
 
-from fencepost.worker.ledger.lineage import Lineage, LineageRelation, relation_of
+from fencepost.worker.ledger.lineage import Lineage, LineageRelation, compare_lineages
 from fencepost.worker.ports import Randomness
 from fencepost.worker.protocol import PollReply
 
@@ -39,10 +39,10 @@ class Incarnation:
 
     def classify_reply(self, reply: PollReply) -> LineageRelation:
         """Compare a reply's lineage with ours. A reply from a superseded epoch also counts as EARLIER."""
-        relation = relation_of(self.lineage, lineage_of(reply))
+        relation = compare_lineages(self.lineage, lineage_of(reply))
         return LineageRelation.EARLIER if relation is LineageRelation.SAME and reply.epoch < self.epoch else relation
 
-    def note_reply(self, reply: PollReply) -> None:
+    def adopt_epoch_and_lineage(self, reply: PollReply) -> None:
         """Adopt a reply's epoch and lineage. The lineage must already be stored in the ledger."""
         self.lineage, self.epoch = lineage_of(reply), reply.epoch
 

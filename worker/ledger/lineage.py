@@ -31,7 +31,7 @@ class Host:
     boot: str
     cgroup: str | None = None
 
-    def was_restarted_since(self, earlier: "Host | None") -> bool:
+    def was_rebooted_since(self, earlier: "Host | None") -> bool:
         """Return whether this is the same machine after a reboot, which proves that earlier processes are gone."""
         return (
             earlier is not None
@@ -50,7 +50,7 @@ class LineageRelation(Enum):
     FOREIGN = "foreign"  # another cluster: always rejected
 
 
-def relation_of(known: Lineage, received: Lineage) -> LineageRelation:
+def compare_lineages(known: Lineage, received: Lineage) -> LineageRelation:
     """Compare the lineage received from an owner with the ledger's."""
     if known.cluster_id not in {"", received.cluster_id}:
         return LineageRelation.FOREIGN

@@ -69,9 +69,9 @@ def recheck_lost(
     if proof is not None:
         return Lose(f"{proof}; before that: {row.evidence}", quiet=True)
     if row.kind == "pod":  # may also be found running again, after an outage
-        now = engine.prove(work_ref(row))
+        now = engine.check_liveness(work_ref(row))
         return None if now.alive == row.alive else Lose(now.description, now.alive)
-    if row.alive and scan_processes and not (now := engine.prove(work_ref(row))).alive:
+    if row.alive and scan_processes and not (now := engine.check_liveness(work_ref(row))).alive:
         return Lose(f"the surviving processes have exited; {now.description}")
     return None
 
@@ -80,10 +80,10 @@ def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None) -> str
     """Describe the reboot or empty cgroup that proves an attempt stopped for good; None without such proof."""
     if host is None or row.host is None or row.kind not in LIVES_ON_HOST:
         return None
-    if host.was_restarted_since(row.host):
+    if host.was_rebooted_since(row.host):
         return _RESTARTED
     earlier = row.host.cgroup if row.host.boot == host.boot else None
-    return _EMPTIED if earlier not in {None, host.cgroup} and engine.is_empty(earlier) else None
+    return _EMPTIED if earlier not in {None, host.cgroup} and engine.is_cgroup_empty(earlier) else None
 
 
 def loss_command(row: LedgerRow, engine: Engine) -> Lose:
@@ -94,7 +94,7 @@ def loss_command(row: LedgerRow, engine: Engine) -> Lose:
             " the process that reserved it has exited"
         )
     stop = "" if row.stop_noted_ms is None else "; a stop had been requested"
-    host = engine.prove(work_ref(row))
+    host = engine.check_liveness(work_ref(row))
     if row.receipt is None:
         perhaps = "" if host.quiet else ": it may or may not have been launched"
         phase = f"consumed_without_receipt{perhaps}{stop}"

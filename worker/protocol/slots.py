@@ -20,7 +20,7 @@ KindName = Annotated[str, Meta(max_length=64)]
 Group = tuple[str | None, str | None]
 """A kind and a pool with dedicated slots; None stands for all kinds or pools without them."""
 
-PlaceCount = Annotated[int, Meta(ge=0, le=MAX_PLACES)]
+SlotCount = Annotated[int, Meta(ge=0, le=MAX_PLACES)]
 PoolName = Annotated[str, Meta(max_length=64)]
 
 
@@ -34,9 +34,9 @@ class Places(Struct, frozen=True):
             least one slot of each kind stays unreserved.
     """
 
-    other: PlaceCount
-    kinds: Annotated[dict[KindName, PlaceCount], Meta(max_length=64)] = {}
-    pools: Annotated[dict[PoolName, PlaceCount], Meta(max_length=MAX_POOLS)] = {}
+    other: SlotCount
+    kinds: Annotated[dict[KindName, SlotCount], Meta(max_length=64)] = {}
+    pools: Annotated[dict[PoolName, SlotCount], Meta(max_length=MAX_POOLS)] = {}
 
     @property
     def in_all(self) -> int:
@@ -82,22 +82,22 @@ class Occupancy:
         return [Taken(kind, pool, count) for (kind, pool), count in sorted(self._counts.items()) if count > 0]
 
     @property
-    def free_in_all(self) -> int:
+    def total_free(self) -> int:
         """The number of free slots across all kinds."""
         return sum(max(0, self.places.of_kind(kind) - self._by_kind[kind]) for kind in (*self.places.kinds, None))
 
     @property
-    def full(self) -> frozenset[Group]:
+    def full_groups(self) -> frozenset[Group]:
         """The groups without a free slot."""
         kinds, pools = (*self.places.kinds, None), (*self.places.pools, None)
-        return frozenset((kind, pool) for kind in kinds for pool in pools if self._free((kind, pool)) <= 0)
+        return frozenset((kind, pool) for kind in kinds for pool in pools if self._free_in_group((kind, pool)) <= 0)
 
     def copy(self) -> Self:
         return type(self)(self.places, self.taken)
 
     def free(self, kind: str, pool: str) -> int:
         """Return how many more attempts of this kind and pool fit; zero or less if none does."""
-        return self._free(self.places.group_of(kind, pool))
+        return self._free_in_group(self.places.group_of(kind, pool))
 
     def add(self, kind: str, pool: str, count: int = 1) -> None:
         """Occupy slots, or release them if `count` is negative."""
@@ -108,12 +108,12 @@ class Occupancy:
         if of_pool is None:
             self._unreserved_by_kind[of_kind] += count
 
-    def _free(self, group: Group) -> int:
+    def _free_in_group(self, group: Group) -> int:
         """Return a group's free slots: the smaller of what its kind and its pool have left."""
         kind, pool = group
         limit = self.places.of_kind(kind)
         if pool is None:
-            own = max(limit - self._reserved, 1) - self._unreserved_by_kind[kind]
+            pool_free = max(limit - self._reserved, 1) - self._unreserved_by_kind[kind]
         else:
-            own = self.places.pools[pool] - self._by_pool[pool]
-        return min(limit - self._by_kind[kind], own)
+            pool_free = self.places.pools[pool] - self._by_pool[pool]
+        return min(limit - self._by_kind[kind], pool_free)

@@ -13,8 +13,8 @@ from fencepost.runner.admission.operations import answers, fence_op, permit_op
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.worker.admission.reports import OpenReport, command_for_answer, held, open_reports
-from fencepost.worker.engine.base import Proof, WorkRef
+from fencepost.worker.admission.reports import PendingReport, command_for_answer, pending_reports, poll_entry
+from fencepost.worker.engine.base import Liveness, WorkRef
 from fencepost.worker.ledger import recovery
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import Command, Decision, Denied, LedgerRow, RowState, step
@@ -29,7 +29,7 @@ REFUSED = Outcome(succeeded=False, reason="refused", exit_code=None, ended_ms=0)
 ENDS = {"S": SUCCEEDED, "F": FAILED, "X": STOPPED, "R": REFUSED}
 """How each end of work in `Task.engine` is noted."""
 
-Said = OpenReport | PermitRequest
+Said = PendingReport | PermitRequest
 
 
 class Letter(NamedTuple):
@@ -81,7 +81,7 @@ class Notes:
         found = self._says.get(row)
         if found is None:
             value: LedgerRow | None = self.rows[row]
-            said: tuple[Said, ...] = () if value is None else open_reports(value)
+            said: tuple[Said, ...] = () if value is None else pending_reports(value)
             if value is not None and value.state is RowState.RESERVED:
                 said = (PermitRequest(value.binding, value.reservation),)
             found = self._says[row] = tuple(self.words.number(word) for word in said)
@@ -166,7 +166,7 @@ class Notes:
         row: LedgerRow | None = self.rows[task.row]
         if row is None or row.answer is not None:
             return None
-        return held(row, incarnation, resumed=bool(task.hand) and row.binding.incarnation != incarnation)
+        return poll_entry(row, incarnation, resumed=bool(task.hand) and row.binding.incarnation != incarnation)
 
     def rowless(self, run_id: str, n: int, incarnation: str, ledger: str) -> int:
         """Return the report for an attempt that is missing from the ledger."""
@@ -210,10 +210,10 @@ class _Engine:
         del trace
         return ENDS.get(self._state) if self._keeps else None
 
-    def is_empty(self, cgroup: str) -> bool:
+    def is_cgroup_empty(self, cgroup: str) -> bool:
         del cgroup
         return self._keeps and self._state not in "ia"
 
-    def prove(self, trace: object) -> Proof:
+    def check_liveness(self, trace: object) -> Liveness:
         del trace
-        return Proof("", alive=False)
+        return Liveness("", alive=False)

@@ -8,7 +8,7 @@ only the order of calls in `fencepost.worker.invocation`, `fencepost.worker.work
 from collections.abc import Iterator
 
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.worker.admission.reports import NOT_YET
+from fencepost.worker.admission.reports import RETRYABLE_DENIALS
 from fencepost.worker.ledger.row import Consume, End, Fence, KeepReceipt, LedgerRow, Lose, NoteStop, Reserve
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.protocol import Claim, PermitRequest
@@ -214,7 +214,7 @@ def _hears(world: World, task: Task, word: int, result: OpResult) -> Task:
     answer = notes.answer(word, result)
     if not isinstance(notes.words[word], PermitRequest):
         return notes.hears(task, word, answer)
-    if task.hand != "asking" or answer.kind == "granted" or answer.reason in NOT_YET:
+    if task.hand != "asking" or answer.kind == "granted" or answer.reason in RETRYABLE_DENIALS:
         return task  # a grant may be heard at any later time: `_with_permit`
     return notes.step(task, Fence("its permit was refused"))[0]._replace(hand="")
 

@@ -10,7 +10,14 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, SubmissionUnknown, TemporarilyRefused, WorkRef
+from fencepost.worker.engine.base import (
+    Liveness,
+    OutcomeUnknown,
+    Refused,
+    SubmissionUnknown,
+    TemporarilyRefused,
+    WorkRef,
+)
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, FailureReason, WebhookTarget
 from tests import promises
@@ -237,7 +244,7 @@ class SimulatedEngine:
     def read_output(self, *_: object) -> tuple[int, bytes]:
         return 0, b""
 
-    def forget(self, run_id: str, attempt: int) -> None:
+    def delete_files(self, run_id: str, attempt: int) -> None:
         pass
 
     def reattach(self, trace: WorkRef) -> SimulatedWork | None:
@@ -252,10 +259,10 @@ class SimulatedEngine:
             return None
         return _outcome(work, work.exit_code)
 
-    def is_empty(self, cgroup: str) -> bool:
+    def is_cgroup_empty(self, cgroup: str) -> bool:
         return self._machine.is_empty(cgroup)
 
-    def prove(self, trace: WorkRef) -> Proof:
+    def check_liveness(self, trace: WorkRef) -> Liveness:
         work = self._machine.works.get((trace.run_id, trace.attempt))
         alive = work is not None and work.alive
-        return Proof("it is alive" if alive else "nothing of it is alive", alive)
+        return Liveness("it is alive" if alive else "nothing of it is alive", alive)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from fencepost.cluster.storage.disk_space import unlimited_space
-from fencepost.worker.admission.reports import open_reports
+from fencepost.worker.admission.reports import pending_reports
 from fencepost.worker.ledger.row import LedgerRow
 from tests.explore.simulate.acting import Acting
 from tests.explore.simulate.operators import FRESH
@@ -137,7 +137,7 @@ class Healing:
 
     def _is_owed(self, row: LedgerRow) -> bool:
         """Whether an answer, or the end of its work, is to come; work that nobody ended may last, and so its row."""
-        return bool(open_reports(row)) or not self._may_live((row.binding.run_id, row.binding.attempt))
+        return bool(pending_reports(row)) or not self._may_live((row.binding.run_id, row.binding.attempt))
 
     def _may_stay(self, row: Row) -> bool:
         """Whether a run that has not ended may wait for ever: for people, or behind one that does."""

@@ -76,7 +76,7 @@ class SimulatedHttp(HttpAdmission):
         except NoConnection as fault:
             for pending in sent:
                 pending.nothing()
-            self._route.failed(url)
+            self._route.demote(url)
             raise Unreachable(str(fault)) from None
         except Lost as fault:
             raise ReplyLost(str(fault)) from None

@@ -129,7 +129,7 @@ class CrashWorker:
 
     def kill_keeper(self, run_id: str) -> None:
         """Send SIGKILL to the command's keeper (its parent process)."""
-        found = host.process(self.command(run_id))
+        found = host.read_process(self.command(run_id))
         assert found is not None
         os.kill(found.parent, signal.SIGKILL)
 

@@ -87,7 +87,7 @@ def _submitting(mark: Path) -> None:
     async def halting(_: OwnKeeper) -> None:
         _halt(mark)
 
-    OwnKeeper.next = halting
+    OwnKeeper.next_record = halting
 
 
 def _submitted(mark: Path) -> None:

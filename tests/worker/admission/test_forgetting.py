@@ -106,7 +106,9 @@ def place(loop: VirtualLoop, folder: Path) -> Iterator[Place]:
     ledger = Ledger.open(folder / "w1", worker="w1", clock=clock, randomness=Random(1))
     life = Incarnation(worker="w1", ledger=ledger.id, life=ledger.life, lineage=Lineage("c", 3), randomness=Random(2))
     deleted: list[tuple[str, int]] = []
-    forgetter = LedgerPruner(ledger, owner, life, clock=clock, timing=timing, forget=lambda *key: deleted.append(key))
+    forgetter = LedgerPruner(
+        ledger, owner, life, clock=clock, timing=timing, delete_files=lambda *key: deleted.append(key)
+    )
     yield Place(loop, ledger, owner, forgetter, deleted)
     ledger.close()
 

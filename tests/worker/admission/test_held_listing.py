@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from fencepost.runner.workers.registry import Contact, WorkerRegistry
 from fencepost.worker.admission import held_listing
 from fencepost.worker.admission.held_listing import HeldListing
-from fencepost.worker.admission.reports import held
+from fencepost.worker.admission.reports import poll_entry
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Fence, Reserve, Settle
 from fencepost.worker.protocol import Held, Poll
@@ -68,13 +68,13 @@ def test_a_listing_that_passes_for_whole_is_what_the_worker_holds(story: list[tu
         patch.object(held_listing, "MAX_ITEMS", MOST),
         patch("fencepost.runner.workers.registry.MAX_ITEMS", MOST),
     ):
-        listing = HeldListing(book, lambda row: held(row, "i1"))
+        listing = HeldListing(book, lambda row: poll_entry(row, "i1"))
         owners, owner, number = [WorkerRegistry(), WorkerRegistry()], 0, 0
 
         def poll(fate: str) -> Contact | None:
             nonlocal number
             number += 1
-            message = Poll(1, "i1", book.id, 1, number, 1, 4, listing.next(), since=listing.since)
+            message = Poll(1, "i1", book.id, 1, number, 1, 4, listing.next_entries(), since=listing.since)
             assert len(message.held) <= MOST
             if fate == "unheard":
                 return None
@@ -84,7 +84,7 @@ def test_a_listing_that_passes_for_whole_is_what_the_worker_holds(story: list[tu
             if fate == "lost" or (fate == "answered" and not contact.known):
                 listing.restart()
             elif fate == "answered":
-                listing.answered(number)
+                listing.acknowledge(number)
             return contact
 
         for what, which in story:
@@ -101,7 +101,7 @@ def test_a_listing_that_passes_for_whole_is_what_the_worker_holds(story: list[tu
 
 
 def truth(book: Ledger) -> dict[Key, Held]:
-    return {(row.binding.run_id, row.binding.attempt): held(row, "i1") for row in book.unanswered()}
+    return {(row.binding.run_id, row.binding.attempt): poll_entry(row, "i1") for row in book.unanswered()}
 
 
 def act(loop: VirtualLoop, book: Ledger, what: str, key: Key) -> None:

@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 from structlog.testing import capture_logs
 
-from fencepost.worker.admission.client import NotAnswered, Rejected, ReplyLost, Route, Unreachable
+from fencepost.worker.admission.client import NotAnswered, Rejected, ReplyLost, Unreachable, UrlOrder
 from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.protocol import (
     MAX_BODY_BYTES,
@@ -215,14 +215,14 @@ async def test_a_poll_can_be_cut_short() -> None:
 
 
 def test_hinted_urls_come_first_and_failed_ones_last() -> None:
-    route = Route(["a", "b", "c", "b"])
+    route = UrlOrder(["a", "b", "c", "b"])
     assert route.order() == ["a", "b", "c"]
-    route.hinted("a", ["c", "x"])
+    route.apply_owner_hint("a", ["c", "x"])
     assert route.order() == ["c", "b", "a"]
-    route.failed("c")
+    route.demote("c")
     assert route.order() == ["b", "a", "c"]
     with pytest.raises(ValueError, match="at least one"):
-        Route([])
+        UrlOrder([])
 
 
 async def test_a_renewed_bearer_is_taken_up_when_the_old_one_is_refused() -> None:
@@ -234,7 +234,7 @@ async def test_a_renewed_bearer_is_taken_up_when_the_old_one_is_refused() -> Non
         is_known = seen[-1] == f"Bearer {TOKEN.decode()}"
         return web.Response(body=msgspec.json.encode(GRANTED), status=200 if is_known else 401)
 
-    async with voter(handle) as url, HttpAdmission([url], bearers[0], present_token=lambda: bearers[-1]) as admission:
+    async with voter(handle) as url, HttpAdmission([url], bearers[0], reload_token=lambda: bearers[-1]) as admission:
         assert await admission.permits(PERMITS) == GRANTED.items
         assert await admission.permits(PERMITS) == GRANTED.items
         assert seen == [f"Bearer {bearer.decode()}" for bearer in (*bearers, TOKEN)]

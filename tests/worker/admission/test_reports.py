@@ -2,7 +2,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from fencepost.worker.admission.reports import command_for_answer, held, open_reports, report_delay_s
+from fencepost.worker.admission.reports import command_for_answer, pending_reports, poll_entry, report_delay_s
 from fencepost.worker.ledger.row import LearnPermit, LedgerRow, RowState, Settle, SettleAccept
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import (
@@ -52,22 +52,22 @@ def row(state: RowState, **fields: object) -> LedgerRow:
     ],
 )
 def test_what_a_row_has_to_say(row: LedgerRow, said: tuple[object, ...]) -> None:
-    assert open_reports(row) == said
+    assert pending_reports(row) == said
 
 
 def test_an_end_that_came_before_the_stop_is_the_result_though_the_stop_was_noted_first() -> None:
     done = row(RowState.ENDED, outcome=replace(SUCCESS, before_stop=True), stop_noted_ms=8)
-    assert open_reports(done) == (Finish(**WHO, succeeded=True, exit_code=0, ended_ms=9),)
+    assert pending_reports(done) == (Finish(**WHO, succeeded=True, exit_code=0, ended_ms=9),)
 
 
 def test_after_a_noted_stop_an_end_is_a_confirmed_stop() -> None:
     stopped = row(RowState.ENDED, receipt=RECEIPT, accept_answered=True, outcome=SUCCESS, stop_noted_ms=8)
-    (said,) = open_reports(stopped)
+    (said,) = pending_reports(stopped)
     assert isinstance(said, ConfirmStopped)
     assert said.consumed
     assert "its own result was success" in said.evidence
     assert said.accepted is None
-    (first,) = open_reports(replace(stopped, accept_answered=False))
+    (first,) = pending_reports(replace(stopped, accept_answered=False))
     assert first == replace(said, accepted=Acceptance("x", 4))
 
 
@@ -88,7 +88,7 @@ def test_only_a_fresh_acceptance_waits_for_an_end_that_says_it_too(row: LedgerRo
 
 
 def test_a_stop_before_consumption_is_a_confirmed_stop_that_was_never_consumed() -> None:
-    (said,) = open_reports(row(RowState.FENCED, stop_noted_ms=8))
+    (said,) = pending_reports(row(RowState.FENCED, stop_noted_ms=8))
     assert isinstance(said, ConfirmStopped)
     assert not said.consumed
     assert said.ended_ms == 8
@@ -129,13 +129,13 @@ def test_what_other_answers_mean(report: object, answer: Answer, change: object)
     ],
 )
 def test_how_a_poll_lists_a_row(row: LedgerRow, phase: str, observable: bool) -> None:
-    assert held(row, "i1") == Held(run_id="r1", attempt=1, phase=phase, observable=observable)
+    assert poll_entry(row, "i1") == Held(run_id="r1", attempt=1, phase=phase, observable=observable)
 
 
 @pytest.mark.parametrize("state", [RowState.RESERVED, RowState.CONSUMED, RowState.ACCEPTED])
 def test_work_of_another_life_is_not_observable(state: RowState) -> None:
-    assert not held(row(state), "i2").observable
-    assert held(row(RowState.ENDED, outcome=SUCCESS), "i2").observable, "its recorded end is"
+    assert not poll_entry(row(state), "i2").observable
+    assert poll_entry(row(RowState.ENDED, outcome=SUCCESS), "i2").observable, "its recorded end is"
 
 
 def test_the_longest_words_fit_the_protocol() -> None:
@@ -148,6 +148,6 @@ def test_the_longest_words_fit_the_protocol() -> None:
         row(RowState.LOST, evidence=long[:1024]),
     ):
         body = msgspec.json.encode(
-            Reports(1, 1, [report for report in open_reports(each) if not isinstance(report, FenceRequest)])
+            Reports(1, 1, [report for report in pending_reports(each) if not isinstance(report, FenceRequest)])
         )
         assert msgspec.json.decode(body, type=Reports).items

@@ -199,39 +199,39 @@ async def test_the_receipt_names_the_process_and_proves_its_end(folder: Path) ->
     await up(so_far)
     boot, pid, started = work.receipt.execution_id.split("/")
     assert boot == host.boot_id()
-    found = host.process(int(pid))
+    found = host.read_process(int(pid))
     assert found is not None
     assert found.started_ticks == int(started)
     trace = WorkRef(folder.name, 1, work.receipt.execution_id)
-    assert f"alive now: process(es) {pid}" in engine(folder).prove(trace).description
-    assert f"alive now: process(es) {pid}" in engine(folder).prove(WorkRef(folder.name, 1, None)).description, (
-        "found by its environment"
-    )
+    assert f"alive now: process(es) {pid}" in engine(folder).check_liveness(trace).description
+    assert (
+        f"alive now: process(es) {pid}" in engine(folder).check_liveness(WorkRef(folder.name, 1, None)).description
+    ), "found by its environment"
     work.stop()
     await work.observe()
-    assert "no process of the job" in engine(folder).prove(trace).description
+    assert "no process of the job" in engine(folder).check_liveness(trace).description
     restarted = WorkRef(folder.name, 1, f"another-boot/{pid}/{started}")
-    assert "the job is not running" in engine(folder).prove(restarted).description
+    assert "the job is not running" in engine(folder).check_liveness(restarted).description
 
 
 def test_a_stranger_under_the_same_pid_is_not_signalled() -> None:
     child = subprocess.Popen(["sleep", "1000"])
-    found = host.process(child.pid)
+    found = host.read_process(child.pid)
     assert found is not None
     older = replace(found, started_ticks=found.started_ticks - 1)
-    host.send(older.key, signal.SIGKILL)
-    host.send(found.key, signal.SIGTERM)
+    host.send_signal(older.key, signal.SIGKILL)
+    host.send_signal(found.key, signal.SIGTERM)
     assert child.wait() == -signal.SIGTERM, "SIGKILL would have come first"
-    host.send(found.key, signal.SIGKILL)
+    host.send_signal(found.key, signal.SIGKILL)
 
 
 def test_a_stranger_under_the_same_pid_is_not_named_as_what_is_alive(folder: Path) -> None:
     child = subprocess.Popen(["sleep", "1000"], start_new_session=True)
     try:
-        found = host.process(child.pid)
+        found = host.read_process(child.pid)
         assert found is not None
         traced = [WorkRef("r1", 1, f"{host.boot_id()}/{child.pid}/{found.started_ticks - by}") for by in (0, 1)]
-        own, reused = (engine(folder).prove(trace).description for trace in traced)
+        own, reused = (engine(folder).check_liveness(trace).description for trace in traced)
         assert own == f"it was process {child.pid}; alive now: process(es) {child.pid}"
         assert "no process of the job" in reused
     finally:
@@ -246,7 +246,7 @@ def test_what_is_known_by_the_number_of_its_session_alone_is_called_perhaps(fold
     said, _ = shell.communicate()
     left, started = map(int, said.split())
     try:
-        told = engine(folder).prove(WorkRef("r1", 1, f"{host.boot_id()}/{shell.pid}/{started}"))
+        told = engine(folder).check_liveness(WorkRef("r1", 1, f"{host.boot_id()}/{shell.pid}/{started}"))
         assert f"alive now: possibly {left}, matched only by a session" in told.description
         assert told.alive, "nobody may take it for quiet"
     finally:

@@ -116,7 +116,7 @@ async def test_the_next_life_sees_the_real_end_or_knows_that_it_cannot(rig: Rig,
         known = receipt.execution_id if receipt_kept else None
         trace = WorkRef(rig.run_id, 1, known, kind, claim=rig.claim(), consumed_ms=receipt.started_ms)
         await taken_up(rig, engine, trace)
-        assert engine.prove(trace).alive is False
+        assert engine.check_liveness(trace).alive is False
 
 
 async def taken_up(rig: Rig, engine: Engine, trace: WorkRef) -> None:

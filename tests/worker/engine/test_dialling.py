@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.engine import address_filter
-from fencepost.worker.engine.address_filter import Forbidden, check_address
+from fencepost.worker.engine.address_filter import AddressBlocked, check_address
 from fencepost.worker.engine.base import Refused
 from tests.rigs.receiver import LOOPBACK, delivery, receiver, sent, webhooks
 
@@ -122,7 +122,7 @@ def test_an_allowed_network_opens_itself_alone() -> None:
     check_address("10.1.2.3", [ip_network("10.1.0.0/16")])
     check_address("::ffff:10.1.2.3", [ip_network("10.1.0.0/16")])
     for other in ("10.2.0.1", "fd00::1", "127.0.0.1"):
-        with pytest.raises(Forbidden, match="networks"):
+        with pytest.raises(AddressBlocked, match="networks"):
             check_address(other, [ip_network("10.1.0.0/16")])
 
 

@@ -18,7 +18,7 @@ from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import Refused, TemporarilyRefused
 from fencepost.worker.engine.remote import RemoteEngine, RemoteJob
-from fencepost.worker.engine.remote_response import Answer, parse_status
+from fencepost.worker.engine.remote_response import EngineResponse, parse_status
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import build_request
 from fencepost.worker.protocol.targets import extensions_of
@@ -134,7 +134,10 @@ async def test_a_throttled_submission_reports_retry_after(folder):
 
 
 def test_a_throttled_status_poll_waits_for_retry_after(folder):
-    answers = [Answer("engine", 503, b"", (), 120_000), Answer("engine", 200, b'{"state": "failed"}', (), None)]
+    answers = [
+        EngineResponse("engine", 503, b"", (), 120_000),
+        EngineResponse("engine", 200, b'{"state": "failed"}', (), None),
+    ]
     polled_s = []
 
     class Throttling(RemoteEngine):

@@ -113,7 +113,7 @@ async def test_the_next_incarnation_collects_the_result(folder):
     await started(folder)
     commands.opened.close()
     successor, trace = engine(folder), WorkRef(folder.name, 1, work.receipt.execution_id)
-    assert successor.prove(trace).alive
+    assert successor.check_liveness(trace).alive
     assert successor.late_outcome(trace) is None
     (folder / "release").touch()
     outcome = await asyncio.wait_for(successor.reattach(trace).observe(), 30)

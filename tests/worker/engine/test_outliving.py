@@ -151,7 +151,7 @@ async def test_a_later_life_may_die_too(folder: Path) -> None:
 async def test_both_killed_leaves_no_outcome_and_nothing_that_can_be_found(folder: Path) -> None:
     await killed_worker(folder, "sleep 600 & sleep 600")
     (keeper,) = keepers(folder)
-    host.send(keeper, signal.SIGKILL)
+    host.send_signal(keeper, signal.SIGKILL)
     with pytest.raises(OutcomeUnknown, match=r"supervisor .* died"):
         await end_of(taken_up(folder))
     assert living(folder) == []
@@ -182,7 +182,7 @@ async def test_an_end_that_is_proved_late_is_known_after_all(folder: Path, *, re
     outcome = one.late_outcome(WorkRef(folder.name, 1, None))
     assert outcome is not None
     assert (outcome.reason, outcome.exit_code) == ("exit", 7)
-    one.forget(folder.name, 1)
+    one.delete_files(folder.name, 1)
     assert keeper not in keepers(folder)
 
 
@@ -191,13 +191,13 @@ async def test_a_command_that_was_handed_over_and_not_begun_never_begins_late(fo
     one = engine(folder)
     await ended(one, "before", "true")
     (keeper,) = keepers(folder)
-    host.send(keeper, signal.SIGSTOP)
+    host.send_signal(keeper, signal.SIGSTOP)
     handing = asyncio.ensure_future(submit(one, folder.name, "touch", str(folder / "started")))
     await asyncio.sleep(0)  # it is on its way now
     handing.cancel()
     opened.close()
     assert engine(folder).reattach(WorkRef(folder.name, 1, None)) is None, "there is no record of it"
-    host.send(keeper, signal.SIGCONT)
+    host.send_signal(keeper, signal.SIGCONT)
     await until_dead(keeper)
     assert not (folder / "started").exists()
 
@@ -231,7 +231,7 @@ async def test_a_keeper_that_stood_still_just_before_the_start_never_begins_late
         asked.cancel()
         opened.close()
     await asyncio.sleep(void_s - time.clock_gettime(time.CLOCK_BOOTTIME))
-    host.send(found[0], signal.SIGCONT)
+    host.send_signal(found[0], signal.SIGCONT)
     await until_dead(found[0])
     assert not (folder / "started").exists()
     if worker == "lives":
@@ -244,12 +244,12 @@ async def test_a_command_whose_worker_died_as_it_was_about_to_begin_is_no_failur
     one = engine(folder)
     await ended(one, "before", "true")
     (keeper,) = keepers(folder)
-    host.send(keeper, signal.SIGSTOP)
+    host.send_signal(keeper, signal.SIGSTOP)
     handing = asyncio.ensure_future(submit(one, folder.name, "touch", str(folder / "started")))
     await asyncio.sleep(0)  # it is on its way now
     handing.cancel()
     opened.close()
-    host.send(keeper, signal.SIGCONT)
+    host.send_signal(keeper, signal.SIGCONT)
     await until_dead(keeper)
     outcome = await end_of(taken_up(folder))
     assert outcome.reason == "not_started"
@@ -289,11 +289,11 @@ async def test_an_exit_wins_though_its_keeper_meets_it_together_with_the_stop(fo
     go = fifo(folder)
     work = await start(folder, "sh", "-c", f"read go < {go}")
     ((keeper, command),) = [(key, each.key) for key in keepers(folder) for each in living(folder)]
-    host.send(keeper, signal.SIGSTOP)
+    host.send_signal(keeper, signal.SIGSTOP)
     await asyncio.to_thread(go.write_text, "go\n")
     await until_dead(command)
     work.stop()
-    host.send(keeper, signal.SIGCONT)
+    host.send_signal(keeper, signal.SIGCONT)
     outcome = await end_of(work)
     assert (outcome.succeeded, outcome.before_stop) == (True, True)
 
@@ -324,12 +324,12 @@ async def test_the_next_command_starts_though_what_would_start_it_was_killed(fol
     one = engine(folder)
     await ended(one, "r1", "true")
     (keeper,) = keepers(folder)
-    found = host.process(keeper[0])
+    found = host.read_process(keeper[0])
     assert found is not None
     nursery = host.key_of(found.parent)
     if who == "nursery":
-        host.send(nursery, signal.SIGKILL)
-    host.send(keeper, signal.SIGKILL)
+        host.send_signal(nursery, signal.SIGKILL)
+    host.send_signal(keeper, signal.SIGKILL)
     assert (await ended(one, "r2", "true")).succeeded
 
 
@@ -381,5 +381,5 @@ async def test_a_keeper_that_had_no_room_does_not_speak_for_the_one_that_started
             )
             (kept / name).write_bytes(record.encoded())
     with KeeperPool(kept, Limits()) as found:
-        told = [found.earlier("r1", n) for n in range(1, 11)]
+        told = [found.detached_record("r1", n) for n in range(1, 11)]
     assert [each and each.state for each in told] == ["running"] * 10

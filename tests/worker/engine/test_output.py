@@ -13,7 +13,7 @@ def kept(folder: Path, chunks: list[bytes], *, part_bytes: int = 10) -> list[tup
     outputs = OutputFolder(folder)
     sink = BoundedOutput(str(outputs.directory(RUN, 1) / "out"), part_bytes=part_bytes)
     for chunk in chunks:
-        sink.take(chunk)
+        sink.write(chunk)
     sink.close()
     sink.close()
     found, offset = [], 0
@@ -50,7 +50,7 @@ def test_from_the_end_back_one_reads_the_same_bytes(folder: Path, size: int, mos
     content = bytes(at % 251 for at in range(size))
     onward = kept(folder, [content])
     outputs, end, back = OutputFolder(folder), 10**15, list[tuple[int, bytes]]()
-    while (piece := outputs.read_back(RUN, 1, "out", end, most))[1]:
+    while (piece := outputs.read_backward(RUN, 1, "out", end, most))[1]:
         assert len(piece[1]) <= most
         back.append(piece)
         end = piece[0]
@@ -63,7 +63,7 @@ def test_from_the_end_back_one_reads_the_same_bytes(folder: Path, size: int, mos
 def test_the_files_stay_below_their_limit_while_they_are_written(folder: Path) -> None:
     sink = BoundedOutput(str(folder / "out"))
     for _ in range(64):
-        sink.take(bytes(1 << 16))
+        sink.write(bytes(1 << 16))
         assert sum(file.stat().st_size for file in folder.iterdir()) <= MAX_BYTES
     sink.close()
     assert all(file.stat().st_mode & 0o077 == 0 for file in folder.iterdir())
@@ -71,8 +71,8 @@ def test_the_files_stay_below_their_limit_while_they_are_written(folder: Path) -
 
 def test_a_full_disk_ends_the_keeping_and_nothing_else() -> None:
     sink = BoundedOutput("/dev/full")
-    sink.take(b"kept nowhere, but its end is known")
-    sink.take(b", still")
+    sink.write(b"kept nowhere, but its end is known")
+    sink.write(b", still")
     assert sink.last == b"kept nowhere, but its end is known, still"
     sink.close()
 
@@ -81,14 +81,14 @@ def test_output_stands_in_a_folder_of_its_run_s_day_and_goes_with_it(folder: Pat
     outputs = OutputFolder(folder)
     for attempt in (1, 2):
         sink = BoundedOutput(str(outputs.directory(RUN, attempt) / "err"))
-        sink.take(b"so far")
+        sink.write(b"so far")
         sink.close()
     assert outputs.directory(RUN, 1) == folder / "2026-03-01" / f"{RUN}.1"
-    outputs.forget(RUN, 1)
+    outputs.delete(RUN, 1)
     assert outputs.read(RUN, 1, "err", 0, 99) == (0, b"")
     assert outputs.read(RUN, 2, "err", 3, 99) == (3, b"far")
-    outputs.forget(RUN, 2)
-    outputs.forget(RUN, 2)
+    outputs.delete(RUN, 2)
+    outputs.delete(RUN, 2)
     assert list(folder.iterdir()) == []
 
 

@@ -114,7 +114,7 @@ async def test_a_tree_that_lost_its_keeper_has_no_outcome(folder: Path) -> None:
         await end_of(work)
     assert living(folder) == [], "what can be found was ended"
     assert is_alive(escaped), "what cannot be found is the reason"
-    host.send(escaped.key, signal.SIGKILL)
+    host.send_signal(escaped.key, signal.SIGKILL)
 
 
 @pytest.mark.parametrize("stopped", [True, False])
@@ -266,5 +266,5 @@ async def test_after_kill_9_of_the_worker_the_next_life_sees_the_whole_tree(fold
     assert await asyncio.to_thread(gone.wait) == -signal.SIGKILL
     (command,) = (each for each in living(folder) if each.pid != escaped.pid)
     execution_id = f"{host.boot_id()}/{command.pid}/{command.started_ticks}" if receipt else None
-    proof = engine(folder).prove(WorkRef(folder.name, 1, execution_id)).description
+    proof = engine(folder).check_liveness(WorkRef(folder.name, 1, execution_id)).description
     assert {str(command.pid), str(escaped.pid)} == set(proof.rpartition("process(es) ")[2].split(", "))

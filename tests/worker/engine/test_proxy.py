@@ -13,7 +13,7 @@ from fencepost.config.files import load_worker
 from fencepost.errors import Mistake
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import TemporarilyRefused
-from fencepost.worker.engine.proxy import matches
+from fencepost.worker.engine.proxy import host_matches
 from fencepost.worker.engine.remote import RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook import WebhookEngine
@@ -170,7 +170,7 @@ def test_invalid_settings_are_rejected_without_revealing_the_password(tmp_path, 
 
 def test_a_wildcard_matches_whole_labels():
     hosts = ["A.example.com.", "a.b.example.com", "example.com", "badexample.com", "a.example.com.test"]
-    assert [host for host in hosts if matches(host, ["*.example.com"])] == hosts[:2]
+    assert [host for host in hosts if host_matches(host, ["*.example.com"])] == hosts[:2]
 
 
 @pytest.mark.host

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.worker.ledger.ledger import Key
-from fencepost.worker.ledger.lineage import Lineage, LineageRelation, relation_of
+from fencepost.worker.ledger.lineage import Lineage, LineageRelation, compare_lineages
 from fencepost.worker.ledger.row import Consume, Denied, Reserve, RowState
 from fencepost.worker.protocol import Finish, Permits, Poll, PollReply, Reports
 from tests.rigs.clock import VirtualLoop
@@ -33,7 +33,7 @@ RUN: Key = ("r1", 1)
 def test_what_an_owner_is_to_a_ledger(
     known: tuple[str, int], heard: tuple[str, int], relation: LineageRelation
 ) -> None:
-    assert relation_of(Lineage(*known), Lineage(*heard)) is relation
+    assert compare_lineages(Lineage(*known), Lineage(*heard)) is relation
 
 
 def answered_by(world: World, **lineage: object) -> None:

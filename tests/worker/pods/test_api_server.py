@@ -228,7 +228,7 @@ async def test_a_pod_lost_in_an_outage_is_found_and_can_be_cancelled(kube, proxy
         with pytest.raises(TemporarilyRefused):
             await submit(engine, script("true"), permit_s=0.2)
         proxy.fail_once()
-        await until(lambda: engine.prove(ref_of(job)).alive)
+        await until(lambda: engine.check_liveness(ref_of(job)).alive)
         outcome = await until(lambda: engine.late_outcome(ref_of(job, stop_requested=True)))
     assert (outcome.exit_code, outcome.before_stop) == (143, False)
 

@@ -211,7 +211,7 @@ async def test_nothing_is_created_if_admission_drops_the_gate(engine):
 async def test_the_lift_is_conditional_on_the_uid():
     api = AsyncMock(PodApi)
     await PodApi.lift_gate(api, created())
-    assert api._change.call_args.args[2]["metadata"] == {"uid": "u1"}
+    assert api._send_mutation.call_args.args[2]["metadata"] == {"uid": "u1"}
 
 
 def test_a_stop_during_submission_precedes_observation(loop, world, monkeypatch):

@@ -92,19 +92,23 @@ class PodApi:
     async def lift_gate(self, pod: Pod) -> None:
         """Let the pod with this UID start. Idempotent; other controllers' gates remain."""
         gates = [{"name": GATE, "$patch": "delete"}]
-        await self._change("PATCH", pod, {"metadata": {"uid": pod.metadata.uid}, "spec": {"schedulingGates": gates}})
+        await self._send_mutation(
+            "PATCH", pod, {"metadata": {"uid": pod.metadata.uid}, "spec": {"schedulingGates": gates}}
+        )
 
     async def delete_if_unchanged(self, pod: Pod) -> None:
         """Request graceful deletion; fails with 409 if the pod has changed. The finalizer preserves its status."""
         version = {"uid": pod.metadata.uid, "resourceVersion": pod.metadata.resource_version}
         grace_s = max(1, pod.spec.termination_grace_period_seconds)  # 0 would be a force deletion
-        await self._change("DELETE", pod, {"preconditions": version, "gracePeriodSeconds": grace_s})
+        await self._send_mutation("DELETE", pod, {"preconditions": version, "gracePeriodSeconds": grace_s})
 
     async def purge(self, pod: Pod) -> None:
         """Force-delete the pod with this UID and remove Fencepost's finalizer, which discards its status."""
         uid = {"uid": pod.metadata.uid}
-        await self._change("DELETE", pod, {"preconditions": uid, "gracePeriodSeconds": 0})
-        await self._change("PATCH", pod, {"metadata": {**uid, "$deleteFromPrimitiveList/finalizers": [FINALIZER]}})
+        await self._send_mutation("DELETE", pod, {"preconditions": uid, "gracePeriodSeconds": 0})
+        await self._send_mutation(
+            "PATCH", pod, {"metadata": {**uid, "$deleteFromPrimitiveList/finalizers": [FINALIZER]}}
+        )
 
     async def list_pods(self, namespace: str, selector: str) -> tuple[list[Pod], str]:
         """Return a consistent list of the pods that match a label selector, and the version to watch from."""
@@ -133,7 +137,7 @@ class PodApi:
         query = {"container": container, "timestamps": "true"} | ({"sinceTime": since} if since else {})
         return self._request("GET", pod.metadata.namespace, f"/{pod.metadata.name}/log", query)
 
-    async def _change(self, method: str, pod: Pod, body: object) -> None:
+    async def _send_mutation(self, method: str, pod: Pod, body: object) -> None:
         """Send a PATCH or DELETE for a pod and discard the response."""
         async with self._request(method, pod.metadata.namespace, f"/{pod.metadata.name}", body=body) as response:
             await response.read()

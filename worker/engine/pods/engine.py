@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, TemporarilyRefused, WorkRef
+from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.cache import PodCache, retry_delays
@@ -132,12 +132,12 @@ class PodEngine:
             self._jobs[key].stop()
         return None
 
-    def prove(self, ref: WorkRef) -> Proof:
+    def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report whether Kubernetes currently shows the pod as running. Never proves that it has stopped."""
         pod = self._cached_pod(ref)
         if pod is None or not self.cache.is_synced(pod.metadata.namespace):
-            return Proof("the pod is missing or the Kubernetes API is unavailable", alive=False)
-        return Proof(describe(pod), alive=is_running(pod))
+            return Liveness("the pod is missing or the Kubernetes API is unavailable", alive=False)
+        return Liveness(describe(pod), alive=is_running(pod))
 
     async def refresh_log(self, key: AttemptKey) -> None:
         """Bring an unfinished pod's output files up to date. Does nothing for other attempts."""

@@ -16,7 +16,7 @@ from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven
 from fencepost.worker.engine.pods.logs import PodLog
 from fencepost.worker.engine.pods.model import TIMEOUT_ANNOTATION, AttemptKey, Pod
 from fencepost.worker.engine.pods.status_text import describe
-from fencepost.worker.outcome import Outcome, Receipt, refusal
+from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.timing import Timing
 
@@ -107,7 +107,7 @@ class PodJob:
             except ApiError as error:
                 failing_since_s = min(failing_since_s, self._now_s())
                 if not is_lost and self._now_s() - failing_since_s >= self._context.timing.engine_silent_s:
-                    raise self._unknown(str(error)) from None
+                    raise self._outcome_unknown_error(str(error)) from None
                 await self._wait_for_change(next(delays))
                 continue
             if not is_lost:
@@ -166,13 +166,17 @@ class PodJob:
         waited_s = self._now_s() - self._unproven_since_s
         if verdict.grace_s is None or waited_s >= verdict.grace_s + self._context.timing.engine_missing_s:
             await self.refresh_log()
-            raise self._unknown(verdict.why)
+            raise self._outcome_unknown_error(verdict.why)
 
     def _outcome_without_pod(self) -> Outcome:
         """Return `not_started` if no UID was ever stored, since lifting needs one. Otherwise raise OutcomeUnknown."""
         if self._execution_id is not None:
-            raise self._unknown("the pod disappeared without a result, and its containers may still be running")
-        return refusal("the worker exited before it started the pod", self._context.clock.wall_ms(), job_at_fault=False)
+            raise self._outcome_unknown_error(
+                "the pod disappeared without a result, and its containers may still be running"
+            )
+        return refused_outcome(
+            "the worker exited before it started the pod", self._context.clock.wall_ms(), job_at_fault=False
+        )
 
     async def _collect_outcome(self, pod: Pod, verdict: Exited | NeverStarted) -> Outcome:
         """Return the outcome of a finished pod, after saving the logs of any containers."""
@@ -180,7 +184,7 @@ class PodJob:
         timed_out = pod.status.reason == "DeadlineExceeded" or (pod.is_deleted and self._time_left_s(pod) <= 0)
         if isinstance(verdict, NeverStarted):
             why = self._lift_rejection or "the pod was deleted before it was assigned to a node"
-            outcome = refusal(why, now_ms, job_at_fault=not pod.is_gated or self._lift_rejection is not None)
+            outcome = refused_outcome(why, now_ms, job_at_fault=not pod.is_gated or self._lift_rejection is not None)
             reason = "timeout" if timed_out else outcome.reason
             return replace(outcome, reason=reason, evidence=f"never started; {evidence}")
         before_stop = not (self._stop_requested and pod.is_deleted)
@@ -200,7 +204,7 @@ class PodJob:
             before_stop=before_stop,
         )
 
-    def _unknown(self, why: str) -> OutcomeUnknown:
+    def _outcome_unknown_error(self, why: str) -> OutcomeUnknown:
         """Return the error for an unknown outcome, with the pod's last known state. Marks an empty log as missing."""
         self._log.warn_if_empty()
         return OutcomeUnknown(why if self._last_seen is None else f"{why}; {describe(self._last_seen)}")

@@ -39,7 +39,7 @@ class PodLog:
         """If no line was copied, write a warning as the attempt's stderr. The first copied line removes it."""
         if not self._copied_until:
             with closing(BoundedOutput(str(self._folder.directory(*self._key) / "err"))) as stderr:
-                stderr.take(_MISSING_NOTE)
+                stderr.write(_MISSING_NOTE)
 
     async def update(self, pod: Pod, timeout_s: float) -> str | None:
         """Append the containers' new lines, retrying until the timeout. Return why the copy is incomplete, if it is."""
@@ -83,8 +83,8 @@ class PodLog:
                     raise ApiError(line[:200].decode(errors="replace").strip(), 404) from None
                 if after is None or written > after:
                     if not self._copied_until:
-                        self._folder.forget(*self._key)
-                    self._output.take(prefix + text)
+                        self._folder.delete(*self._key)
+                    self._output.write(prefix + text)
                     self._copied_until[name] = max(written, self._copied_until.get(name, written))
 
 

@@ -5,7 +5,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from fencepost.worker.engine.command import environment
+from fencepost.worker.engine.command import attempt_environment
 from fencepost.worker.engine.pods.model import (
     ATTEMPT_LABEL,
     FINALIZER,
@@ -38,7 +38,7 @@ def build_manifest(claim: Claim, token: int, *, worker: str, namespace: str, acc
     target, binding = claim.target, claim.binding
     assert isinstance(target, PodTarget), "engines get targets of their kind"
     spec = dict(target.spec or {"containers": [_single_container(target)]})
-    variables = target.env | environment(claim, token)
+    variables = target.env | attempt_environment(claim, token)
     for key in spec.keys() & CONTAINER_LISTS:
         spec[key] = [_with_variables(container, variables) for container in spec[key]]
     spec |= {"restartPolicy": "Never", "schedulingGates": [{"name": GATE}], "serviceAccountName": account}

@@ -20,16 +20,16 @@ def problems(pod: Pod) -> Iterator[str]:
     """Yield the reasons that Kubernetes gives for delaying or interrupting a pod."""
     scheduled, disruption = pod.condition("PodScheduled"), pod.condition("DisruptionTarget")
     if scheduled.status == "False" and scheduled.reason != "SchedulingGated":
-        yield f"cannot be scheduled{_cause(scheduled.reason, scheduled.message)}"
+        yield f"cannot be scheduled{_format_cause(scheduled.reason, scheduled.message)}"
     if pod.spec.scheduling_gates and not pod.is_gated:
         yield f"held by scheduling gate {pod.spec.scheduling_gates[0].get('name')}"
     if pod.status.reason:
-        yield f"stopped by Kubernetes{_cause(pod.status.reason, pod.status.message)}"
+        yield f"stopped by Kubernetes{_format_cause(pod.status.reason, pod.status.message)}"
     elif disruption.status == "True":
-        yield f"evicted{_cause(disruption.reason, disruption.message)}"
+        yield f"evicted{_format_cause(disruption.reason, disruption.message)}"
     for each in pod.statuses:
         if (waiting := each.state.waiting) and waiting.reason not in _ROUTINE_WAITS:
-            yield f"container {each.name} cannot start{_cause(waiting.reason, waiting.message)}"
+            yield f"container {each.name} cannot start{_format_cause(waiting.reason, waiting.message)}"
 
 
 def _describe_container(status: ContainerStatus) -> str:
@@ -39,12 +39,10 @@ def _describe_container(status: ContainerStatus) -> str:
         return f"container {status.name} was last reported running" if status.state.running else ""
     if terminated.reason == "OOMKilled":
         return f"container {status.name} ran out of memory (OOMKilled); check resources.limits.memory"
-    return (
-        f"container {status.name} has exit code {terminated.exit_code}{_cause(terminated.reason, terminated.message)}"
-    )
+    return f"container {status.name} has exit code {terminated.exit_code}{_format_cause(terminated.reason, terminated.message)}"
 
 
-def _cause(reason: str, message: str) -> str:
+def _format_cause(reason: str, message: str) -> str:
     """Return " (REASON: MESSAGE)", shortened to one line; "" if both are empty."""
     text = ": ".join(filter(None, (reason, " ".join(message.split()))))[:_MAX_MESSAGE]
     return f" ({text})" if text else ""
