@@ -198,12 +198,14 @@ def _pool_problems(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _task_problems(status: StatusForm) -> Iterator[HealthProblem]:
-    """Yield problems for schedules whose task no worker can call, summarizing those beyond `MAX_LISTED`."""
-    schedules = status.uncalled or []
-    for schedule in schedules[:MAX_LISTED]:
-        yield HealthProblem("no_task", f"{schedule.name} cannot run: {schedule.says}.")
-    if more := schedules[MAX_LISTED:]:
-        yield HealthProblem("no_task", f"{plural(len(more), 'more schedule')} cannot run. See `fencepost schedules`.")
+    """Yield problems for schedules and jobs whose task no worker can call, summarizing those beyond `MAX_LISTED`."""
+    blocked = status.uncalled or []
+    for each in blocked[:MAX_LISTED]:
+        yield HealthProblem("no_task", f"{each.name} cannot run: {each.says}.")
+    if more := blocked[MAX_LISTED:]:
+        yield HealthProblem(
+            "no_task", f"{len(more)} more cannot run. See `fencepost schedules` and `fencepost jobs --state Pending`."
+        )
 
 
 def _unseen_hint(status: StatusForm) -> str:

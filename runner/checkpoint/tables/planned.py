@@ -7,6 +7,7 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.tables.schema import PLANNED, PLANS
+from fencepost.runner.ids import is_job
 from fencepost.worker.protocol.slots import Kind
 
 MAX_PLANNED: Final = 200
@@ -17,6 +18,11 @@ _NEXT: Final = f"SELECT {PLANS} {_AMONG} > ? ORDER BY {PLANS} LIMIT 1"
 _JOBS: Final = "FROM schedules INDEXED BY jobs_planned WHERE listens < 0"
 _NEXT_OF_JOBS: Final = f"SELECT {PLANS} {_JOBS} AND {PLANS} > ? ORDER BY {PLANS} LIMIT 1"
 _BY_SCOPE: Final = f"SELECT name, digest {_AMONG} = ? AND NOT IFNULL(json_extract(spec, '$.shadow'), 0) LIMIT ?"
+_OLDEST_PENDING: Final = (
+    "SELECT schedule, digest FROM runs INDEXED BY runs_beside"
+    " WHERE state = 'Pending' AND beside = 1 AND endpoint IS NULL AND pool = ? AND namespace = ?"
+    " ORDER BY not_before_ms, run_id LIMIT ?"
+)
 
 
 class Planned(Struct, frozen=True, gc=False):
@@ -53,3 +59,14 @@ def task_schedules(db: sqlite3.Connection, most: int) -> Iterator[tuple[Planned,
             rows = db.execute(_BY_SCOPE, (of, most)).fetchall()
             most -= len(rows)
             yield from ((place, name, digest) for name, digest in rows)
+
+
+def pending_task_jobs(db: sqlite3.Connection, per_scope: int) -> Iterator[tuple[Planned, str, str]]:
+    """Yield the scope, name and target digest of task jobs among each scope's `per_scope` oldest Pending runs.
+
+    Only concurrent runs are examined. A job that no worker accepts soon becomes one of the oldest.
+    """
+    for scope in _distinct_scopes(db, _NEXT_OF_JOBS):
+        if scope.kind == "task":
+            rows = db.execute(_OLDEST_PENDING, (scope.pool, scope.namespace, per_scope)).fetchall()
+            yield from ((scope, name, digest) for name, digest in rows if is_job(name))

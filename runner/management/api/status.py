@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, freeze_of
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
-from fencepost.runner.checkpoint.tables.planned import Planned, task_schedules
+from fencepost.runner.checkpoint.tables.planned import Planned, pending_task_jobs, task_schedules
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
@@ -37,7 +37,9 @@ from fencepost.worker.protocol.slots import Places, Taken
 
 MOST_TROUBLED: Final = 100
 MOST_CALLS: Final = 1_000
-"""Task schedules checked per status request."""
+"""Task schedules checked per status request; the same limit applies to jobs."""
+JOBS_PER_SCOPE: Final = 20
+"""Pending jobs checked per pool and namespace."""
 CLOCK_SEEN_S: Final = 10.0
 
 
@@ -62,7 +64,10 @@ def _credential(worker: str) -> str:
 
 
 def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Principal) -> Iterator[UncalledForm]:
-    """Yield the accessible task schedules that wait for a capable worker, checking at most MOST_CALLS."""
+    """Yield the accessible task schedules and Pending jobs that no worker can run, checking a bounded number.
+
+    Of a namespace's jobs that wait for the same reason, only the first is reported.
+    """
     drained = queries.drained(db)
 
     @cache
@@ -74,6 +79,11 @@ def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Princ
     for scope, name, digest in task_schedules(db, MOST_CALLS):
         if may_access(principal, scope.namespace) and (why := missing_worker(scope, digest)) is not None:
             yield UncalledForm(f"{scope.namespace}/{name}", why)
+    first_jobs: dict[tuple[str, str], str] = {}
+    for scope, name, digest in islice(pending_task_jobs(db, JOBS_PER_SCOPE), MOST_CALLS):
+        if may_access(principal, scope.namespace) and (why := missing_worker(scope, digest)) is not None:
+            first_jobs.setdefault((scope.namespace, why), name)
+    yield from (UncalledForm(f"{namespace}/{name}", why) for (namespace, why), name in first_jobs.items())
 
 
 def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
