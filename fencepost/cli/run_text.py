@@ -17,6 +17,7 @@ from fencepost.client.records import (
     is_attestable,
     is_manual,
     last_attempt,
+    parameter_assignments,
     schedule_of,
 )
 from fencepost.models.definitions import RetryBody
@@ -167,6 +168,8 @@ def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
     if details.endpoint:
         yield "endpoint", details.endpoint
         yield "key", details.idempotency_key
+    for assignment in parameter_assignments(details):
+        yield "parameter", Verbatim(assignment)
     yield "retry", _describe_retry_policy(details.retry)
 
 

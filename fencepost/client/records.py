@@ -1,5 +1,6 @@
 """Values derived from the runs and attempts in responses."""
 
+import json
 from datetime import datetime
 from typing import Final, TypeAlias
 
@@ -62,3 +63,9 @@ def duration_s(attempt: AttemptForm | None) -> float | None:
 def is_attestable(attempt: AttemptInFull) -> bool:
     """Return whether an attempt is Unknown, or Cancelling with a stop that its worker cannot confirm."""
     return attempt.state == "Unknown" or (attempt.state == "Cancelling" and attempt.unresolved)
+
+
+def parameter_assignments(run: ShowForm) -> list[str]:
+    """Return `NAME=JSON` for each parameter of a manual run; empty if the caller may not read the run's evidence."""
+    values = next((each.fact.params for each in run.events if each.fact and each.fact.params), {})
+    return [f"{name}={json.dumps(value, ensure_ascii=False)}" for name, value in values.items()]

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from fencepost.client import api, health
-from fencepost.client.records import IN_PROGRESS, permitted_attempts, schedule_of
+from fencepost.client.records import IN_PROGRESS, parameter_assignments, permitted_attempts, schedule_of
 from fencepost.console import output
 from fencepost.console.account import Fetched
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
@@ -41,6 +41,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
         "fetched": fetched,
         "run": details,
         "steps": timeline(details, stalled),
+        "parameters": parameter_assignments(details),
         "stalled": stalled,
         "may_run_again": details.state in RERUNNABLE,
         "workers": workers,

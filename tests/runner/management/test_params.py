@@ -7,7 +7,10 @@ import tomllib
 import jsonschema
 import pytest
 
+from fencepost.cli import output, run_text
+from fencepost.client.decoding import decode
 from fencepost.models.params import Param
+from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.ops.versions import version_of
@@ -174,3 +177,16 @@ async def test_the_console_form_triggers_with_parameters():
         assert "days=-3" in await site.get("changes")
     (run,) = decoded(await owner.ask("GET", "/v1/runs"))
     assert payload(owner.db, run["run_id"])["env"] == ENV
+
+
+async def test_show_prints_the_values_except_to_viewers():
+    owner, _, _ = live_cluster()
+    await define(owner)
+    path = f"/v1/runs/{(await trigger(owner, path='a b'))['run_id']}"
+
+    async def shown(**caller):
+        page = run_text.run(decode(decoded(await owner.ask("GET", path, **caller)), ShowForm))
+        return [line.split(maxsplit=1)[1] for line in output.plain(page).splitlines() if line.startswith("parameter")]
+
+    assert await shown() == ["days=7", "dry=false", 'path="a b"', 'zone="eu"']
+    assert await shown(principal=VIEWER) == []
