@@ -153,12 +153,12 @@ async def test_status_reports_one_pending_job_per_missing_task() -> None:
     programs(live, contact("w1", tasks={"close": TaskForm("close")}))
     for n, (task, delay_ms) in enumerate([("close", 0), ("clsoe", 0), ("clsoe", 0), ("not_yet_deployed", 3_600_000)]):
         await change(
-            owner, "/v1/jobs", {"namespace": "demo", "id": str(n), "call": {"task": task}, "delay_ms": delay_ms}, n
+            owner, "/v1/jobs", {"namespace": "acme", "id": str(n), "call": {"task": task}, "delay_ms": delay_ms}, n
         )
     (problem,) = decoded(await owner.ask("GET", "/v1/status"))["uncalled"]
-    assert problem["name"] in {"demo/job:1", "demo/job:2"}
+    assert problem["name"] in {"acme/job:1", "acme/job:2"}
     assert "clsoe" in problem["says"]
     assert decoded(await owner.ask("GET", "/v1/status", principal=TENANT))["uncalled"] == []
     for n in (1, 2):
-        await change(owner, "/v1/jobs/cancel", {"namespace": "demo", "id": str(n)}, 10 + n)
+        await change(owner, "/v1/jobs/cancel", {"namespace": "acme", "id": str(n)}, 10 + n)
     assert decoded(await owner.ask("GET", "/v1/status"))["uncalled"] == []
