@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cache, lru_cache
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from rich.cells import cell_len
@@ -113,13 +114,17 @@ class Terminal:
     def _table(self, table: Table) -> Iterator[Line]:
         """Fit a table by dropping spare columns, then moving long first cells above and long last cells below."""
         cell_of = lru_cache(maxsize=None, typed=True)(self._cell)
-        rows = [[cell_of(each if isinstance(each, str) else cell(each)) for each in row] for row in table.rows]
-        rows = [[Cell(each, HEADING, cell_len(each)) for each in table.headings], *rows] if table.headings else rows
-        widest = {i: max(each.width for each in set(column)) for i, column in enumerate(zip(*rows, strict=True))}
+        columns = [
+            [cell_of(each if each is None or isinstance(each, str) else cell(each)) for each in column]
+            for column in zip(*table.rows, strict=True)
+        ]
+        for heading, column in zip(table.headings, columns, strict=bool(table.headings)):
+            column.insert(0, Cell(heading, HEADING, cell_len(heading)))
+        widest = {i: max(map(attrgetter("width"), column)) for i, column in enumerate(columns)}
         for heading in table.spare:
             if _min_width(widest.values()) > self.console.width:
                 del widest[table.headings.index(heading)]
-        rows = [[row[i] for i in widest] for row in rows]
+        rows = list(zip(*(columns[i] for i in widest), strict=True))
         between, total = list(widest.values())[1:-1], self.console.width
         widths = [_first_width(rows, total - sum(between) - GAP * (len(between) + 1)), *between]
         for row, following in zip(rows, [*rows[1:], None], strict=True):
@@ -127,7 +132,7 @@ class Terminal:
                 row, widths, total, shares=following is not None and following[-1].text == row[-1].text
             )
 
-    def _cell(self, value: str) -> Cell:
+    def _cell(self, value: str | None) -> Cell:
         """Render a table cell as a relative time, verbatim text, or abbreviated and styled text."""
         match value:
             case RelativeTime():
@@ -177,7 +182,7 @@ def wrap_text(text: str, width: int) -> list[str]:
     return [line.replace(GLUE, " ") for line in lines] or [""]
 
 
-def _row_lines(row: list[Cell], widths: Sequence[int], total: int, *, shares: bool) -> Iterator[Line]:
+def _row_lines(row: Sequence[Cell], widths: Sequence[int], total: int, *, shares: bool) -> Iterator[Line]:
     """Yield a row's lines, `total` columns wide. If the next row `shares` its overflowing last cell, omit that here."""
     first, last = row[0], row[-1]
     if first.width > widths[0]:

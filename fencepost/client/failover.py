@@ -189,10 +189,18 @@ def _unreachable_message(voters: Sequence[str]) -> str:
 def parse_result(call: Call[T], response: Response, invalid: Exception) -> Result[T]:
     """Parse a successful response. Raises `invalid` if it is not JSON, and therefore not from a voter."""
     try:
-        body = json.loads(response.body)
+        body = _parse_json(response.body)
     except ValueError:
         raise invalid from None
     return Result(body, call.model, response.headers.get(STALE), response.headers.get(NEXT))
+
+
+def _parse_json(body: bytes) -> object:
+    """Parse like `json.loads`, but about twice as fast. Raises ValueError."""
+    try:
+        return msgspec.json.decode(body)
+    except msgspec.DecodeError:  # NaN and lone surrogates need the standard library
+        return json.loads(body)
 
 
 def refusal_error(voter: str, response: Response) -> Failure:
