@@ -3,7 +3,6 @@
 The functions are pure; `ledger/ledger.py` loads and stores the rows.
 """
 
-from dataclasses import dataclass
 from enum import Enum
 from types import MappingProxyType
 from typing import Final, assert_never
@@ -74,8 +73,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
     isolated_task: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Reserve:
+class Reserve(Struct, frozen=True):
     """Create the row, before its permit is requested. The fields are as in `LedgerRow`."""
 
     binding: Binding
@@ -86,8 +84,7 @@ class Reserve:
     isolated_task: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Consume:
+class Consume(Struct, frozen=True):
     """Consume a granted permit.
 
     Attributes:
@@ -102,42 +99,36 @@ class Consume:
     limit_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class Fence:
+class Fence(Struct, frozen=True):
     """Close an unconsumed row, so that it can never launch."""
 
     why: str
     permit_known: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class LearnPermit:
+class LearnPermit(Struct, frozen=True):
     """The owner has answered whether a permit exists for a fenced row."""
 
     exists: bool
 
 
-@dataclass(frozen=True, slots=True)
-class KeepReceipt:
+class KeepReceipt(Struct, frozen=True):
     """The engine accepted the work."""
 
     receipt: Receipt
 
 
-@dataclass(frozen=True, slots=True)
-class End:
+class End(Struct, frozen=True):
     """The engine reported a definite result."""
 
     outcome: Outcome
 
 
-@dataclass(frozen=True, slots=True)
-class NoteStop:
+class NoteStop(Struct, frozen=True):
     """The owner committed a cancellation of this attempt."""
 
 
-@dataclass(frozen=True, slots=True)
-class Lose:
+class Lose(Struct, frozen=True):
     """Mark the outcome as unobservable, or add new evidence to an acknowledged lost row.
 
     Attributes:
@@ -150,20 +141,17 @@ class Lose:
     quiet: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class SettleAccept:
+class SettleAccept(Struct, frozen=True):
     """The owner answered the `Accept` report."""
 
 
-@dataclass(frozen=True, slots=True)
-class Settle:
+class Settle(Struct, frozen=True):
     """The owner gave a final answer to the row's last report."""
 
     answer: str
 
 
-@dataclass(frozen=True, slots=True)
-class ExtendRetention:
+class ExtendRetention(Struct, frozen=True):
     """Restart the row's retention period, because the owner still has the run."""
 
 
@@ -191,13 +179,11 @@ class Reason(Enum):
     SETTLED = "settled"
 
 
-@dataclass(frozen=True, slots=True)
-class Done:
+class Done(Struct, frozen=True):
     """The command was applied."""
 
 
-@dataclass(frozen=True, slots=True)
-class Denied:
+class Denied(Struct, frozen=True):
     """The command changed nothing."""
 
     reason: Reason
@@ -258,8 +244,9 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
         )
         return fresh, Done()
     # New evidence waits until the previous report is acknowledged, so that the two answers cannot be confused.
-    is_update = row.state is RowState.LOST and isinstance(command, End | Lose)
-    is_aside = isinstance(command, ExtendRetention) or (row.state is RowState.LOST and isinstance(command, NoteStop))
+    is_lost = state is RowState.LOST
+    is_update = is_lost and isinstance(command, End | Lose)
+    is_aside = isinstance(command, ExtendRetention) or (is_lost and isinstance(command, NoteStop))
     if (row.answer is not None) is not (is_update or is_aside):
         return row, Denied(Reason.SETTLED if row.answer is not None else Reason.ILLEGAL_MOVE, state)
     if is_update:
@@ -272,7 +259,7 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
 
 def _guard(row: LedgerRow, command: Command) -> Reason | None:
     """Return the reason to deny a command that the transition table allows, if there is one."""
-    if row.state is RowState.LOST and isinstance(command, NoteStop) and row.claim is None and row.kind != "pod":
+    if isinstance(command, NoteStop) and row.state is RowState.LOST and row.claim is None and row.kind != "pod":
         return Reason.ILLEGAL_MOVE  # only a remote job or a pod can still be stopped
     if not isinstance(command, Consume):
         return None
@@ -283,27 +270,27 @@ def _guard(row: LedgerRow, command: Command) -> Reason | None:
 
 def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa: C901, PLR0911 - one line per command
     """Return the row with the data of an already validated command applied."""
-    match command:
+    match command:  # the steps of a normal run come first, because cases are tried in order
+        case Consume():
+            return replace(row, token=command.token, permit_known=True, consumed_ms=now_ms)
+        case KeepReceipt():
+            return replace(row, receipt=command.receipt)
+        case End():
+            return replace(row, outcome=command.outcome)
+        case Settle():
+            return replace(row, answer=command.answer, answered_ms=now_ms)
         case Reserve():
             raise AssertionError("a reservation only makes a row")
-        case Consume(token=token):
-            return replace(row, token=token, permit_known=True, consumed_ms=now_ms)
         case Fence(why=why, permit_known=known):
             return replace(row, evidence=why[:MAX_EVIDENCE], permit_known=known)
         case LearnPermit(exists=exists):
             return replace(row, permit_known=exists)
-        case KeepReceipt(receipt=receipt):
-            return replace(row, receipt=receipt)
-        case End(outcome=outcome):
-            return replace(row, outcome=outcome)
         case NoteStop():
             return row if row.stop_noted_ms is not None else replace(row, stop_noted_ms=now_ms)
         case Lose(evidence=evidence, alive=alive, quiet=quiet):
             return replace(row, evidence=evidence[:MAX_EVIDENCE], alive=alive, quiet=quiet)
         case SettleAccept():
             return replace(row, accept_answered=True)
-        case Settle(answer=answer):
-            return replace(row, answer=answer, answered_ms=now_ms)
         case ExtendRetention():
             return replace(row, answered_ms=now_ms)
         case _:
