@@ -17,11 +17,11 @@ MAX_BYTES_PER_TICK: Final = 32 << 10
 
 MAX_DEFERRED_S: Final = 2.0
 MAX_DEFERRED_ENTRIES: Final = 2000
-MAX_DEFERRED_BYTES: Final = 2 << 20
-"""These limits keep a new leader's backlog to about 0.4 s of work.
+MAX_DEFERRED_BYTES: Final = MAX_BYTES_PER_TICK
+"""A follower defers at most one tick's work.
 
-The time limit suffices in steady state, where the leader applies each entry first, but not while a follower catches up.
-Bytes measure the cost of large commands, and the entry count that of small ones.
+Under load it therefore applies each command while the leader prepares the next, and is idle when that one arrives.
+Working off a larger backlog would delay its acknowledgements, and with them every commit.
 """
 
 
