@@ -6,7 +6,7 @@ from typing import Protocol, TypeVar
 
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.ports import Leadership, PeerClock, Status
-from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.records import Pool, Run, Schedule
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
 from fencepost.runner.checkpoint.tables.run_counts import RunCount
 
@@ -77,6 +77,10 @@ class Memory(Protocol):
 
     def run(self, db: sqlite3.Connection, run_id: str) -> Run | None:
         """Return one run's row, or None. `db` comes from `Node.read`."""
+        ...
+
+    def pools(self, db: sqlite3.Connection) -> dict[str, Pool]:
+        """Return all pools by name, with their occupied slots. `db` comes from `Node.read`."""
         ...
 
     def run_counts(self) -> Mapping[RunCount, int]:

@@ -5,6 +5,7 @@ if another command intervenes, the whole command is rejected.
 """
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -13,6 +14,7 @@ import structlog
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.ports import Clock, Status
 from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import News, OpResult
@@ -66,6 +68,7 @@ class Loop:
         self._proposer = Proposer(node=node, name=name, timing=timing, before_each=self._record_progress)
         self._queue = OpQueue()
         self._wake = asyncio.Event()
+        self._quiet_permit_queued = asyncio.Event()
         self._owned: OwnedEpoch | None = None
         self._steps = 0
         self._turning = False
@@ -130,6 +133,9 @@ class Loop:
         if any(map(_needs_disk_space, batch)) and not has_disk_space(self._node.status()):
             raise NotApplied(Why.STORE_LOW, "the disks of the voters are nearly full")
         entries = self._queue.put(batch)
+        launching = () if self._owned is None else self._owned.backlogs.launching
+        if launching and any(type(op) is AdmitOp and op.binding.run_id in launching for op in batch):
+            self._quiet_permit_queued.set()
         self._wake.set()
         return await outcomes(entries)
 
@@ -148,14 +154,26 @@ class Loop:
             while not owned.ended:
                 await self._wake.wait()
                 self._wake.clear()
+                self._quiet_permit_queued.clear()
                 if await self._turn(owned):
                     self._wake.set()
                 await asyncio.sleep(0)  # a turn without a proposal has not yielded
+                await self._pause_for_quiet_launch(owned)
         finally:
             self._owned = None
             owned.end()
             self._queue.close(NotApplied(Why.NOT_LEADER, "ownership ended before this was proposed"))
             self._wake_in(None)
+
+    async def _pause_for_quiet_launch(self, owned: OwnedEpoch) -> None:
+        """While a namespace is busy, wait briefly for a quiet one's imminent occurrence or permit request."""
+        if owned.ended or not owned.backlogs.is_any_busy:
+            return
+        now_ms = self._estimate_time(owned.reckoning, owned.now_ms).now_ms
+        if pause_ms := owned.backlogs.take_pause_ms(now_ms, owned.fire_times.due_namespaces(now_ms + LOOKAHEAD_MS)):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_ms / 1000):
+                    await self._quiet_permit_queued.wait()
 
     async def _turn(self, owned: OwnedEpoch) -> bool:
         """Plan and commit one batch; return whether another turn should follow immediately.

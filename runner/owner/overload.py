@@ -23,6 +23,12 @@ LAUNCH_MS: Final = 250
 LOOKAHEAD_MS: Final = 150
 SHORTEST_TURNS_PER_S: Final = 15
 """Limit on turns under a third of the full size. Each pays for a commit, so a steady trickle of quiet runs would ruin throughput."""
+DUE_PAUSE_MS: Final = 20
+"""No turn starts this shortly before a quiet namespace's occurrence."""
+PERMIT_PAUSE_MS: Final = 40
+"""How long after a quiet namespace's claim the next turn waits for the permit request."""
+PAUSE_EVERY_MS: Final = 400
+"""The mean interval between pauses is at least this, which limits them to a tenth of the owner's time."""
 
 
 @dataclass(slots=True, eq=False)
@@ -42,6 +48,13 @@ class Backlogs:
     _unclaimed_until_ms: dict[str, int] = field(default_factory=dict)
     _skips_drain_ms: dict[str, int] = field(default_factory=dict)  # leaky buckets, as the time when each is empty
     _shortest_drain_ms: int = 0
+    _pauses_drain_ms: int = 0
+    _has_new_claim: bool = False
+
+    @property
+    def is_any_busy(self) -> bool:
+        """Whether a namespace was busy as of the last turn."""
+        return bool(self._busy_until_ms)
 
     def record_turn(self, now_ms: int, unplanned: Collection[str], unclaimed: Iterable[str]) -> None:
         """Update which namespaces are behind and busy, given those that a turn left with unplanned or unclaimed work.
@@ -57,9 +70,10 @@ class Backlogs:
         self.launching = _unexpired(self.launching, now_ms)
 
     def record_claim(self, namespace: str, run_id: str, now_ms: int) -> None:
-        """Add a run to `launching` for `LAUNCH_MS` if its namespace is quiet and another one is busy."""
+        """Add a run to `launching` for `LAUNCH_MS` and request a pause, if its namespace is quiet and another busy."""
         if self._busy_until_ms and namespace not in self._busy_until_ms:
             self.launching[run_id] = now_ms + LAUNCH_MS
+            self._has_new_claim = True
 
     def record_skips(self, namespace: str, count: int, now_ms: int) -> bool:
         """Count overlap skips; return whether the namespace has so many that they should be batched."""
@@ -85,7 +99,7 @@ class Backlogs:
         Args:
             due_ms: the next fire time of each namespace that has one within `LOOKAHEAD_MS`.
         """
-        waits_ms = [at_ms - now_ms for name, at_ms in due_ms.items() if name not in self._busy_until_ms]
+        waits_ms = self._quiet_waits_ms(now_ms, due_ms)
         if not self._busy_until_ms or not (waits_ms or self.launching):
             return most
         budget = 0 if self.launching else most * min(waits_ms) // LOOKAHEAD_MS
@@ -95,6 +109,27 @@ class Backlogs:
                 return most // 3
             self._shortest_drain_ms = drain_ms
         return max(budget, MIN_SHARE_OPS)
+
+    def take_pause_ms(self, now_ms: int, due_ms: Mapping[str, int]) -> int:
+        """Return how long to delay the next turn, usually 0, and count a pause against `PAUSE_EVERY_MS`.
+
+        A turn that starts just before a quiet namespace's occurrence or permit request would make it wait for a whole
+        commit. Each turn's claims get one pause. `due_ms` is as for `take_budget`.
+        """
+        has_new_claim, self._has_new_claim = self._has_new_claim, False
+        waits_ms = self._quiet_waits_ms(now_ms, due_ms)
+        if has_new_claim:
+            pause_ms = min([PERMIT_PAUSE_MS, *waits_ms])
+        else:
+            pause_ms = min((each for each in waits_ms if each <= DUE_PAUSE_MS), default=0)
+        if pause_ms <= 0 or self._pauses_drain_ms > now_ms + 1000:
+            return 0
+        self._pauses_drain_ms = max(self._pauses_drain_ms, now_ms) + PAUSE_EVERY_MS
+        return pause_ms
+
+    def _quiet_waits_ms(self, now_ms: int, due_ms: Mapping[str, int]) -> list[int]:
+        """Return the time until each quiet namespace in `due_ms` is due; negative if it is overdue."""
+        return [at_ms - now_ms for name, at_ms in due_ms.items() if name not in self._busy_until_ms]
 
 
 def _unexpired(deadlines_ms: Mapping[str, int], now_ms: int) -> dict[str, int]:

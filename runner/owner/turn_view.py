@@ -114,7 +114,7 @@ def read(db: sqlite3.Connection, wants: TurnQuery, memory: Memory) -> View:
     head = queries.head(db)
     by_worker = memory.open_attempts(db)
     room = _worker_capacity(db, wants, by_worker)
-    pools = {pool.name: pool for pool in queries.pools(db)} if room else {}
+    pools = memory.pools(db) if room else {}
     support = TargetSupport(db, [each.contact for each in room])
     found: list[Claimable] = []
     walks: dict[Kind, ScanCursor] = {}

@@ -4,8 +4,9 @@ If so many workers go silent that the owner is the likelier cause, leadership mo
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LastPoll, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
@@ -22,8 +23,7 @@ MIN_SILENT_WORKERS: Final = 2
 """Minimum silent workers for a leadership transfer. A single one is assumed to be at fault itself."""
 
 
-@dataclass(frozen=True, slots=True)
-class Watch:
+class Watch(Struct, frozen=True, gc=False):
     """An attempt's state, and the served time at which this owner first saw it in that state."""
 
     state: AttemptState

@@ -37,8 +37,8 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED, AcceptClock, ForgetOperations, Note
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, EndPause, Materialise, Overdue, PinZone, Prune
-from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.tables import schema
+from fencepost.runner.checkpoint.records import Pool, Run, Schedule
+from fencepost.runner.checkpoint.tables import queries, schema
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker, OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCount, RunCounts
@@ -130,6 +130,10 @@ class Checkpoint:
     def run(self, db: sqlite3.Connection, run_id: str) -> Run | None:
         """Return one run, or None; `db` is the connection that commands are applied on."""
         return self._cache_on(db).run(run_id)
+
+    def pools(self, db: sqlite3.Connection) -> dict[str, Pool]:
+        """Return all pools by name, with cached slot counts; `db` is the connection that commands are applied on."""
+        return {pool.name: pool for pool in map(self._cache_on(db).pool, queries.pool_limits(db)) if pool is not None}
 
     def run_counts(self) -> Mapping[RunCount, int]:
         """Return a read-only view of run counts per schedule and state since this process started."""
