@@ -72,6 +72,7 @@ class _Changes:
     Attributes:
         runs: the stored version of each changed run; likewise `schedules` and `attempts`.
         instants: schedule id and scheduled time of each new run.
+        skips: new skip ranges, by schedule ID and first time.
         counts: transitions and skipped occurrences, for metrics.
         ended: finished runs to evict.
     """
@@ -84,6 +85,7 @@ class _Changes:
     new_attempts: dict[tuple[str, int], None] = field(default_factory=dict)
     attempts: dict[tuple[str, int], Attempt] = field(default_factory=dict)
     instants: set[tuple[str, int | None]] = field(default_factory=set)
+    skips: dict[tuple[str, int], SkipRange] = field(default_factory=dict)
     events: list[Event] = field(default_factory=list)
     routine_rows: list[routine_events.RoutineRow] = field(default_factory=list)
     tallies: Counter[RunState] = field(default_factory=Counter)
@@ -93,7 +95,7 @@ class _Changes:
     def __bool__(self) -> bool:
         """Return whether any change is waiting to be flushed."""
         rows = self.new_runs or self.runs or self.new_attempts or self.attempts or self.schedules or self.endpoints
-        return bool(self.head or rows or self.events or self.routine_rows or self.ended)
+        return bool(self.head or rows or self.skips or self.events or self.routine_rows or self.ended)
 
 
 class Cache:
@@ -146,6 +148,7 @@ class Cache:
         writing.ATTEMPTS.update(db, ((row, self._attempt(key)) for key, row in changes.attempts.items()))
         writing.SCHEDULES.update(db, ((row, known.schedules[each]) for each, row in changes.schedules.items()))
         writing.ENDPOINTS.overwrite(db, map(known.endpoints.__getitem__, changes.endpoints))
+        writing.SKIPS.insert(db, changes.skips.values())
         writing.EVENTS.insert(db, changes.events)
         db.executemany(routine_events.INSERT, changes.routine_rows)
         writing.count_runs(db, changes.tallies.items())
@@ -229,7 +232,7 @@ class Cache:
 
     def skip_at(self, schedule_id: str, first_ms: int) -> SkipRange | None:
         """Return the skip range that starts at this time, or None."""
-        return queries.skip_at(self.db, schedule_id, first_ms)
+        return self._changes.skips.get((schedule_id, first_ms)) or queries.skip_at(self.db, schedule_id, first_ms)
 
     def pool(self, name: str) -> Pool | None:
         """Return a pool with its occupied slots, loading and caching it on first use, or None."""
@@ -322,11 +325,19 @@ class Cache:
         self._known.lines.pop(schedule_id, None)
 
     def insert_skip(self, skip: SkipRange) -> None:
-        """Insert a skip range immediately; ranges are not cached."""
+        """Insert a skip range immediately."""
         writing.SKIPS.insert(self.db, (skip,))
+
+    def buffer_skip(self, skip: SkipRange) -> None:
+        """Add a skip range; the next flush inserts it."""
+        key = (skip.schedule_id, skip.first_ms)
+        assert key not in self._changes.skips, "two skip ranges start at the same time"
+        self._changes.skips[key] = skip
 
     def extend_skip(self, first_ms: int, skip: SkipRange) -> bool:
         """Add `skip` to the stored range at `first_ms`; False if that is missing or has another reason or blocker."""
+        if (buffered := self._changes.skips.pop((skip.schedule_id, first_ms), None)) is not None:
+            self.insert_skip(buffered)
         whose = (skip.schedule_id, first_ms, skip.reason, skip.blocked_by)
         return self.db.execute(_EXTEND_SKIP, (skip.last_ms, skip.count, skip.revision, *whose)).rowcount > 0
 

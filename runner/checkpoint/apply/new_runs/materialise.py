@@ -278,7 +278,7 @@ def _skip(
         commit.mark_changed(f"skip:{schedule.schedule_id}.{tail_ms}")
         commit.cache.count(schedule.schedule_id, RunState.SKIPPED, skipped[2])
         return
-    insert_skip(commit, schedule, skipped, reason, blocked_by)
+    commit.cache.buffer_skip(_audit_new_range(commit, found))
     planning.tail_skip_ms = first_ms
     if reason == MISSED_WINDOW:
         notices.on_missed(commit, schedule, *skipped)
@@ -293,14 +293,18 @@ def insert_skip(
         skipped: first time, last time and count.
         blocked_by: the blocking run.
     """
-    first_ms, last_ms, count = skipped
-    fact = Fact("skipped", reason, schedule.spec.namespace, schedule.spec.name, scheduled_for=instant_text(first_ms))
-    if count != 1:
-        fact = replace(fact, until=instant_text(last_ms), count=count)
+    commit.cache.insert_skip(_audit_new_range(commit, _range_of(commit, schedule, skipped, reason, blocked_by)))
+
+
+def _audit_new_range(commit: Commit, skip: SkipRange) -> SkipRange:
+    """Write a new range's audit event, mark it changed and count it for metrics; return it linked to the event."""
+    fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=instant_text(skip.first_ms))
+    if skip.count != 1:
+        fact = replace(fact, until=instant_text(skip.last_ms), count=skip.count)
     line = commit.event(Cause(commit.voter, "materialise", fact=fact), to_state=RunState.SKIPPED.value)
-    commit.cache.insert_skip(replace(_range_of(commit, schedule, skipped, reason, blocked_by), line_ordinal=line))
-    commit.mark_changed(f"skip:{schedule.schedule_id}.{first_ms}")
-    commit.cache.count(schedule.schedule_id, RunState.SKIPPED, count)
+    commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
+    commit.cache.count(skip.schedule_id, RunState.SKIPPED, skip.count)
+    return replace(skip, line_ordinal=line)
 
 
 def _range_of(
