@@ -15,12 +15,24 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ports import Memory
 from fencepost.runner.workers.registry import AttemptKey, PollItem
-from fencepost.worker.protocol import MAX_ITEMS, VERSION, Claim, Held, OutputWanted, PollReply, RemoteTarget, Stop
+from fencepost.worker.protocol import (
+    MAX_ITEMS,
+    VERSION,
+    Claim,
+    Held,
+    OutputWanted,
+    PollReply,
+    RemoteTarget,
+    Stop,
+    Target,
+)
 
 # Most attempts that a poll lists but that are not open have just succeeded; filtering in SQL avoids decoding them.
 _UNKNOWN_OR_QUIESCED: Final = (
     "run_id IN (SELECT value FROM json_each(?)) AND worker = ? AND state IN ('Unknown', 'Quiesced') ORDER BY run_id, n"
 )
+_CLAIMED: Final = AttemptState.CLAIMED
+_LAUNCHED: Final = (AttemptState.ACCEPTED, AttemptState.ADMITTED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +107,7 @@ def listing_of(
     stopping: list[tuple[bool, AttemptKey]] = []
     resumed: list[AttemptKey] = []
     for key, attempt in mine.items():
-        if attempt.state is AttemptState.ACCEPTED and attempt.handed_by is None:
+        if attempt.handed_by is None and (attempt.state in _LAUNCHED or (attempt.state is _CLAIMED and key in held)):
             continue  # the common case, possibly thousands
         is_mine = (attempt.incarnation, attempt.ledger) == (incarnation, ledger)
         if attempt.state is AttemptState.CLAIMED and is_mine and key not in held:
@@ -111,7 +123,8 @@ def listing_of(
         elif attempt.state is AttemptState.UNKNOWN and attempt.last_word is None and _is_monitored_by_worker(held[key]):
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]
-    listed = {key: _claim(db, memory, head, attempt) for key, attempt in oldest}
+    targets = {digest: queries.claimed_target(db, digest) for digest in {attempt.digest for _, attempt in oldest}}
+    listed = {key: _claim(db, memory, head, attempt, targets[attempt.digest]) for key, attempt in oldest}
     return Listing(
         resumed=tuple(sorted(resumed)),
         altered=tuple(key for key, claim in listed.items() if claim is None),
@@ -140,13 +153,12 @@ def _held_but_not_open(
             yield key, attempt
 
 
-def _claim(db: sqlite3.Connection, memory: Memory, head: Head, attempt: Attempt) -> Claim | None:
-    """Build an attempt's claim; None if its stored target is corrupt."""
+def _claim(db: sqlite3.Connection, memory: Memory, head: Head, attempt: Attempt, target: Target | None) -> Claim | None:
+    """Build an attempt's claim; None if `target` is None, which means that the stored one is corrupt."""
     run = memory.run(db, attempt.run_id)
     assert run is not None, "an attempt without its run"
     at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms
     assert at_ms is not None, f"run {run.run_id} is neither planned nor triggered"
-    target = queries.claimed_target(db, attempt.digest)
     if target is None:
         return None
     name = target.endpoint if isinstance(target, RemoteTarget) else run.endpoint

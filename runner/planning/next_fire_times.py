@@ -32,7 +32,7 @@ class _Timers:
         """Replace a schedule's timer, or remove it if `at_ms` is None; discard stale heap entries as needed."""
         if at_ms is None:
             self._valid.pop(schedule_id, None)
-        else:
+        elif self._valid.get(schedule_id) != (at_ms, schedule_id):
             entry = self._valid[schedule_id] = (at_ms, schedule_id)
             heappush(self.heap, entry)
         if len(self.heap) > 2 * len(self._valid) + SPARE:

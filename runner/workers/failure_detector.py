@@ -21,6 +21,7 @@ HANDED_OVER_MS: Final = 600_000
 """How long a gracefully stopped worker may be down before the attempts that it left running are lost."""
 MIN_SILENT_WORKERS: Final = 2
 """Minimum silent workers for a leadership transfer. A single one is assumed to be at fault itself."""
+_LAUNCHED: Final = (AttemptState.ACCEPTED, AttemptState.ADMITTED)
 
 
 class Watch(Struct, frozen=True, gc=False):
@@ -103,9 +104,9 @@ def overdue(
 
 
 def _is_running(attempt: Attempt, contact: Contact) -> bool:
-    """Whether the incarnation that accepted an attempt still lists it."""
+    """Whether the incarnation that got an attempt's permit still lists it."""
     return (
-        attempt.state is AttemptState.ACCEPTED
+        attempt.state in _LAUNCHED
         and attempt.incarnation == contact.incarnation
         and (attempt.run_id, attempt.n) in contact.held
     )
@@ -224,6 +225,8 @@ def is_mass_silence(
     and leadership does not keep moving.
     """
     heard = {contact.worker: served_s - contact.served_s for contact in contacts}
+    if all(silent_s < timing.contact_s for silent_s in heard.values()):
+        return False  # the common case needs no pass over the attempts
     at_work = {attempt.worker for attempt in attempts if _can_be_lost(attempt)}
     lately = {worker for worker, silent_s in heard.items() if silent_s < 2 * timing.contact_s}
     missing_s = min(FRESH_POLLS * timing.poll_s, timing.contact_s)
