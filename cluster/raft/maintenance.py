@@ -37,8 +37,20 @@ MAX_UNSAVED_BYTES: Final = 2 << 20
 
 A commit writes each changed page once: about 12 KiB per run if all runs belong to different schedules.
 """
+LARGE_SAVE_BYTES: Final = 128 << 10
+"""Saving this much blocks a voter noticeably, so it saves at its own time (`staggered_save_delay_s`)."""
 MAX_OPEN_BACKUPS: Final = 2  # backup copies open at once
 PERIOD_S: Final = 0.1  # between WAL checks, since a reader may pin a WAL for a long time
+
+
+def staggered_save_delay_s(rank: int, wall_ms: int) -> float:
+    """Return the time until the next save of a busy voter, the `rank`th by name; at most `MAX_UNSAVED_S`.
+
+    A saving follower cannot acknowledge, so voters take turns. They avoid whole seconds, when most runs fall due.
+    Clock skew affects only latency.
+    """
+    offset_s = 0.15 + rank % 2 + 0.3 * (rank // 2)
+    return MAX_UNSAVED_S - (wall_ms / 1000 - offset_s) % MAX_UNSAVED_S
 
 
 def _is_still_open(made: Future[OpenCopy]) -> bool:
@@ -81,7 +93,8 @@ class Maintenance:
         self._copying: Future[OpenCopy] | None = None
         self._backups: list[Future[OpenCopy]] = []
         checkpoint.path.with_name(NAMELESS).unlink(missing_ok=True)  # left by a killed process
-        self._saved_mono_s = clock.mono_s()
+        self._wall_ms, self._rank = clock.wall_ms, sorted(identity.members).index(identity.name)
+        self._saved_mono_s, self._saved_wall_ms = clock.mono_s(), clock.wall_ms()
         self._not_before_mono_s = clock.mono_s()
         self._looked_at: tuple[int, int, bool] | None = None  # at the last WAL check: last, applied, scanning
 
@@ -225,17 +238,19 @@ class Maintenance:
                 self._backfill = self._executor.submit(self._copy_wals)
 
     def _save(self) -> None:
-        """Commit checkpoint.db once the unsaved changes reach their size or age limit."""
+        """Commit checkpoint.db once the unsaved changes reach their size or age limit; large saves are staggered."""
         gathered, now_s = self._checkpoint.unsaved_bytes, self._now_s()
+        is_large = gathered >= LARGE_SAVE_BYTES
+        delay_s = staggered_save_delay_s(self._rank, self._saved_wall_ms) if is_large else MAX_UNSAVED_S
         if gathered == 0:
-            self._saved_mono_s = now_s
+            self._saved_mono_s, self._saved_wall_ms = now_s, self._wall_ms()
         elif (
-            (gathered >= MAX_UNSAVED_BYTES or now_s >= self._saved_mono_s + MAX_UNSAVED_S)
+            (gathered >= MAX_UNSAVED_BYTES or now_s >= self._saved_mono_s + delay_s)
             and not self._disk_space.full
             and self._checkpoint.request_idle()
         ):
             self._checkpoint.commit()
-            self._saved_mono_s = now_s
+            self._saved_mono_s, self._saved_wall_ms = now_s, self._wall_ms()
 
     def _send_snapshots(self) -> None:
         """Send snapshots to peers that need one, space permitting; mark our tables corrupt if the copy is corrupt."""

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from fencepost.cluster.messages import Append, Piece, PieceKept
-from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S
+from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, staggered_save_delay_s
 from fencepost.cluster.snapshot.copy import make_copy
 from tests.rigs.raft import Bench
 from tests.rigs.state_machine import appended
@@ -58,3 +58,10 @@ def test_a_snapshot_is_not_installed_while_a_backup_copies_the_checkpoint(follow
     backup.result().file.close()
     follower.replica.tick()
     assert follower.replica.read(appended) == ["a", "b"]
+
+
+@pytest.mark.parametrize("saved_ms", [0, 150, 999, 1_767_225_601_700])
+def test_busy_voters_save_at_different_times_between_whole_seconds(saved_ms):
+    delays_s = [staggered_save_delay_s(rank, saved_ms) for rank in range(5)]
+    assert all(0 < each <= MAX_UNSAVED_S for each in delays_s)
+    assert sorted(round(saved_ms + 1000 * each) % 2000 for each in delays_s) == [150, 450, 750, 1150, 1450]
