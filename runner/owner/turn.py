@@ -354,7 +354,8 @@ def _plan_due(
     fire_times, is_aside = owned.fire_times, owned.is_plan_quarantined
     rows = [row for row in view.schedules if row.schedule_id not in handled and not is_aside(row.schedule_id)]
     claims = {} if _is_planning_overdue(owned, now.now_ms) else _claim_costs(view)
-    limit, contention = _planning_limit(owned, now.now_ms, now.budget), Contention(claims, owned.deferred_since_ms)
+    limit = _planning_limit(owned, now.now_ms, now.budget)
+    contention = Contention(claims, owned.deferred_since_ms, owned.cluster_version)
     plans = due(rows, fire_times.known, now.now_ms, limit, cutoffs(view.head), contention=contention)
     found.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
     found.unplanned = fire_times.left_behind(now.now_ms, is_aside, handled | {op.schedule_id for op, _ in plans})

@@ -26,7 +26,7 @@ from fencepost.runner.calendar import (
 )
 from fencepost.runner.calendar.zone_cutover import updated_offsets
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES, SINCE
+from fencepost.runner.checkpoint.ops.versions import FIRST, OCCURRENCE_RULES, SINCE
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.schedule_spec import AnyOf, Every, window_ms
 from fencepost.worker.protocol import WebhookTarget
@@ -70,10 +70,12 @@ class Contention(NamedTuple):
     Attributes:
         claims: by namespace, the part of the limit that claims of existing runs will use.
         deferred_since_ms: since when load has delayed planning a schedule; None if it has not.
+        version: the cluster version, which decides how deferred plans are encoded.
     """
 
     claims: Mapping[str, int]
     deferred_since_ms: Callable[[Schedule], int | None]
+    version: int = FIRST
 
 
 UNCONTENDED: Final = Contention({}, lambda _: None)
@@ -166,10 +168,11 @@ def due(
             if not queues[name]:
                 del queues[name]
             for op, fire_time in _chain(row, now_ms, 1, barred)[0]:
-                parts = split_deferred(row, op, contention.deferred_since_ms(row))
+                parts = split_deferred(row, op, contention.deferred_since_ms(row), contention.version)
                 found += [Planned(part, fire_time) for part in parts]
                 walked += planning_cost(row, parts)
-                cost = max(len((parts[0] if row.spec.overlap in _SKIPPING else op).due), 1)
+                running = parts[0] if row.spec.overlap in _SKIPPING else op
+                cost = max(len(running.due) - (running.deferred or 0), 1)
         elif claims.get(name):
             claims[name] -= 1
         else:
@@ -191,18 +194,24 @@ def _due_by_namespace(
     return {name: deque(row for _, _, row in sorted(group)) for name, group in groups.items()}
 
 
-def split_deferred(row: Schedule, op: Materialise, since_ms: int | None) -> tuple[Materialise, ...]:
+def split_deferred(
+    row: Schedule, op: Materialise, since_ms: int | None, version: int = FIRST
+) -> tuple[Materialise, ...]:
     """Split a plan in two, so that occurrences which load has deferred since `since_ms` meet the overlap policy.
 
     The occurrences of one plan all queue, which suits an outage but would let an overload build an unbounded backlog.
     Those of a second plan find the slot taken, as if the first had been planned on time and its run had waited.
     The plan stays whole if none was deferred, if it catches up, or if the schedule's runs may overlap.
+    In the common case, if the cluster `version` allows, one plan with `deferred` set has the same effect for less work.
     """
     if since_ms is None or op.caught_up or row.spec.overlap == "allow" or isinstance(row.spec.target, WebhookTarget):
         return (op,)
     count = max(bisect_right(op.due, since_ms), 1)
     if count >= len(op.due):
         return (op,)
+    is_common = row.spec.overlap in _SKIPPING and row.slot_run_id is None and not op.missed
+    if is_common and version >= SINCE[Materialise, "deferred"]:
+        return (replace(op, deferred=len(op.due) - count),)
     if row.spec.overlap == "cancel_previous":
         count = len(op.due) - 1  # the newest supersedes all others
     at_ms = op.due[count - 1]

@@ -156,6 +156,7 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
         due: occurrences that run if the overlap policy allows, oldest first.
         caught_up: how many leading items of `due` are over a minute late; they queue under every overlap policy.
         starts_ms: the start time of each item of `due` after jitter; empty without jitter.
+        deferred: how many trailing items of `due` meet the overlap policy as if they were in a later plan.
     """
 
     schedule_id: str
@@ -166,6 +167,7 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
     due: tuple[int, ...]
     caught_up: int = 0
     starts_ms: tuple[int, ...] = ()
+    deferred: int | UnsetType = UNSET
 
 
 class PinZone(Struct, frozen=True, tag="pin_zone"):

@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
 from fencepost.runner.checkpoint.ops.management_ops import Line, Note, Operation, Rerun
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, SetEnabled, SkipSlice, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Materialise, SetEnabled, SkipSlice, Trigger
 from fencepost.runner.schedule_spec import Manual, OnNews, ScheduleSpec
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
@@ -38,6 +38,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     (Backfill, "shifted"): 2,
     (Backfill, "slices"): 2,
     (Rerun, "force"): 2,
+    (Materialise, "deferred"): 2,
     (SetEnabled, "until_ms"): 2,
     (ClaimOp, "notification"): 2,
     RenderedNotification: 2,

@@ -4,9 +4,11 @@ import asyncio
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Trigger
+from fencepost.runner.checkpoint.ops.versions import version_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.op_queue import OpQueue
 from fencepost.runner.owner.overload import MIN_SHARE_OPS, SHORTEST_TURNS_PER_S, Backlogs
@@ -18,14 +20,14 @@ from tests.rigs.rows import NOON_MS, schedule
 from tests.rigs.runner import FakeWorker, operation, running, tick, voter
 
 
-async def deferred_site(overlap, outage_s=0):
+async def deferred_site(overlap, outage_s=0, version=2):
     """Plan five one-second occurrences at once; the first `outage_s` fell due in an outage and the rest under load."""
     site = Site()
     await site.apply(JOB | {"every_s": 1, "overlap": overlap})
     (row,) = queries.schedules(site.db)
     site.clock.now_ms += 5_000
     (plan,), _ = catch_up(row, site.clock.now_ms)
-    for part in split_deferred(row, plan, row.watermark_ms + outage_s * 1_000):
+    for part in split_deferred(row, plan, row.watermark_ms + outage_s * 1_000, version):
         assert site.live.commit(part).kind == "done"
     return site
 
@@ -45,10 +47,27 @@ def launched_seconds(site):
         ("cancel_previous", 0, [5]),
     ],
 )
-async def test_deferred_occurrences_meet_the_overlap_policy(overlap, outage_s, expected):
-    site = await deferred_site(overlap, outage_s)
+@pytest.mark.parametrize("version", [1, 2])
+async def test_deferred_occurrences_meet_the_overlap_policy(overlap, outage_s, expected, version):
+    site = await deferred_site(overlap, outage_s, version)
     assert launched_seconds(site) == expected
     assert queries.counts(site.db)["Skipped"] == 5 - len(expected)
+
+
+@pytest.mark.parametrize(("version", "expected"), [(1, [1, 1]), (2, [2])])
+def test_a_deferred_plan_is_one_operation_only_from_cluster_version_2(version, expected):
+    row = schedule("a", spec=tick())
+    (plan,), _ = catch_up(row, NOON_MS + 5_000)
+    assert list(map(version_of, split_deferred(row, plan, NOON_MS, version))) == expected
+
+
+@pytest.mark.parametrize("fields", [{"deferred": -1}, {"deferred": 3}, {"deferred": 1, "caught_up": 1}])
+async def test_an_invalid_deferred_count_is_refused(fields):
+    site = await deferred_site("skip")
+    (row,) = queries.schedules(site.db)
+    site.clock.now_ms += 3_000
+    (plan,), _ = catch_up(row, site.clock.now_ms)
+    assert site.live.commit(replace(plan, **fields)).reason == "malformed_plan"
 
 
 async def test_backfill_replays_a_batch_of_skips():
@@ -111,6 +130,33 @@ def test_turns_shrink_for_a_quiet_namespace_but_not_indefinitely():
     assert backlogs.take_budget(300, 0, {"busy": 0}) == 300
     budgets = [backlogs.take_budget(300, 0, {"quiet": 0}) for _ in range(SHORTEST_TURNS_PER_S + 1)]
     assert budgets == [MIN_SHARE_OPS] * SHORTEST_TURNS_PER_S + [100]
+
+
+@pytest.mark.parametrize(
+    ("due_ms", "claimed", "expected_ms"),
+    [
+        ({"quiet": 15}, "busy", 15),
+        ({"quiet": 100, "busy": 15}, "busy", 0),
+        ({}, "quiet", 40),
+        ({"other": 30}, "quiet", 30),
+        ({"other": -5}, "quiet", 0),
+    ],
+)
+def test_turns_pause_only_for_an_imminent_quiet_launch(due_ms, claimed, expected_ms):
+    backlogs = Backlogs()
+    backlogs.record_turn(0, {"busy"}, ())
+    backlogs.record_claim(claimed, "run", 0)
+    assert backlogs.take_pause_ms(0, due_ms) == expected_ms
+    assert backlogs.take_pause_ms(0, {}) == 0
+
+
+def test_a_quiet_worker_that_never_requests_permits_costs_a_tenth_of_the_time():
+    backlogs, paused_ms = Backlogs(), 0
+    for now_ms in range(0, 20_000, 50):
+        backlogs.record_turn(now_ms, {"busy"}, ())
+        backlogs.record_claim("quiet", f"run{now_ms}", now_ms)
+        paused_ms += backlogs.take_pause_ms(now_ms, {})
+    assert paused_ms == pytest.approx(2_000, rel=0.1)
 
 
 def test_a_backlog_that_clears_every_second_is_not_overload():

@@ -68,7 +68,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     """Turn one batch into runs and skips, and move the watermark.
 
     If the overlap slot is free, the first run takes it and the rest queue. If an earlier batch holds it, the overlap
-    policy decides. Occurrences beyond `max_runs` are dropped.
+    policy decides, as it does for `op.deferred`. Occurrences beyond `max_runs` are dropped.
     A stale, malformed or forbidden plan is refused without a change.
     """
     schedule = commit.cache.schedule(op.schedule_id)
@@ -87,13 +87,11 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     for index, each in enumerate(in_order):
         if planning.has_run_out:
             break
+        if op.deferred and index == len(op.due) - op.deferred:
+            planning.slot = slot_state_of(commit, commit.cache.schedule(op.schedule_id) or schedule, op.due[index])
         if not isinstance(each, _Due):
-            _write_blocked(commit, planning)
-            _skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
+            _write_missed(commit, planning, each)
             missed += each.count
-            if each.reason == RESTORED and commit.version >= OCCURRENCE_RULES:
-                planning.planned_runs = counted_runs(schedule.spec, planning.planned_runs, each.count)
-                count_for_dependants(commit, schedule, each.count)
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
             # One row per occurrence, regardless of the watermark.
             place = planning.slot.place(caught_up=each.caught_up)
@@ -117,6 +115,16 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     commit.mark_changed(f"schedule:{op.schedule_id}")
     detail: dict[str, Any] = {"runs": made, **skipped, "missed": missed}
     return OpResult("done", detail=detail if displaced is None else detail | displaced.detail)
+
+
+def _write_missed(commit: Commit, planning: _Planning, each: Missed) -> None:
+    """Record `planning.blocked`, then a missed range. Occurrences lost to a restore count toward `max_runs`."""
+    schedule = planning.schedule
+    _write_blocked(commit, planning)
+    _skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
+    if each.reason == RESTORED and commit.version >= OCCURRENCE_RULES:
+        planning.planned_runs = counted_runs(schedule.spec, planning.planned_runs, each.count)
+        count_for_dependants(commit, schedule, each.count)
 
 
 def count_for_dependants(commit: Commit, schedule: Schedule, possible_runs: int) -> None:
@@ -154,6 +162,8 @@ def _refusal(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
         return "not_yet"
     if op.due and schedule.spec.shadow:
         return "malformed_plan"  # another scheduler runs them
+    if op.deferred and (op.missed or op.caught_up or not 0 < op.deferred < len(op.due)):
+        return "malformed_plan"
     return _forbidden_reason(commit, schedule, op)
 
 
