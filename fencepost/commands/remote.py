@@ -1,5 +1,6 @@
 """Runs API commands from a shell, and finds their configuration."""
 
+import gc
 import os
 import shlex
 import sys
@@ -21,10 +22,12 @@ from fencepost.errors import Exit, Mistake
 
 ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
 """The Debian package's directories for a voter and a worker."""
+GC_THRESHOLD = 100_000
+"""Allocations between cycle collections. At Python's default, a long list's rows are scanned many times."""
 
 
 def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
-    """Run an API command with this process's streams, clock and configuration."""
+    """Run an API command with this process's streams, clock and configuration, collecting garbage less often."""
     shell = Shell(
         connect=cache(lambda: _client_from_config(find_config(arguments, environ))),
         write=lambda text, _: write_stdout(text),
@@ -39,7 +42,12 @@ def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
         pipes=redirected_streams,
         recovery=lambda: sibling_recovery_config(find_config(arguments, environ)),
     )
-    exit_code: Exit = arguments.do(arguments, shell)
+    thresholds = gc.get_threshold()
+    gc.set_threshold(GC_THRESHOLD)
+    try:
+        exit_code: Exit = arguments.do(arguments, shell)
+    finally:
+        gc.set_threshold(*thresholds)
     return exit_code
 
 
