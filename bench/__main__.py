@@ -102,7 +102,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--no-etcd", action="store_true", help="skip etcd")
     parser.add_argument("--no-peers", action="store_true", help="path: skip all peers")
     parser.add_argument("--peers", nargs="+", choices=comparison.NAMES, default=comparison.NAMES, help="path: peers")
-    parser.add_argument("--peer-timeout", type=int, default=180, help="path: seconds allowed per peer and round")
+    parser.add_argument("--peer-timeout", type=int, default=240, help="path: seconds allowed per peer and round")
     parser.add_argument("--runs", type=int, nargs="+", default=[200_000], help="cold-start: numbers of retained runs")
     parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
     options = parser.parse_args()

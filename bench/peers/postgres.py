@@ -41,6 +41,7 @@ class Postgres:
             USER,
             "--auth",
             "trust",
+            "--no-sync",
             "--no-locale",
             "--encoding",
             "UTF8",
@@ -90,9 +91,10 @@ class Postgres:
 
 @contextmanager
 def running(folder: Path) -> Iterator[Postgres]:
-    """Start a new server, and always stop it on exit."""
+    """Create a database, sync the file systems, start the server and always stop it on exit."""
     folder.mkdir()
     database = Postgres(folder)
+    os.sync()  # much faster than initdb's fsync of each file; no writeback then disturbs a measurement
     try:
         database.start()
         yield database

@@ -48,11 +48,11 @@ class WorkerConfig(msgspec.Struct, frozen=True):
 
 
 WORKER_CONFIGS: Final = (
-    WorkerConfig(1, 10),
     WorkerConfig(2, 10),
     WorkerConfig(2, 30),
     WorkerConfig(4, 10),
     WorkerConfig(6, 5),
+    WorkerConfig(10, 5),  # a worker fetches one job per commit, so slow fsync favors more workers
 )
 LOW_LATENCY: Final = WorkerConfig(1, 10, listens=True)
 """For latency. Listening starts jobs sooner than polling, but only adds overhead under heavy load."""

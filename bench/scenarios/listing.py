@@ -14,7 +14,7 @@ from bench.support import noop_tasks, runners
 from bench.support.figures import spread
 from bench.support.processes import ENVIRON, Failed
 from bench.support.product import STARTUP_S, Product
-from bench.support.table import print_line, table
+from bench.support.table import print_line, print_progress, table
 
 EXPRESSIONS: Final = 1_000
 OUTPUTS: Final = ("pipe", "terminal", "--json")
@@ -31,6 +31,7 @@ def run(folder: Path, schedules: int, rounds: int) -> None:
         for output in OUTPUTS:
             times_s = [time_listing(voters.cluster, output, schedules) for _ in range(rounds)]
             rows.append([output, *(spread(column, 2) for column in zip(*times_s, strict=True))])
+            print_progress(" | ".join(rows[-1]))
         table(["output", "first rows, s", "all rows, s"], rows)
         print_line(f"\nPeak voter memory: {voters.peak_rss_mib():.0f} MiB.")
 
