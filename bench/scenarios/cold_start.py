@@ -12,7 +12,7 @@ from bench.scenarios import retained
 from bench.support import noop_tasks, runners
 from bench.support.canary import Canary
 from bench.support.figures import MS
-from bench.support.product import LONGEST_S, POLL_S, SETTLE_S, Product
+from bench.support.product import POLL_S, SETTLE_S, TIMEOUT_S, Product
 from bench.support.runners import Runners
 from bench.support.table import table
 from fencepost.cluster.storage import checkpoint_db_schema, fsync
@@ -53,10 +53,10 @@ def seed(voters: Runners, runs: int) -> None:
     first_ms = int(time.time()) * MS - (runs + 10) * retained.GAP_MS
     with closing(open_writer(source, "NORMAL", create=True)) as db:
         db.execute("PRAGMA journal_mode = MEMORY")  # a WAL would write every page twice
-        filled = retained.Filled(db, Checkpoint(identity.cluster_id), first_ms)
-        retained.fill(filled, runs)
+        driver = retained.CheckpointDriver(db, Checkpoint(identity.cluster_id), first_ms)
+        retained.fill(driver, runs)
         for row in queries.schedules(db):
-            filled.commit(SetEnabled(filled.operation(), row.spec.namespace, row.spec.name, enabled=False))
+            driver.commit(SetEnabled(driver.operation(), row.spec.namespace, row.spec.name, enabled=False))
         checkpoint_db_schema.reset_for_new_cluster(db, identity, ops.VERSION)
     empty.touch()
     for name in voters.ports:
@@ -73,15 +73,15 @@ def measure(voters: Runners, runs: int) -> dict[str, str]:
     """Start a seeded cluster, kill and restart all voters, then replace one under load; return the results by name."""
     for name in voters.ports:
         voters.start(name)
-    voters.processes.wait_for("the first start", voters.settled, LONGEST_S, POLL_S)
+    voters.processes.wait_for("the first start", voters.settled, TIMEOUT_S, POLL_S)
     canary = Canary(voters)
     cold_start_s = _time_cold_start(voters, canary)
     cluster = Product(voters, LOAD, noop_tasks.WORKER, target=noop_tasks.TARGET)
     cluster.add_schedules(LOAD, every_s=1)
     time.sleep(SETTLE_S)
-    began_s = time.time()
+    start_s = time.time()
     replacement_s = _time_replacement(voters, runs)
-    window = range(math.ceil(began_s), math.ceil(time.time() + SETTLE_S))  # includes deleting the snapshot
+    window = range(math.ceil(start_s), math.ceil(time.time() + SETTLE_S))  # includes deleting the snapshot
     time.sleep(2 * SETTLE_S)
     delays_ms = canary.delays_ms(window)
     return {
@@ -90,7 +90,7 @@ def measure(voters: Runners, runs: int) -> dict[str, str]:
         "voter replacement in s": f"{replacement_s:.1f}",
         "canary runs meanwhile": f"{len(delays_ms)} of {len(window)}",
         "worst canary delay in ms": f"{max(delays_ms, default=math.inf):,.0f}",
-        "owner changed meanwhile": "yes" if cluster.moved() else "no",
+        "owner changed meanwhile": "yes" if cluster.owner_changed() else "no",
         "peak voter memory in MiB": f"{voters.peak_rss_mib():.0f}",
     }
 
@@ -101,8 +101,8 @@ def _time_cold_start(voters: Runners, canary: Canary) -> float:
     killed_s = time.time()
     for name in voters.ports:
         voters.start(name)
-    later = range(math.ceil(killed_s), math.ceil(killed_s + LONGEST_S))
-    voters.processes.wait_for("a run after the restart", lambda: canary.delays_ms(later), LONGEST_S)
+    later = range(math.ceil(killed_s), math.ceil(killed_s + TIMEOUT_S))
+    voters.processes.wait_for("a run after the restart", lambda: canary.delays_ms(later), TIMEOUT_S)
     return time.time() - killed_s
 
 
@@ -113,7 +113,7 @@ def _time_replacement(voters: Runners, runs: int) -> float:
     voters.processes.kill(name)
     data_dir = voters.checkpoint_path(name).parent
     data_dir.rename(data_dir.with_name("lost"))  # deleting it would load the disk that the others use
-    began_s = time.time()
+    start_s = time.time()
     runners.call("voter", "prepare", "--config", str(voters.cluster / f"{name}.toml"))
     voters.start(name)
     runners.call("voter", "replace", name, "--config", str(voters.cluster / "operator.toml"))
@@ -124,5 +124,5 @@ def _time_replacement(voters: Runners, runs: int) -> float:
         all_vote = status is not None and all(each["suffrage"] == "voter" for each in status["voters"])
         return all_vote and status["runs"]["Succeeded"] >= runs
 
-    voters.processes.wait_for("the new voter to catch up", has_caught_up, LONGEST_S, POLL_S)
-    return time.time() - began_s
+    voters.processes.wait_for("the new voter to catch up", has_caught_up, TIMEOUT_S, POLL_S)
+    return time.time() - start_s

@@ -73,7 +73,7 @@ def _measure(folder: Path, schedules: int, seconds: int, slots: int) -> Result:
         sleep_until(window.stop)
         steady = before.until(cluster.reading())
         recovery_s = _wait_for_recovery(cluster, canary, schedules * len(loaded)) - loaded[-1]
-        return Result(steady, canary.delays_ms(window), recovery_s, voters.peak_rss_mib(), cluster.moved())
+        return Result(steady, canary.delays_ms(window), recovery_s, voters.peak_rss_mib(), cluster.owner_changed())
 
 
 def _wait_for_recovery(cluster: Product, canary: Canary, occurrences: int) -> float:

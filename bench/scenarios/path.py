@@ -21,13 +21,13 @@ class Round(msgspec.Struct, frozen=True):
     """All systems' results in one round.
 
     Attributes:
-        moved: Fencepost's leadership changed during the round.
+        owner_changed: Fencepost's leadership changed during the round.
         bytes_per_run: growth of one voter's checkpoint under the steady load.
         voter_mib: the highest peak resident memory of any voter.
     """
 
     ours: RoundResult
-    moved: bool
+    owner_changed: bool
     peer_results: PeerResults
     bytes_per_run: float
     voter_mib: float
@@ -53,9 +53,9 @@ def run(folder: Path, max_rounds: int, workload: Workload, peers: Peers | None, 
         with runners.running(round_folder / "ours") as voters:
             cluster = product.Product(voters, workload.slots, worker, target=target)
             ours = measure_round(cluster, workload.burst, workload.latency_window_s, workload.large_burst)
-            moved, sizes = cluster.moved(), (cluster.bytes_per_run(), voters.peak_rss_mib())
+            owner_changed, sizes = cluster.owner_changed(), (cluster.bytes_per_run(), voters.peak_rss_mib())
         peer_results = peers.measure(round_folder, workload) if peers else PeerResults()
-        rounds.append(Round(ours, moved, peer_results, *sizes))
+        rounds.append(Round(ours, owner_changed, peer_results, *sizes))
 
     try:
         repeat(run_round, max_rounds, remaining_s)
@@ -69,8 +69,10 @@ def run(folder: Path, max_rounds: int, workload: Workload, peers: Peers | None, 
         print_line("")
     _print_tables([each.ours for each in rounds], [each.peer_results for each in rounds], workload)
     _print_scaling(rounds, workload)
-    if moved := sum(each.moved for each in rounds):
-        print_line(f"\nNote: leadership moved in {moved} rounds. The machine was overloaded; discard these results.")
+    if owner_changed := sum(each.owner_changed for each in rounds):
+        print_line(
+            f"\nNote: leadership moved in {owner_changed} rounds. The machine was overloaded; discard these results."
+        )
 
 
 def _print_tables(ours: Sequence[RoundResult], peer_results: Sequence[PeerResults], workload: Workload) -> None:

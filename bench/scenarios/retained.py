@@ -41,7 +41,7 @@ STEPS: Final = ("claim", "admit", "finish", "the owner's reads", "total")
 
 
 @dataclass
-class Filled:
+class CheckpointDriver:
     """A checkpoint in a file, driven one command at a time as an owner drives it."""
 
     db: sqlite3.Connection
@@ -142,7 +142,7 @@ def run(folder: Path, retained: int, rounds: int, admissions: int) -> None:
     """Fill checkpoints with `BASELINE_RUNS` and `retained` runs, and print how long each admission step takes in both."""
     small, large = (open_writer(folder / f"{name}.db", "NORMAL", create=True) for name in ("few", "many"))
     with closing(small), closing(large):
-        pair = (Filled(small), Filled(large))
+        pair = (CheckpointDriver(small), CheckpointDriver(large))
         elapsed_s = [fill(each, rows) for each, rows in zip(pair, (BASELINE_RUNS, retained), strict=True)]
         figures = [_measure_round(pair, admissions) for _ in range(rounds + 1)][1:]  # the first is a warm-up
     print_line(
@@ -156,7 +156,7 @@ def run(folder: Path, retained: int, rounds: int, admissions: int) -> None:
     table(["step", f"µs with {BASELINE_RUNS:,}", f"µs with {retained:,}", "ratio"], rows)
 
 
-def _measure_round(pair: tuple[Filled, Filled], admissions: int) -> list[list[float]]:
+def _measure_round(pair: tuple[CheckpointDriver, CheckpointDriver], admissions: int) -> list[list[float]]:
     """Admit new runs alternately in both checkpoints and empty their WALs; return median step times and their sum.
 
     Medians are summed because, on a busy machine, few whole admissions run uninterrupted.
@@ -171,17 +171,17 @@ def _measure_round(pair: tuple[Filled, Filled], admissions: int) -> list[list[fl
     return [[*each, sum(each)] for each in steps]
 
 
-def fill(filled: Filled, rows: int) -> float:
+def fill(driver: CheckpointDriver, rows: int) -> float:
     """Initialize the checkpoint, finish one run and clone it in SQL to `rows` runs; return the elapsed seconds."""
     start_s = time.perf_counter()
-    filled.initialize()
-    filled.admit(filled.make_due())
-    db = filled.db
+    driver.initialize()
+    driver.admit(driver.make_due())
+    db = driver.db
     (cache,) = db.execute("PRAGMA cache_size").fetchone()
     db.execute("PRAGMA cache_size = -3000000")  # 3 GB while it is filled: no page is written twice
     db.execute("BEGIN")
     db.execute("CREATE TEMP TABLE copies (run_id, schedule_id, name, at_ms, revision, run_high, run_low)")
-    first = filled.now_ms + GAP_MS
+    first = driver.now_ms + GAP_MS
     head = queries.head(db)
     db.executemany(
         "INSERT INTO copies VALUES (?, ?, ?, ?, ?, ?, ?)",
@@ -194,11 +194,11 @@ def fill(filled: Filled, rows: int) -> float:
         # Insert copy by copy, so that keys arrive in a realistic order.
         db.execute(f"INSERT INTO {table_name} SELECT {selected} FROM copies CROSS JOIN model")  # noqa: S608 -- our names
         db.execute("DROP TABLE model")
-    filled.now_ms = first + rows * GAP_MS
-    db.execute("UPDATE head SET revision = ?, now_ms = ?", (head.revision + rows, filled.now_ms))
-    db.execute("UPDATE schedules SET watermark_ms = ?", (filled.now_ms,))
+    driver.now_ms = first + rows * GAP_MS
+    db.execute("UPDATE head SET revision = ?, now_ms = ?", (head.revision + rows, driver.now_ms))
+    db.execute("UPDATE schedules SET watermark_ms = ?", (driver.now_ms,))
     db.execute("UPDATE tallies SET count = count + ? WHERE state = 'Succeeded'", (rows - 1,))
-    filled.machine.forget()
+    driver.machine.forget()
     db.execute("DROP TABLE copies")
     db.execute("COMMIT")
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()

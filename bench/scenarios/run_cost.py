@@ -81,9 +81,9 @@ class Replicas:
     @contextmanager
     def _timed(self, role: str, step: str) -> Iterator[None]:
         """Add the block's CPU time to `cpu_s`."""
-        began_s = time.process_time()
+        start_s = time.process_time()
         yield
-        self.cpu_s[role, step] += time.process_time() - began_s
+        self.cpu_s[role, step] += time.process_time() - start_s
 
 
 def run(folder: Path, rounds: int) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from statistics import median
 from typing import Final
 
-from bench.scenarios.retained import Filled
+from bench.scenarios.retained import CheckpointDriver
 from bench.support.figures import MS
 from bench.support.table import print_line, table
 from fencepost.cluster.storage.sqlite import open_writer
@@ -37,11 +37,11 @@ def run(folder: Path, turns: int) -> None:
     for size in SIZES:
         path = folder / f"schedules-{size}.db"
         with closing(open_writer(path, "NORMAL", create=True)) as db:
-            filled = Filled(db)
-            filled.acquire_ownership()
-            _fill(filled, size)
-            takeover_s, kib, fire_times = _measure_takeover(filled)
-            turn_ms = median(_time_turn_ms(filled, fire_times, n) for n in range(turns))
+            driver = CheckpointDriver(db)
+            driver.acquire_ownership()
+            _fill(driver, size)
+            takeover_s, kib, fire_times = _measure_takeover(driver)
+            turn_ms = median(_time_turn_ms(driver, fire_times, n) for n in range(turns))
         baseline = baseline if rows else (takeover_s / size, turn_ms)
         ratios = f"{takeover_s / size / baseline[0]:.2f}", f"{turn_ms / baseline[1]:.2f}"
         cells = f"{size:,}", f"{takeover_s:.2f}", ratios[0], f"{turn_ms:.2f}", ratios[1], f"{kib:.2f}"
@@ -53,11 +53,11 @@ def run(folder: Path, turns: int) -> None:
     print_line("\nTakeover time is summed over many turns; requests are served between them.")
 
 
-def _fill(filled: Filled, size: int) -> None:
+def _fill(driver: CheckpointDriver, size: int) -> None:
     """Apply `size` schedules, of which `DUE` fall due in each minute and the others much later."""
     for first in range(0, size, MAX_SCHEDULES):
         specs = tuple(_spec(n, size) for n in range(first, first + MAX_SCHEDULES))
-        filled.commit(Apply(filled.operation(), (), specs))
+        driver.commit(Apply(driver.operation(), (), specs))
 
 
 def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:
@@ -79,48 +79,48 @@ def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:
     )
 
 
-def _measure_takeover(filled: Filled) -> tuple[float, float, NextFireTimes]:
+def _measure_takeover(driver: CheckpointDriver) -> tuple[float, float, NextFireTimes]:
     """Compute all fire times twice, for memory and for time; return the seconds, KiB per schedule and the index."""
     tracemalloc.start()
     before, _ = tracemalloc.get_traced_memory()
-    fire_times = _compute_fire_times(filled)
+    fire_times = _compute_fire_times(driver)
     after, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     start_s = time.perf_counter()
-    _compute_fire_times(filled)  # untraced
+    _compute_fire_times(driver)  # untraced
     return time.perf_counter() - start_s, (after - before) / KIB / len(fire_times.known), fire_times
 
 
-def _compute_fire_times(filled: Filled) -> NextFireTimes:
+def _compute_fire_times(driver: CheckpointDriver) -> NextFireTimes:
     """Build a new index of every enabled schedule's next fire time."""
     fire_times = NextFireTimes()
-    fire_times.queue_all(queries.enabled_ids(filled.db))
+    fire_times.queue_all(queries.enabled_ids(driver.db))
     while not fire_times.complete:
-        fire_times.take(_read_schedules(filled, fire_times.wanted(filled.now_ms)))
+        fire_times.take(_read_schedules(driver, fire_times.wanted(driver.now_ms)))
     return fire_times
 
 
-def _time_turn_ms(filled: Filled, fire_times: NextFireTimes, n: int) -> float:
+def _time_turn_ms(driver: CheckpointDriver, fire_times: NextFireTimes, n: int) -> float:
     """Plan minute `n`, advancing the stored watermarks and `fire_times`; return the time taken, excluding writes."""
-    now_ms = filled.now_ms + (n + 1) * MINUTE_MS
+    now_ms = driver.now_ms + (n + 1) * MINUTE_MS
     start_s = time.perf_counter()
-    rows = _read_schedules(filled, fire_times.wanted(now_ms))
+    rows = _read_schedules(driver, fire_times.wanted(now_ms))
     found = due(rows, fire_times.known, now_ms, LIMIT)
     elapsed_ms = (time.perf_counter() - start_s) * MS
     assert len(found) == DUE, len(found)
     for op, _ in found:
         until = (op.until_ms, op.schedule_id)
-        filled.db.execute("UPDATE schedules SET watermark_ms = ? WHERE schedule_id = ?", until)
+        driver.db.execute("UPDATE schedules SET watermark_ms = ? WHERE schedule_id = ?", until)
     start_s = time.perf_counter()
     for op, next_fire in found:
         assert next_fire is not None, "no schedule has max_runs"
         fire_times.reach(op.schedule_id, next_fire)
-    fire_times.take(_read_schedules(filled, fire_times.wanted(now_ms)))
+    fire_times.take(_read_schedules(driver, fire_times.wanted(now_ms)))
     assert fire_times.complete
     return elapsed_ms + (time.perf_counter() - start_s) * MS
 
 
-def _read_schedules(filled: Filled, schedule_ids: tuple[str, ...]) -> list[Schedule]:
+def _read_schedules(driver: CheckpointDriver, schedule_ids: tuple[str, ...]) -> list[Schedule]:
     """Read the given schedules, omitting any that do not exist."""
-    found = (queries.schedule(filled.db, schedule_id) for schedule_id in schedule_ids)
+    found = (queries.schedule(driver.db, schedule_id) for schedule_id in schedule_ids)
     return [row for row in found if row is not None]

@@ -27,7 +27,7 @@ POLL_S: Final = 0.25
 SETTLE_S: Final = 2.0
 STARTUP_S: Final = 5.0  # enough for startup and the first scan of all schedules
 HALF_AN_HOUR_S: Final = 1_800
-LONGEST_S: Final = 1_800.0
+TIMEOUT_S: Final = 1_800.0
 CLI_TRIES: Final = 20
 STUB_WORKER: Final = ("-m", "bench.support.noop_worker")
 COMMAND: Final = 'command = { argv = ["true"] }'
@@ -126,7 +126,7 @@ class Product:
         duration_s = after.at_s - before.at_s
         return {name: MS * (used - before.cpu_s[name]) / duration_s for name, used in after.cpu_s.items()}
 
-    def moved(self) -> bool:
+    def owner_changed(self) -> bool:
         """Return whether the owner's epoch has changed since the worker was started."""
         return bool(self._status()["epoch"] != self._epoch)
 
@@ -157,7 +157,7 @@ class Product:
 
     def _wait_until(self, condition: Callable[[Mapping[str, int]], bool]) -> None:
         """Wait until the run counts by state satisfy `condition`."""
-        self._voters.processes.wait_for("the runs to finish", lambda: condition(self.run_counts()), LONGEST_S, POLL_S)
+        self._voters.processes.wait_for("the runs to finish", lambda: condition(self.run_counts()), TIMEOUT_S, POLL_S)
 
     def _earliest_due_s(self, schedules: int) -> int:
         """Estimate the Unix second by which this many schedules can be applied."""
