@@ -13,7 +13,7 @@ from fencepost.cluster.http.auth import INVITED
 
 VIEWER: Final = "viewer"
 ROLES: Final = ("operator", "recovery", VIEWER, "worker", "cluster", INVITED)
-HANDS_OUT: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
+GRANTABLE_ROLES: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
     {"operator": ("operator", VIEWER, "worker"), "recovery": ("recovery",)}
 )
 """The roles that each role may grant and revoke. Only recovery staff can grant the right to attest."""
@@ -24,18 +24,18 @@ _OPERATOR: Final = frozenset({"operator"})
 _RECOVERY: Final = frozenset({"recovery"})
 
 _WORKERS: Final = Access(frozenset({"worker"}), Reach.GIVEN)
-_NUMBERS: Final = Access(_READERS, Reach.ALIKE, stdin=True)
+_HEALTH_CHECK: Final = Access(_READERS, Reach.ALIKE, stdin=True)
 _READ: Final = Access(_READERS, Reach.OWN, stdin=True, remote=True)
 _INVITED: Final = Access(frozenset({INVITED}), Reach.ALIKE)
-_MANAGE_CREDENTIALS: Final = Access(frozenset(HANDS_OUT), Reach.NOTHING)
+_MANAGE_CREDENTIALS: Final = Access(frozenset(GRANTABLE_ROLES), Reach.NOTHING)
 _CHANGE_NAMED: Final = Access(_OPERATOR, Reach.NAMED, stdin=True, remote=True)
 _CHANGE_FOUND: Final = Access(_OPERATOR, Reach.OWN, stdin=True, remote=True)
 _CHANGE_ALL: Final = Access(_OPERATOR, Reach.NOTHING, stdin=True)
 
-Paths = Mapping[tuple[str, str], Access]
+RoutePermissions = Mapping[tuple[str, str], Access]
 """Permissions by method and route pattern."""
 
-CLUSTER: Final[Paths] = MappingProxyType(
+CLUSTER: Final[RoutePermissions] = MappingProxyType(
     {
         ("GET", "/cluster/raft"): VOTERS,
         ("GET", "/cluster/status"): VOTERS,
@@ -44,7 +44,7 @@ CLUSTER: Final[Paths] = MappingProxyType(
         ("*", "/cluster/relay"): VOTERS,  # the original caller is then checked against MANAGEMENT
     }
 )
-ADMISSION: Final[Paths] = MappingProxyType(
+ADMISSION: Final[RoutePermissions] = MappingProxyType(
     {
         ("POST", "/v1/poll"): _WORKERS,
         ("POST", "/v1/permits"): _WORKERS,
@@ -54,13 +54,15 @@ ADMISSION: Final[Paths] = MappingProxyType(
         ("POST", JOIN): _INVITED,  # a new host reaches this listener
     }
 )
-CERTIFICATES: Final[Paths] = MappingProxyType({("POST", "/v1/certificate"): Access(frozenset({"worker"}), Reach.ALIKE)})
+CERTIFICATES: Final[RoutePermissions] = MappingProxyType(
+    {("POST", "/v1/certificate"): Access(frozenset({"worker"}), Reach.ALIKE)}
+)
 """On the admission listener, too."""
-SCOPE: Final[Paths] = MappingProxyType({("GET", "/v1/scope"): Access(frozenset({"worker"}), Reach.ALIKE)})
-MANAGEMENT: Final[Paths] = MappingProxyType(
+SCOPE: Final[RoutePermissions] = MappingProxyType({("GET", "/v1/scope"): Access(frozenset({"worker"}), Reach.ALIKE)})
+MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
     {
-        ("GET", "/healthz"): _NUMBERS,
-        ("GET", "/readyz"): _NUMBERS,
+        ("GET", "/healthz"): _HEALTH_CHECK,
+        ("GET", "/readyz"): _HEALTH_CHECK,
         ("GET", "/metrics"): Access(_READERS, Reach.OWN, stdin=True),
         ("GET", "/v1/status"): _READ,
         ("GET", "/v1/workers"): Access(_READERS, Reach.ALIKE, stdin=True, remote=True),
@@ -112,7 +114,7 @@ MANAGEMENT: Final[Paths] = MappingProxyType(
         ("POST", JOIN): _INVITED,  # any voter passes it on to the owner
     }
 )
-PROBES: Final[Paths] = MappingProxyType(
+PROBES: Final[RoutePermissions] = MappingProxyType(
     {
         ("GET", "/healthz"): Access(frozenset(), Reach.ALIKE, anyone=True),
         ("GET", "/readyz"): Access(frozenset(), Reach.ALIKE, anyone=True),
@@ -120,7 +122,7 @@ PROBES: Final[Paths] = MappingProxyType(
     }
 )
 """For the optional `listen.probes` listener."""
-LISTENERS: Final[Mapping[str, Paths]] = MappingProxyType(
+LISTENERS: Final[Mapping[str, RoutePermissions]] = MappingProxyType(
     {
         "cluster": CLUSTER,
         "admission": {**ADMISSION, **CERTIFICATES, **SCOPE},

@@ -12,11 +12,11 @@ from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.ports import CredentialMemory, Node
 
 CATCH_UP_EVERY_S: Final = 0.02
-LONGEST_S: Final = 60.0
+MAX_EXPIRY_CHECK_S: Final = 60.0
 """Maximum delay in noticing a token's expiry after this host's clock steps forward."""
 
 
-class SharedCredentials:
+class CredentialSync:
     """Updates the listeners' credentials whenever they change or a rotated token expires."""
 
     def __init__(self, *, node: Node, memory: CredentialMemory, clock: Clock, bearers: Bearers) -> None:
@@ -25,17 +25,17 @@ class SharedCredentials:
         self._changed = asyncio.Event()
         self._caught_up_s = -CATCH_UP_EVERY_S
         self._catching_up = asyncio.Lock()
-        self.known = asyncio.Event()
+        self.loaded = asyncio.Event()
         memory.on_credentials = self._changed.set
         bearers.catch_up = self.catch_up
 
     async def run(self) -> NoReturn:
-        """Reload the credentials on every change or token expiry, until cancelled; set `known` after the first load."""
+        """Reload the credentials on every change or token expiry, until cancelled; set `loaded` after the first load."""
         while True:
-            left_s = await self._reload()
-            self.known.set()
+            timeout_s = await self._reload()
+            self.loaded.set()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(left_s):
+                async with asyncio.timeout(timeout_s):
                     await self._changed.wait()
 
     async def catch_up(self) -> None:
@@ -58,11 +58,13 @@ class SharedCredentials:
     async def _reload(self) -> float | None:
         """Clear the change flag and publish the stored credentials; return seconds until an expiry check, or None."""
         self._changed.clear()
-        rows, reached_ms = await self._node.read(lambda db: (credentials.listed(db), queries.head(db).now_ms))
-        now_ms = max(self._clock.wall_ms(), reached_ms)  # a backward clock step must not revive an expired token
+        rows, checkpoint_ms = await self._node.read(lambda db: (credentials.list_all(db), queries.head(db).now_ms))
+        now_ms = max(self._clock.wall_ms(), checkpoint_ms)  # a backward clock step must not revive an expired token
         self._bearers.share(principals_by_digest(rows, now_ms))
-        ends_ms = [row.older_until_ms for row in rows if row.older_until_ms is not None and now_ms < row.older_until_ms]
-        return min((min(ends_ms) - now_ms) / 1000, LONGEST_S) if ends_ms else None
+        expiries_ms = [
+            row.older_until_ms for row in rows if row.older_until_ms is not None and now_ms < row.older_until_ms
+        ]
+        return min((min(expiries_ms) - now_ms) / 1000, MAX_EXPIRY_CHECK_S) if expiries_ms else None
 
 
 def principals_by_digest(rows: Iterable[Credential], now_ms: int) -> dict[bytes, Principal]:
@@ -70,9 +72,9 @@ def principals_by_digest(rows: Iterable[Credential], now_ms: int) -> dict[bytes,
 
     Expired invitations are included, so that their rejection can give the reason.
     """
-    found = {}
+    principals = {}
     for row in rows:
-        who = Principal(
+        principal = Principal(
             name=row.name,
             role=row.role,
             namespaces=None if row.namespaces is None else frozenset(row.namespaces),
@@ -80,9 +82,9 @@ def principals_by_digest(rows: Iterable[Credential], now_ms: int) -> dict[bytes,
             targets=row.targets,
             rate_limit=row.rate_limit,
         )
-        found[bytes.fromhex(row.invitation)] = Principal(row.name, INVITED)
+        principals[bytes.fromhex(row.invitation)] = Principal(row.name, INVITED)
         if row.older is not None and row.older_until_ms is not None and now_ms < row.older_until_ms:
-            found[bytes.fromhex(row.older)] = who
+            principals[bytes.fromhex(row.older)] = principal
         if row.digest is not None:
-            found[bytes.fromhex(row.digest)] = who
-    return found
+            principals[bytes.fromhex(row.digest)] = principal
+    return principals

@@ -21,49 +21,49 @@ LATEST_INSTANT_MS: Final = 253_402_300_799_999
 EARLIEST_INSTANT_MS: Final = -62_135_596_800_000
 """0001-01-01T00:00:00Z."""
 
-NOTICE: Final = "notice/"
+NOTIFICATION_PREFIX: Final = "notice/"
 """The prefix reserved for occurrences of notifications."""
-JOB: Final = "job:"
+JOB_PREFIX: Final = "job:"
 """The prefix of the schedule names of one-off jobs. It is invalid in any other name."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _HASH_BITS: Final = 74
 
 
-def run_id(cluster_id: str, schedule_id: str, occurrence: str, instant_ms: int) -> str:
+def run_id(cluster_id: str, schedule_id: str, occurrence: str, at_ms: int) -> str:
     """Derive a run's ID: a time-ordered UUIDv8 of its time and a hash of its occurrence (RFC 9562, 5.8).
 
     Args:
         cluster_id: a lower-case UUID.
         schedule_id: a lower-case UUID.
         occurrence: from `instant_text` or `manual_occurrence`.
-        instant_ms: the scheduled Unix time, or a manual run's trigger time, in [0, 2**48).
+        at_ms: the scheduled Unix time, or a manual run's trigger time, in [0, 2**48).
     """
     digest = hashlib.sha256(f"{cluster_id}{schedule_id}{occurrence}".encode()).digest()
-    drawn = int.from_bytes(digest, "big") >> (256 - _HASH_BITS)
-    high, low = drawn >> 62, drawn & ((1 << 62) - 1)
-    text = f"{instant_ms << 80 | 0x8 << 76 | high << 64 | 0b10 << 62 | low:032x}"
+    hash_bits = int.from_bytes(digest, "big") >> (256 - _HASH_BITS)
+    high, low = hash_bits >> 62, hash_bits & ((1 << 62) - 1)
+    text = f"{at_ms << 80 | 0x8 << 76 | high << 64 | 0b10 << 62 | low:032x}"
     return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
 
-def is_named(worker: str, names: Container[str]) -> bool:
+def is_worker_listed(worker: str, names: Container[str]) -> bool:
     """Whether `names` contains the worker or its credential."""
     return worker in names or worker.partition("/")[0] in names
 
 
 def job_name(caller_id: str) -> str:
     """Return the schedule name of a job. Percent-encoding makes the caller's ID safe in logs, shells and headers."""
-    return JOB + quote(caller_id, safe=":", errors="surrogatepass")
+    return JOB_PREFIX + quote(caller_id, safe=":", errors="surrogatepass")
 
 
 def job_id(name: str) -> str:
     """Return the caller's ID from a job's schedule name."""
-    return unquote(name.removeprefix(JOB))
+    return unquote(name.removeprefix(JOB_PREFIX))
 
 
 def is_job(name: str) -> bool:
     """Whether a schedule name is that of a one-off job."""
-    return name.startswith(JOB)
+    return name.startswith(JOB_PREFIX)
 
 
 def manual_occurrence(trigger_id: str) -> str:
@@ -71,9 +71,9 @@ def manual_occurrence(trigger_id: str) -> str:
     return f"manual/{trigger_id}"
 
 
-def notice_occurrence(notice_id: str) -> str:
+def notification_occurrence(notification_id: str) -> str:
     """Return a notification's occurrence; it never equals that of a scheduled or manual run."""
-    return f"{NOTICE}{notice_id}"
+    return f"{NOTIFICATION_PREFIX}{notification_id}"
 
 
 @lru_cache(maxsize=1_024)  # many runs share a timestamp

@@ -62,44 +62,44 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 def render(draft: Draft) -> RenderedNotification:
     """Return the request body or, for a command, the environment variables that carry a notification."""
     if draft.is_webhook:
-        return RenderedNotification(draft.count, body=_encoder.encode(_body(draft)).decode())
-    return RenderedNotification(draft.count, env=_environment(draft))
+        return RenderedNotification(draft.count, body=_encoder.encode(_webhook_body(draft)).decode())
+    return RenderedNotification(draft.count, env=_command_env(draft))
 
 
-def event_text(news: News) -> str:
+def event_text(event: News) -> str:
     """Return an event's headline, followed by any advice."""
-    headline, advice = _headline_and_advice(news)
+    headline, advice = _headline_and_advice(event)
     return f"{headline}. {advice}".rstrip()
 
 
-def _body(draft: Draft) -> dict[str, object]:
+def _webhook_body(draft: Draft) -> dict[str, object]:
     """Build the notification's JSON body in the rule's format: PagerDuty, Discord, Teams, events or text."""
     if draft.cluster_id is not None:
-        return _pagerduty(draft.news[0], draft.cluster_id)
+        return _pagerduty_body(draft.news[0], draft.cluster_id)
     if draft.trigger.service == "discord":
-        return _discord(draft)
+        return _discord_body(draft)
     if draft.trigger.service == "teams":
-        return _teams(draft)
+        return _teams_body(draft)
     if draft.trigger.body == "events":
-        return {"notice": draft.rule, "count": draft.count, "events": [_event(each) for each in draft.news]}
-    return {"text": "\n".join(_lines(draft))}
+        return {"notice": draft.rule, "count": draft.count, "events": [_event_json(each) for each in draft.news]}
+    return {"text": "\n".join(_event_lines(draft))}
 
 
-def _lines(draft: Draft) -> list[str]:
+def _event_lines(draft: Draft) -> list[str]:
     """Return one line per event of a notification, and a note on any events that were left out."""
-    return [*map(event_text, draft.news), *_overflow(draft)]
+    return [*map(event_text, draft.news), *_overflow_lines(draft)]
 
 
-def _discord(draft: Draft) -> dict[str, object]:
+def _discord_body(draft: Draft) -> dict[str, object]:
     """Return a Discord message, with mentions disabled, that lists as many events as fit and counts the rest."""
-    while len(content := "\n".join(_lines(draft))) > _DISCORD_CHARS:
+    while len(content := "\n".join(_event_lines(draft))) > _DISCORD_CHARS:
         draft = msgspec.structs.replace(draft, news=draft.news[:-1])
     return {"content": content, "allowed_mentions": {"parse": []}}
 
 
-def _teams(draft: Draft) -> dict[str, object]:
+def _teams_body(draft: Draft) -> dict[str, object]:
     """Return an Adaptive Card. Unlike a TextBlock, a TextRun is not parsed as Markdown."""
-    blocks = [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in _lines(draft)]
+    blocks = [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in _event_lines(draft)]
     card = {"type": "AdaptiveCard", "version": "1.2", "body": blocks}
     return {
         "type": "message",
@@ -107,75 +107,77 @@ def _teams(draft: Draft) -> dict[str, object]:
     }
 
 
-def _pagerduty(news: News, cluster_id: str) -> dict[str, object]:
+def _pagerduty_body(event: News, cluster_id: str) -> dict[str, object]:
     """Return an Events API v2 event that triggers an alert or, on recovery, resolves it. It lacks the routing key."""
-    key = f"fencepost/{cluster_id}/{subject_key(news)}"
-    if news.is_over or news.kind in {"recovered", "endpoint_recovered"}:
+    key = f"fencepost/{cluster_id}/{subject_key(event)}"
+    if event.is_over or event.kind in {"recovered", "endpoint_recovered"}:
         return {"event_action": "resolve", "dedup_key": key}
     payload = {
-        "summary": _headline_and_advice(news)[0],
-        "source": news.subject,
-        "severity": "info" if news.kind == "test" else "error",
-        "timestamp": instant_text(news.at_ms),
-        "class": _ALL_TYPES[news.kind],
-        "custom_details": _event(news),
+        "summary": _headline_and_advice(event)[0],
+        "source": event.subject,
+        "severity": "info" if event.kind == "test" else "error",
+        "timestamp": instant_text(event.at_ms),
+        "class": _ALL_TYPES[event.kind],
+        "custom_details": _event_json(event),
     }
     return {"event_action": "trigger", "dedup_key": key, "payload": payload}
 
 
-def _environment(draft: Draft) -> dict[str, str]:
+def _command_env(draft: Draft) -> dict[str, str]:
     """Return the subject line and the full text with job output, without control characters."""
     parts = [f"{event_text(each)}\n\n{each.output.strip()}".rstrip() for each in draft.news]
     subject = _headline_and_advice(draft.news[0])[0] + (f", and {draft.count - 1} more" if draft.count > 1 else "")
-    env = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *_overflow(draft)])}
+    env = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *_overflow_lines(draft)])}
     return {name: "".join(char for char in text if char >= " " or char in "\n\t") for name, text in env.items()}
 
 
-def _overflow(draft: Draft) -> list[str]:
+def _overflow_lines(draft: Draft) -> list[str]:
     """Return a line that counts the unlisted events, if there are any."""
     unlisted = draft.count - len(draft.news)
     return [f"… and {unlisted} more: `fencepost runs` lists them."] if unlisted else []
 
 
-def _headline_and_advice(news: News) -> tuple[str, str]:
+def _headline_and_advice(event: News) -> tuple[str, str]:
     """Fill in the headline and advice templates for an event's kind and reason. The advice may be empty."""
-    at = "" if news.planned_ms is None else instant_text(news.planned_ms)
+    at = "" if event.planned_ms is None else instant_text(event.planned_ms)
     runs = (
-        f"its run at {at}" if news.until_ms is None else f"{news.count} runs from {at} to {instant_text(news.until_ms)}"
+        f"its run at {at}"
+        if event.until_ms is None
+        else f"{event.count} runs from {at} to {instant_text(event.until_ms)}"
     )
-    variant = "over" if news.is_over else "job" if is_job(news.of) else news.reason
-    headline, advice = _TEXTS.get(f"{news.kind}:{variant}", _TEXTS[news.kind])
-    fields = {"name": news.subject, "cause": _cause(news), "at": at, "runs": runs, "run_id": news.run_id}
+    variant = "over" if event.is_over else "job" if is_job(event.of) else event.reason
+    headline, advice = _TEXTS.get(f"{event.kind}:{variant}", _TEXTS[event.kind])
+    fields = {"name": event.subject, "cause": _cause_suffix(event), "at": at, "runs": runs, "run_id": event.run_id}
     return headline.format_map(fields), advice.format_map(fields)
 
 
-def _cause(news: News) -> str:
+def _cause_suffix(event: News) -> str:
     """Return a parenthesized suffix with the exit code, HTTP status or sanitized reason, or an empty string."""
-    if news.reason != "timeout":  # after a timeout, the exit code only reflects the kill signal
-        if news.exit_code is not None:
-            return f" (exit code {news.exit_code})"
-        if news.http_status is not None:
-            return f" (HTTP status {news.http_status})"
+    if event.reason != "timeout":  # after a timeout, the exit code only reflects the kill signal
+        if event.exit_code is not None:
+            return f" (exit code {event.exit_code})"
+        if event.http_status is not None:
+            return f" (HTTP status {event.http_status})"
     # A worker supplies the reason, so it must not be able to carry a mention, a link or a mail header.
-    return f" ({re.sub('[^A-Za-z0-9]', ' ', news.reason)})" if news.reason else ""
+    return f" ({re.sub('[^A-Za-z0-9]', ' ', event.reason)})" if event.reason else ""
 
 
-def _event(news: News) -> dict[str, object]:
+def _event_json(event: News) -> dict[str, object]:
     """Return an event's JSON object, without fields that do not apply."""
-    about = SUBJECT_TYPES.get(news.kind, "schedule")
+    subject_type = SUBJECT_TYPES.get(event.kind, "schedule")
     fields: dict[str, object] = {
-        "type": _ALL_TYPES[news.kind],
-        "at": instant_text(news.at_ms),
-        "namespace": news.namespace or None,
-        about: news.of,
-        "run_id": news.run_id,
-        "scheduled_for": None if news.planned_ms is None else instant_text(news.planned_ms),
-        "scheduled_until": None if news.until_ms is None else instant_text(news.until_ms),
-        "count": None if news.count == 1 else news.count,
-        "reason": news.reason,
-        "exit_code": news.exit_code,
-        "http_status": news.http_status,
-        "is_over": news.is_over or None,
-        "text": event_text(news),
+        "type": _ALL_TYPES[event.kind],
+        "at": instant_text(event.at_ms),
+        "namespace": event.namespace or None,
+        subject_type: event.of,
+        "run_id": event.run_id,
+        "scheduled_for": None if event.planned_ms is None else instant_text(event.planned_ms),
+        "scheduled_until": None if event.until_ms is None else instant_text(event.until_ms),
+        "count": None if event.count == 1 else event.count,
+        "reason": event.reason,
+        "exit_code": event.exit_code,
+        "http_status": event.http_status,
+        "is_over": event.is_over or None,
+        "text": event_text(event),
     }
     return {key: value for key, value in fields.items() if value is not None}

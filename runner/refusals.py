@@ -14,8 +14,8 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED, Line, LineFields, Note
 from fencepost.runner.checkpoint.ops.results import OpResult
 
-EVERY_S: Final = 60.0
-NOBODY: Final = "unknown"
+SUMMARY_INTERVAL_S: Final = 60.0
+UNKNOWN_ACTOR: Final = "unknown"
 """The audit log actor for unauthenticated requests."""
 
 _log = structlog.get_logger("runner.refusals")
@@ -41,30 +41,30 @@ class Owner(Protocol):
 class RefusalAuditor:
     """Collects and audits the requests that one voter's listeners reject."""
 
-    def __init__(self, *, name: str, owner: Owner, tell: Callable[[str, bytes], Awaitable[bool]]) -> None:
-        """`tell` sends a summary to the named voter's `take` and returns whether that succeeded."""
-        self._name, self._owner, self._send_summary = name, owner, tell
+    def __init__(self, *, name: str, owner: Owner, send_summary: Callable[[str, bytes], Awaitable[bool]]) -> None:
+        """`send_summary` sends a summary to the named voter's `receive_summary` and returns whether that succeeded."""
+        self._name, self._owner, self._send_summary = name, owner, send_summary
         self._refusals = Refusals()
-        self._any = asyncio.Event()
+        self._has_refusals = asyncio.Event()
 
     def note(self, refusal: Refusal) -> None:
         """Count a rejection for the next summary."""
         self._refusals.note(refusal)
-        self._any.set()
+        self._has_refusals.set()
 
     async def run(self) -> None:
         """Write a summary one minute after each first rejection, until cancelled. Unwritten counts carry over."""
         while True:
-            await self._any.wait()
-            await asyncio.sleep(EVERY_S)
-            self._any.clear()
+            await self._has_refusals.wait()
+            await asyncio.sleep(SUMMARY_INTERVAL_S)
+            self._has_refusals.clear()
             counted = self._refusals.take()
-            if not await self._try_write(Note(tuple(self._line(*each) for each in counted))):
+            if not await self._try_write(Note(tuple(self._audit_line(*each) for each in counted))):
                 for refusal, count in counted:
                     self._refusals.note(refusal, count)
-                self._any.set()
+                self._has_refusals.set()
 
-    async def take(self, raw: bytes) -> None:
+    async def receive_summary(self, raw: bytes) -> None:
         """Write another voter's summary to the audit log.
 
         Raises:
@@ -74,8 +74,8 @@ class RefusalAuditor:
         """
         try:
             note = msgspec.msgpack.decode(raw, type=Note)
-        except msgspec.MsgspecError as fault:
-            raise Problem(400, "Bad Request", f"Invalid summary of rejected requests: {fault}.", "not_done") from None
+        except msgspec.MsgspecError as error:
+            raise Problem(400, "Bad Request", f"Invalid summary of rejected requests: {error}.", "not_done") from None
         await self._owner.submit(note)
 
     async def _try_write(self, note: Note) -> bool:
@@ -86,13 +86,15 @@ class RefusalAuditor:
                 await self._owner.submit(note)
                 return True
             return owner is not None and await self._send_summary(owner, msgspec.msgpack.encode(note))
-        except (NotApplied, OutcomeUnknown) as fault:
-            _log.info("rejected requests not yet written to the audit log", why=str(fault))
+        except (NotApplied, OutcomeUnknown) as error:
+            _log.info("rejected requests not yet written to the audit log", why=str(error))
             return False
 
-    def _line(self, refusal: Refusal, count: int) -> Line:
+    def _audit_line(self, refusal: Refusal, count: int) -> Line:
         """Build the audit log line for `count` identical rejected requests."""
         times = "once" if count == 1 else f"{count} times"
         where = "several places" if refusal.address is None else refusal.address
         fields = LineFields(self._name, request=refusal.what, address=refusal.address, count=count)
-        return Line(refusal.caller or NOBODY, REFUSED, f"{refusal.what}, {times} from {where}, at {self._name}", fields)
+        return Line(
+            refusal.caller or UNKNOWN_ACTOR, REFUSED, f"{refusal.what}, {times} from {where}, at {self._name}", fields
+        )

@@ -14,10 +14,10 @@ from fencepost.runner.owner.trusted_time import state_of
 from fencepost.runner.ports import Memory, Node
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import FRESH_POLLS
-from fencepost.runner.workers.output_requests import NotRead
+from fencepost.runner.workers.output_requests import OutputUnavailable
 from fencepost.runner.workers.registry import WorkerContact
-from fencepost.runner.workers.target_support import upgrade_needed
-from fencepost.runner.workers.task_fit import CallTrouble, check_call, pool_denied, unserved
+from fencepost.runner.workers.target_support import diagnose_outdated_workers
+from fencepost.runner.workers.task_fit import CallTrouble, check_call, denied_pool_problem, diagnose_unserved_pool
 from fencepost.worker.protocol import OutputPiece, StreamName, Target, TaskTarget
 from fencepost.worker.protocol.targets import extensions_of
 
@@ -96,20 +96,22 @@ class Runner:
         self._loop.request_turn()
 
     async def read_output(
-        self, worker: str, of: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
+        self, worker: str, attempt_key: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
     ) -> OutputPiece:
-        """Fetch a chunk of output of the attempt `of` from its worker, starting at `offset` or, with `back`, before it.
+        """Fetch a chunk of output of the attempt `attempt_key` from its worker, starting at `offset` or, with `back`, before it.
 
         Raises:
-            NotRead: this voter is not the owner, or the worker is out of contact or did not respond within 5 s.
+            OutputUnavailable: this voter is not the owner, or the worker is out of contact or did not respond within 5 s.
         """
         owned = self._loop.owned
         if owned is None:
-            raise NotRead(f"{self._name} is no longer the owner")
+            raise OutputUnavailable(f"{self._name} is no longer the owner")
         contact = owned.workers.get(worker)
         if contact is None or owned.served.served_s - contact.served_s >= self._timing.contact_s:
-            raise NotRead(f"worker {worker} is out of contact")
-        return await owned.outputs.read(worker, owned.epoch, of, stream, offset, owned.workers.polls.wake, back=back)
+            raise OutputUnavailable(f"worker {worker} is out of contact")
+        return await owned.outputs.read(
+            worker, owned.epoch, attempt_key, stream, offset, owned.workers.polls.wake, back=back
+        )
 
     def workers(self) -> list[WorkerContact]:
         """Return the workers that have polled in this epoch, sorted by name; empty on a non-owner."""
@@ -117,22 +119,22 @@ class Runner:
         mono_s = self._clock.mono_s()
         return [
             WorkerContact(
-                name=one.worker,
-                incarnation=one.incarnation,
-                last_contact_s=round(mono_s - one.mono_s, 3),
-                takes_nothing=one.takes_nothing,
-                pools=one.pools,
-                denied_pools=one.denied_pools,
-                places=one.places,
-                taken=one.taken,
+                name=contact.worker,
+                incarnation=contact.incarnation,
+                last_contact_s=round(mono_s - contact.mono_s, 3),
+                takes_nothing=contact.takes_nothing,
+                pools=contact.pools,
+                denied_pools=contact.denied_pools,
+                places=contact.places,
+                taken=contact.taken,
             )
-            for one in (owned.workers if owned is not None else ())
+            for contact in (owned.workers if owned is not None else ())
         ]
 
     def refused(self) -> Mapping[str, str]:
         """Return lineage errors by worker credential; empty on a non-owner."""
         owned = self._loop.owned
-        return {} if owned is None else owned.workers.refused
+        return {} if owned is None else owned.workers.lineage_errors
 
     def call_trouble(
         self, target: Target | None, pool: str, namespace: str, *, drained: Collection[str]
@@ -145,30 +147,32 @@ class Runner:
         if owned is None or not (isinstance(target, TaskTarget | None) or extensions_of(target)):
             return None
         served_s = owned.served.served_s
-        connected = [one for one in owned.workers if served_s - one.served_s < self._timing.contact_s]
-        heard = [one for one in connected if one.serves_scope(pool, namespace)]
+        connected = [contact for contact in owned.workers if served_s - contact.served_s < self._timing.contact_s]
+        serving = [contact for contact in connected if contact.serves_scope(pool, namespace)]
         denied = [
-            one.worker
-            for one in connected
-            if pool in one.denied_pools and (one.namespaces is None or namespace in one.namespaces)
+            contact.worker
+            for contact in connected
+            if pool in contact.denied_pools and (contact.namespaces is None or namespace in contact.namespaces)
         ]
-        found: CallTrouble | None
-        if denied and not heard:
-            found = pool_denied(pool, denied)
+        problem: CallTrouble | None
+        if denied and not serving:
+            problem = denied_pool_problem(pool, denied)
         elif target is None:
-            found = unserved(pool, namespace, [one.worker for one in heard], drained)
+            problem = diagnose_unserved_pool(pool, namespace, [contact.worker for contact in serving], drained)
         else:
-            able = [one for one in heard if not one.takes_nothing]  # not shutting down or out of disk space
-            found = check_call(target, able, drained) if isinstance(target, TaskTarget) else None
-            if found is None or not found.waits:
-                found = upgrade_needed(target, able, drained) or found
+            available = [
+                contact for contact in serving if not contact.takes_nothing
+            ]  # not shutting down or out of disk space
+            problem = check_call(target, available, drained) if isinstance(target, TaskTarget) else None
+            if problem is None or not problem.waits:
+                problem = diagnose_outdated_workers(target, available, drained) or problem
         is_early = served_s < FRESH_POLLS * self._timing.poll_s  # some may not have polled this owner yet
-        return None if is_early and found is not None and not found.refused else found
+        return None if is_early and problem is not None and not problem.refused else problem
 
-    def upcoming(self, until_ms: int, most: int, namespaces: Collection[str] | None) -> list[str]:
-        """Return the IDs of up to `most` schedules in `namespaces` that fire by `until_ms`; empty on a non-owner."""
+    def upcoming(self, until_ms: int, limit: int, namespaces: Collection[str] | None) -> list[str]:
+        """Return the IDs of up to `limit` schedules in `namespaces` that fire by `until_ms`; empty on a non-owner."""
         owned = self._loop.owned
-        return [] if owned is None else owned.fire_times.soonest(until_ms, most, namespaces)
+        return [] if owned is None else owned.fire_times.soonest(until_ms, limit, namespaces)
 
     def overloaded(self) -> Mapping[str, int]:
         """Return the overloaded namespaces, each with the Unix milliseconds when it fell behind; none on a non-owner."""

@@ -69,7 +69,7 @@ class Manual(Struct, frozen=True, tag="manual"):
     """No planned occurrences: the schedule runs only when it is triggered."""
 
 
-CLUSTER_NEWS: Final = frozenset[NewsKind](("no_worker", "voter_away"))
+CLUSTER_EVENT_KINDS: Final = frozenset[NewsKind](("no_worker", "voter_away"))
 
 
 class OnNews(Struct, frozen=True, tag="news"):
@@ -90,9 +90,9 @@ class OnNews(Struct, frozen=True, tag="news"):
     all_namespaces: bool | UnsetType = UNSET
 
     @property
-    def is_of_cluster(self) -> bool:
+    def is_cluster_rule(self) -> bool:
         """Whether the rule reports cluster health instead of schedule events."""
-        return not self.all_namespaces and CLUSTER_NEWS.issuperset(self.kinds)
+        return not self.all_namespaces and CLUSTER_EVENT_KINDS.issuperset(self.kinds)
 
 
 TriggerSpec: TypeAlias = Cron | Every | At | AnyOf | After | Manual | OnNews
@@ -244,7 +244,7 @@ def needs_of(target: Target) -> str | None:
             return None
 
 
-def kind_needed(needs: str | None, endpoint: str | None) -> Kind:
+def kind_from_capability(needs: str | None, endpoint: str | None) -> Kind:
     """Return a run's target kind, from its `needs_of` value and webhook endpoint."""
     if endpoint is not None:
         return "webhook"

@@ -9,7 +9,7 @@ from bench.support.figures import MS
 from bench.support.table import table
 from fencepost.runner.calendar import Timing, next_run
 from fencepost.runner.calendar.dst import DstPolicy
-from fencepost.runner.calendar.exclusions import exclusions_of
+from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.schedule_spec import AnyOf, Cron, Every
 
@@ -38,7 +38,7 @@ def schedules() -> Iterator[tuple[str, Timing]]:
         ("*/10 * * * * *", "mon-sun 00:00-23:59"),
         ("0 0 29 2 *", "2026-01-01..2100-12-31"),
     ):
-        yield f"`{text}` without `{excluded}`", Timing(Cron(text), ZONE, exclusions=exclusions_of((excluded,)))
+        yield f"`{text}` without `{excluded}`", Timing(Cron(text), ZONE, exclusions=parse_exclusions((excluded,)))
     yield "`* 2 25-31 3 */7`: never", Timing(Cron("* 2 25-31 3 */7"), ZONE)
     typical = tuple(Cron(f"{minute} 3 * * *") for minute in range(16))
     yield "16 typical triggers", Timing(AnyOf(typical), ZONE)
@@ -48,7 +48,7 @@ def schedules() -> Iterator[tuple[str, Timing]]:
     yield "16 triggers, none of which ever fires", Timing(AnyOf(never), ZONE)
     yield (
         "`0 0 29 2 *`, all excluded: refused",
-        Timing(Cron("0 0 29 2 *"), ZONE, exclusions=exclusions_of(("mon-sun 00:00-23:59",))),
+        Timing(Cron("0 0 29 2 *"), ZONE, exclusions=parse_exclusions(("mon-sun 00:00-23:59",))),
     )
 
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
+from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.apply.schedules import NO_DIGEST
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, SUCCEEDED
 from fencepost.runner.ids import instant_text
@@ -83,7 +83,7 @@ def convert_tables(old: sqlite3.Connection, new: sqlite3.Connection, digests: Ta
 
     skip_events = _skip_events(old)
     # That release pruned request keys by age without recording how far.
-    copy_table("head", lambda row: {"forgotten_ms": max(row["now_ms"] - KEPT_MS, 0)})
+    copy_table("head", lambda row: {"forgotten_ms": max(row["now_ms"] - RESULT_RETENTION_MS, 0)})
     copy_table("payloads", lambda row: _convert_payload(row, digests))
     copy_table("schedules", lambda row: convert_digest(row) | _convert_schedule(row))
     copy_table("runs", convert_digest)

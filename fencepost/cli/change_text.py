@@ -14,7 +14,7 @@ from fencepost.models.definitions import AppliedSchedule, PreviewForm
 from fencepost.models.deliveries import NotSent, RedeliveryForm
 from fencepost.models.recovery import Attested, AttestedAttempt, IncarnationAttested, SkippedMeanwhile
 from fencepost.models.schedules import Backfilled, BackfillForm, LeftForm, Triggered, UnresolvedForm
-from fencepost.runner.checkpoint.states.occurrence import DOUBTS, REPLAYABLE
+from fencepost.runner.checkpoint.states.occurrence import MAY_HAVE_RUN_REASONS, REPLAYABLE
 
 _OMITTED: Final = {
     "has_run": "it has a run",
@@ -118,7 +118,7 @@ def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
     """Name the options that would run the omitted occurrences."""
     for reasons, hint in (
         (REPLAYABLE, "skipped; add --include-skipped to run"),
-        (DOUBTS, "may already have run; check the job's effects before you add --force to run"),
+        (MAY_HAVE_RUN_REASONS, "may already have run; check the job's effects before you add --force to run"),
     ):
         if count := sum(item.why in reasons for item in omitted):
             yield f"{plural(count, 'occurrence')} {hint} {'it' if count == 1 else 'them'}"

@@ -16,7 +16,7 @@ from fencepost.models import cluster, deliveries, jobs, runs, schedules
 from fencepost.models.calls import Subject
 from fencepost.models.commands import CliCommand
 from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
-from fencepost.runner.calendar.moment import parse_utc_ms
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, uuid7_ms
 
 COMMANDS: Final = (*schedules.COMMANDS, *runs.COMMANDS, *jobs.COMMANDS, *deliveries.COMMANDS, *cluster.COMMANDS)

@@ -8,11 +8,11 @@ from fencepost.config.nearest import quoted
 from fencepost.errors import Mistake
 from fencepost.models.schedules import PlannedForm
 from fencepost.runner.calendar import BadExpression, Timing, check_timing, check_trigger
-from fencepost.runner.calendar.dst import dst_policy
-from fencepost.runner.calendar.exclusions import exclusions_of
-from fencepost.runner.calendar.moment import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
+from fencepost.runner.calendar.dst import parse_dst_policy
+from fencepost.runner.calendar.exclusions import parse_exclusions
+from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
 from fencepost.runner.calendar.zones import canonical_name
-from fencepost.runner.management.forms import next_instants
+from fencepost.runner.management.forms import occurrence_lists
 from fencepost.runner.schedule_spec import Cron
 
 
@@ -28,7 +28,10 @@ def parse_timing(
     timezone = canonical_name(timezone)
     with _as_input_error():
         timing = Timing(
-            Cron(expression), timezone, policy=dst_policy(dst_gap, dst_fold), exclusions=exclusions_of(tuple(exclude))
+            Cron(expression),
+            timezone,
+            policy=parse_dst_policy(dst_gap, dst_fold),
+            exclusions=parse_exclusions(tuple(exclude)),
         )
         check_trigger(timing.trigger, timezone)
     return timing
@@ -36,7 +39,7 @@ def parse_timing(
 
 def next_occurrences(timing: Timing, after_ms: int, count: int) -> list[PlannedForm]:
     """Return the occurrences that run strictly after `after_ms`; raises Mistake if none ever does."""
-    rows = list(islice(next_instants.following(timing, after_ms), count))
+    rows = list(islice(occurrence_lists.planned_forms(timing, after_ms), count))
     if not rows:
         with _as_input_error():
             check_timing(timing, after_ms)
@@ -45,7 +48,7 @@ def next_occurrences(timing: Timing, after_ms: int, count: int) -> list[PlannedF
 
 def explain_occurrences(timing: Timing, after_ms: int, count: int) -> list[PlannedForm]:
     """Return the occurrences strictly after `after_ms`, including skipped ones, each with its reason."""
-    return list(islice(next_instants.explained(timing, after_ms), count))
+    return list(islice(occurrence_lists.explained_forms(timing, after_ms), count))
 
 
 @contextmanager

@@ -12,7 +12,7 @@ import structlog
 from fencepost.client.failover import Response, ResponseLost
 from fencepost.client.sync import Client, Exchange, RetryPolicy
 from fencepost.config.client_file import load_client
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 
 NO_RETRY: Final = RetryPolicy(mono_s=lambda: 0.0, pause=lambda _: None, total_s=0.0)
 
@@ -22,7 +22,7 @@ _log = structlog.get_logger("fencepost.stdin")
 class LocalTransport:
     """Passes requests from another thread to the voter's event loop, one at a time."""
 
-    def __init__(self, name: str, endpoint: LocalEnd) -> None:
+    def __init__(self, name: str, endpoint: StdinHandler) -> None:
         """Bind to the running event loop, which must be the voter's. `name` appears in errors."""
         self._name = name
         self._endpoint = endpoint

@@ -39,9 +39,15 @@ from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
-from fencepost.runner.credentials import SharedCredentials
-from fencepost.runner.management.api.ports import Terms
-from fencepost.runner.management.api.routes import LocalEnd, join_route, management_routes, probe_routes, relay_handler
+from fencepost.runner.credentials import CredentialSync
+from fencepost.runner.management.api.ports import JoinConfig
+from fencepost.runner.management.api.routes import (
+    StdinHandler,
+    join_route,
+    management_routes,
+    probe_routes,
+    relay_handler,
+)
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.refusals import RefusalAuditor
@@ -114,7 +120,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: St
         )
         credentials = FileCredentials(config, load, relay, peers)
         credentials.reload_on_sighup()
-        shared = SharedCredentials(node=node, memory=machine, clock=clock, bearers=credentials.callers)
+        shared = CredentialSync(node=node, memory=machine, clock=clock, bearers=credentials.callers)
         management = Management(
             name=config.name,
             node=node,
@@ -126,24 +132,24 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: St
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
             bearers=credentials.callers,
             log_url=config.log_url,
-            terms=_join_terms(config, tls),
+            join_config=_join_terms(config, tls),
             certificates=dict if tls is None else tls.expiry_times_ms,
         )
         admission = Admission(
             runner=runner, node=node, memory=machine, clock=clock, urls=config.admission_urls, timing=config.timing
         )
-        refusals = RefusalAuditor(name=config.name, owner=runner, tell=relay.send_refusals)
+        refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
         listeners = _build_listeners(config, sockets, node, peers, management, admission, credentials, refusals, tls)
-        voter = LocalTransport(config.name, LocalEnd(management, credentials.callers, refusals.note))
+        voter = LocalTransport(config.name, StdinHandler(management, credentials.callers, refusals.note))
         stdin = None if streams is None else StandardInput(voter, clock.wall_ms, streams)
         await _run_components(config, node, peers, runner, shared, refusals, listeners, stdin, tls)
 
 
-def _join_terms(config: NodeConfig, tls: "VoterTls | None") -> Terms:
+def _join_terms(config: NodeConfig, tls: "VoterTls | None") -> JoinConfig:
     """Return the URLs and CA offered to joining hosts; no CA if a proxy terminates TLS for workers."""
     if tls is None or config.tls is None or not config.tls.admission:
-        return Terms(config.admission_urls)
-    return Terms(config.admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
+        return JoinConfig(config.admission_urls)
+    return JoinConfig(config.admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
 
 
 def _build_listeners(
@@ -170,7 +176,7 @@ def _build_listeners(
                 peers=peers,
                 table_names=TABLES,
                 relay=relayed,
-                refusals=refusals.take,
+                refusals=refusals.receive_summary,
                 program=version("fencepost"),
             ),
             MAX_MANAGEMENT_BODY_BYTES,
@@ -217,7 +223,7 @@ async def _run_components(
     node: Node,
     peers: PeerLinks,
     runner: Runner,
-    shared: SharedCredentials,
+    shared: CredentialSync,
     refusals: RefusalAuditor,
     listeners: Sequence[Listener],
     stdin: StandardInput | None,
@@ -235,7 +241,7 @@ async def _run_components(
             "the credential cache": shared.run(),
         }
         tasks = [group.create_task(exit_on(run_forever(name, part), FailStop)) for name, part in running.items()]
-        await shared.known.wait()  # before that, valid credentials would be rejected
+        await shared.loaded.wait()  # before that, valid credentials would be rejected
         for each in listeners:
             await each.start()
             stack.push_async_callback(each.close)

@@ -18,8 +18,8 @@ from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_RULES, MAX_SCH
 from fencepost.models.definitions import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.endpoint import endpoint_of
-from fencepost.runner.management.definitions.notify import rule_of
-from fencepost.runner.management.definitions.policies import MOST, BadPolicy
+from fencepost.runner.management.definitions.notify import rule_spec
+from fencepost.runner.management.definitions.policies import MAX_INTEGER, BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.spelling import FILE_KEYS, Normalizer
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -79,7 +79,7 @@ def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
         pools=loader.load("pool", PoolBody, _check_pool),
         schedules=loader.load("schedule", ScheduleBody, partial(_check_schedule, calendars)),
         endpoints=loader.load("endpoint", EndpointBody, endpoint_of),
-        notify=loader.load("notify", NotifyBody, rule_of),
+        notify=loader.load("notify", NotifyBody, rule_spec),
         calendars=calendar_bodies,
     )
     if errors := sorted(loader.errors, key=lambda each: each.line):
@@ -170,8 +170,8 @@ class _Loader:
 
 def _check_pool(body: PoolBody) -> None:
     """Raise BadPolicy if the pool's limit exceeds the maximum."""
-    if body.limit > MOST:
-        raise BadPolicy(("limit",), f"{body.limit} is too large; the maximum is {MOST}")
+    if body.limit > MAX_INTEGER:
+        raise BadPolicy(("limit",), f"{body.limit} is too large; the maximum is {MAX_INTEGER}")
 
 
 def _check_schedule(calendars: Calendars, body: ScheduleBody) -> None:

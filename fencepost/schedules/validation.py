@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, UnsetType
 from fencepost.errors import Mistake
 from fencepost.models.definitions import ApplyBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
-from fencepost.runner.calendar.local_clock import local_text
+from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
@@ -65,8 +65,8 @@ def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
         return NextOccurrence(name, after=f"{spec.namespace}/{spec.trigger.schedule}")
     timing = timing_of(spec, now_ms // 1000 * 1000)
     if upcoming := next_run(timing, now_ms):
-        return NextOccurrence(name, instant_text(upcoming.at_ms), local_text(upcoming.at_ms, timing.zone))
-    if timing.reaches(now_ms):  # a finished schedule stays valid, or files would start to fail as they age
+        return NextOccurrence(name, instant_text(upcoming.at_ms), format_local_time(upcoming.at_ms, timing.zone))
+    if timing.is_within_end(now_ms):  # a finished schedule stays valid, or files would start to fail as they age
         try:
             check_timing(timing, now_ms)
         except BadExpression as error:

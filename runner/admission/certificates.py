@@ -17,7 +17,7 @@ def certificate_route(issue: Callable[[str, bytes], bytes] | None) -> Route:
         issue: signs (worker name, request) or raises `ValueError`. None if TLS is not configured.
     """
 
-    async def answer(request: Request) -> Reply:
+    async def issue_certificate(request: Request) -> Reply:
         """Issue a PEM certificate for the caller's signing request; 400 if it is invalid or TLS is off."""
         if issue is None:
             raise Problem(
@@ -25,7 +25,7 @@ def certificate_route(issue: Callable[[str, bytes], bytes] | None) -> Route:
             )
         try:
             return Reply(body=issue(request.principal.name, request.body), content_type=PEM)
-        except ValueError as fault:
-            raise Problem(400, "Bad Request", f"No certificate was issued: {fault}.", "not_done") from None
+        except ValueError as error:
+            raise Problem(400, "Bad Request", f"No certificate was issued: {error}.", "not_done") from None
 
-    return Route("POST", PATH, answer)
+    return Route("POST", PATH, issue_certificate)

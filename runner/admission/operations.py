@@ -10,17 +10,17 @@ from fencepost.worker.protocol import Answer, Answers, FenceRequest, PermitReque
 
 AnswerKind = Literal["granted", "denied", "permit_exists", "fenced", "recorded", "evidence", "no_such_run"]
 
-_FINAL: Final[dict[str, AnswerKind]] = {kind: kind for kind in get_args(AnswerKind)}
+_ANSWER_KINDS: Final[dict[str, AnswerKind]] = {kind: kind for kind in get_args(AnswerKind)}
 
 
-def permit_op(who: Principal, request: PermitRequest) -> AdmitOp:
+def permit_op(principal: Principal, request: PermitRequest) -> AdmitOp:
     """Build a permit operation. The worker is the authenticated principal, not the one in the binding."""
     return AdmitOp(
-        worker=who.name,
+        worker=principal.name,
         binding=request.binding,
         reservation=request.reservation,
-        pools=_sorted_names(who.pools),
-        namespaces=_sorted_names(who.namespaces),
+        pools=_sorted_names(principal.pools),
+        namespaces=_sorted_names(principal.namespaces),
     )
 
 
@@ -35,4 +35,4 @@ def fence_op(worker: str, request: FenceRequest) -> FenceOp:
 
 def answers(results: Iterable[OpResult], *, refused: AnswerKind) -> Answers:
     """Convert results to protocol answers. Result kinds that the protocol lacks become `refused`."""
-    return Answers([Answer(_FINAL.get(one.kind, refused), one.reason, one.token) for one in results])
+    return Answers([Answer(_ANSWER_KINDS.get(result.kind, refused), result.reason, result.token) for result in results])

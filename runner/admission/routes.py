@@ -33,8 +33,8 @@ from fencepost.worker.protocol import (
 
 MAX_ADMISSION_BODY_BYTES: Final = MAX_BODY_BYTES
 RETRY_AFTER_S: Final = 1
-MAX_WORKER: Final = 64  # longest worker name in a binding
-REFUSED_S: Final = 10  # Retry-After for errors that need an operator
+MAX_WORKER_NAME_CHARS: Final = 64  # longest worker name in a binding
+REFUSED_RETRY_AFTER_S: Final = 10  # Retry-After for errors that need an operator
 UNREADABLE: Final = "unreadable"
 """Denial reason for an item that may come from a newer worker, which will retry, perhaps at an upgraded voter."""
 
@@ -48,75 +48,75 @@ Handler = Callable[[Principal, Message], Awaitable[PollReply | Answers | NotOwne
 def admission_routes(admission: Admission) -> list[Route]:
     """Return the routes of the admission listener; give it `MAX_ADMISSION_BODY_BYTES` as its body limit."""
     return [
-        _route("/v1/poll", Poll, admission.poll),
-        _route("/v1/permits", Permits, admission.permits),
-        _route("/v1/fences", Fences, admission.fences),
-        _route("/v1/reports", Reports, admission.reports),
-        _route("/v1/outputs", Outputs, admission.outputs),
+        _post_route("/v1/poll", Poll, admission.poll),
+        _post_route("/v1/permits", Permits, admission.permits),
+        _post_route("/v1/fences", Fences, admission.fences),
+        _post_route("/v1/reports", Reports, admission.reports),
+        _post_route("/v1/outputs", Outputs, admission.outputs),
     ]
 
 
-def _route(path: str, kind: type[Message], handler: Handler[Message]) -> Route:
+def _post_route(path: str, kind: type[Message], handler: Handler[Message]) -> Route:
     """Wrap a handler in a POST route that decodes `kind` and denies undecodable items individually."""
 
-    async def answer(request: Request) -> Reply:
+    async def handle(request: Request) -> Reply:
         """Decode a worker's request, run the handler and encode its reply, with status 421 for NotOwner.
 
         Unreadable batch items are denied individually. Cluster errors and refusals are raised as Problem.
         """
-        message, unreadable = _decode(request, kind)
+        message, unreadable = _decode_request(request, kind)
         try:
-            words = await handler(_worker(request), message)
-        except (NotApplied, OutcomeUnknown, IncarnationRefused, LineageRefused) as fault:
-            raise problem_of(fault) from fault
-        if isinstance(words, Answers):
-            for at in unreadable:
-                words.items.insert(at, Answer("denied", UNREADABLE))
-        return _encode(request, words, status=421 if isinstance(words, NotOwner) else 200)
+            response = await handler(_worker_principal(request), message)
+        except (NotApplied, OutcomeUnknown, IncarnationRefused, LineageRefused) as error:
+            raise problem_of(error) from error
+        if isinstance(response, Answers):
+            for index in unreadable:
+                response.items.insert(index, Answer("denied", UNREADABLE))
+        return _encode_reply(request, response, status=421 if isinstance(response, NotOwner) else 200)
 
-    return Route("POST", path, answer)
+    return Route("POST", path, handle)
 
 
-def _worker(request: Request) -> Principal:
+def _worker_principal(request: Request) -> Principal:
     """Return the caller's principal, named `CREDENTIAL/INSTANCE` if the request identifies an instance.
 
     Raises:
         Problem: 400 for an invalid instance name.
     """
-    copy, principal = request.headers.get(COPY_HEADER.lower()), request.principal
-    if copy is None:
+    instance, principal = request.headers.get(COPY_HEADER.lower()), request.principal
+    if instance is None:
         return principal
-    name = f"{principal.name}/{copy}"
-    if re.fullmatch(COPY_PATTERN, copy) is None or len(name) > MAX_WORKER:
-        detail = (
-            f"{COPY_HEADER} must match {COPY_PATTERN}, and the full worker name must fit in {MAX_WORKER} characters."
-        )
+    name = f"{principal.name}/{instance}"
+    if re.fullmatch(COPY_PATTERN, instance) is None or len(name) > MAX_WORKER_NAME_CHARS:
+        detail = f"{COPY_HEADER} must match {COPY_PATTERN}, and the full worker name must fit in {MAX_WORKER_NAME_CHARS} characters."
         raise Problem(400, "Bad Request", detail, "not_done")
     return replace(principal, name=name)
 
 
-def problem_of(fault: NotApplied | OutcomeUnknown | IncarnationRefused | LineageRefused) -> Problem:
+def problem_of(error: NotApplied | OutcomeUnknown | IncarnationRefused | LineageRefused) -> Problem:
     """Convert an admission error to its HTTP response."""
-    match fault:
+    match error:
         case IncarnationRefused():
-            detail = f"{fault}; give each process its own worker name and data directory."
+            detail = f"{error}; give each process its own worker name and data directory."
             return Problem(409, "Incarnation Refused", detail, "not_done", retry_after_s=RETRY_AFTER_S)
         case LineageRefused():
-            return Problem(409, "Lineage Refused", f"Nothing was done: {fault}.", "not_done", retry_after_s=REFUSED_S)
+            return Problem(
+                409, "Lineage Refused", f"Nothing was done: {error}.", "not_done", retry_after_s=REFUSED_RETRY_AFTER_S
+            )
         case OutcomeUnknown():
             detail = "Leadership was lost before the outcome was known; repeating the same request is safe."
             return Problem(503, "Outcome Unknown", detail, "unknown", retry_after_s=RETRY_AFTER_S)
         case NotApplied(why=Why.QUEUE_FULL):
-            detail = f"Nothing was done: {fault.detail or 'the queue is full'}; retry shortly."
+            detail = f"Nothing was done: {error.detail or 'the queue is full'}; retry shortly."
             return Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_AFTER_S)
         case NotApplied(why=Why.TOO_LARGE):
-            return Problem(413, "Content Too Large", f"Nothing was applied: {fault}.", "not_done")
+            return Problem(413, "Content Too Large", f"Nothing was applied: {error}.", "not_done")
         case NotApplied():
-            detail = f"Nothing was applied: {fault}. Retry here or at another voter."
+            detail = f"Nothing was applied: {error}. Retry here or at another voter."
             return Problem(503, "Not Applied", detail, "not_done", retry_after_s=RETRY_AFTER_S)
 
 
-def _decode(request: Request, kind: type[Message]) -> tuple[Message, list[int]]:
+def _decode_request(request: Request, kind: type[Message]) -> tuple[Message, list[int]]:
     """Decode a request; return the message without its invalid items, and their positions.
 
     Raises:
@@ -131,18 +131,18 @@ def _decode(request: Request, kind: type[Message]) -> tuple[Message, list[int]]:
         try:
             message = decode(request.body, type=kind)
         except msgspec.ValidationError:
-            message, unreadable = _readable(decode(request.body), kind)
-    except msgspec.MsgspecError as fault:
-        raise Problem(400, "Bad Request", f"Invalid {kind.__name__} message: {fault}.", "not_done") from None
-    except (RecursionError, UnicodeDecodeError) as fault:
-        raise Problem(400, "Bad Request", f"Invalid {kind.__name__} message.", "not_done") from fault
+            message, unreadable = _decode_valid_items(decode(request.body), kind)
+    except msgspec.MsgspecError as error:
+        raise Problem(400, "Bad Request", f"Invalid {kind.__name__} message: {error}.", "not_done") from None
+    except (RecursionError, UnicodeDecodeError) as error:
+        raise Problem(400, "Bad Request", f"Invalid {kind.__name__} message.", "not_done") from error
     if message.version != VERSION:
         detail = f"This voter supports version {VERSION} of the admission protocol, not {message.version}."
         raise Problem(400, "Unknown Version", detail, "not_done")
     return message, unreadable
 
 
-def _readable(body: object, kind: type[Message]) -> tuple[Message, list[int]]:
+def _decode_valid_items(body: object, kind: type[Message]) -> tuple[Message, list[int]]:
     """Validate a batch item by item; return the message with the valid items, and the others' positions.
 
     Raises:
@@ -151,18 +151,18 @@ def _readable(body: object, kind: type[Message]) -> tuple[Message, list[int]]:
     items = body.get("items") if isinstance(body, dict) else None
     if not isinstance(body, dict) or not isinstance(items, list) or len(items) > MAX_ITEMS:
         return msgspec.convert(body, kind), []  # raises a descriptive error
-    found, unreadable = list[Any](), list[int]()
-    for at, item in enumerate(items):
+    valid, unreadable = list[Any](), list[int]()
+    for index, item in enumerate(items):
         try:
             msgspec.convert({**body, "items": [item]}, kind)
-            found.append(item)
+            valid.append(item)
         except msgspec.ValidationError:
-            unreadable.append(at)
-    return msgspec.convert({**body, "items": found}, kind), unreadable
+            unreadable.append(index)
+    return msgspec.convert({**body, "items": valid}, kind), unreadable
 
 
-def _encode(request: Request, words: PollReply | Answers | NotOwner, *, status: int) -> Reply:
+def _encode_reply(request: Request, response: PollReply | Answers | NotOwner, *, status: int) -> Reply:
     """Build a reply in MessagePack if the request used it, otherwise in JSON."""
     if request.content_type == _MSGPACK:
-        return Reply(status, msgspec.msgpack.encode(words), _MSGPACK)
-    return Reply(status, msgspec.json.encode(words), _JSON)
+        return Reply(status, msgspec.msgpack.encode(response), _MSGPACK)
+    return Reply(status, msgspec.json.encode(response), _JSON)

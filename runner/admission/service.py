@@ -16,12 +16,18 @@ from fencepost.runner.admission.operations import answers, fence_op, permit_op
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp, ResumeOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
-from fencepost.runner.owner.quarantine import claim_after
+from fencepost.runner.owner.quarantine import next_claim_key
 from fencepost.runner.ports import Memory, Node
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.held_polls import HeldPoll
-from fencepost.runner.workers.registry import FEW_HELD, AttemptKey, Contact, PermitRequestSeen, credential_of
+from fencepost.runner.workers.registry import (
+    HELD_CHECK_THRESHOLD,
+    AttemptKey,
+    Contact,
+    PermitRequestSeen,
+    credential_of,
+)
 from fencepost.worker.protocol import (
     MAX_ITEMS,
     Answer,
@@ -39,21 +45,21 @@ from fencepost.worker.protocol import (
 
 MAX_HELD_POLLS: Final = 1_000
 """Polls beyond this are answered immediately rather than rejected, so every worker gets its stop requests."""
-POLLS_IN_CONTACT: Final = 3
-MAX_WAITING_OF_ONE: Final = 3 * MAX_ITEMS
+POLLS_PER_CONTACT_TIMEOUT: Final = 3
+MAX_QUEUED_PER_CREDENTIAL: Final = 3 * MAX_ITEMS
 """Queued items per credential, so that one credential cannot fill the owner's queue."""
 MAX_PERMIT_REQUESTS: Final = 20_000
 """Limit on tracked permit requests. Each is kept until its attempt is no longer open."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Held:
+class _PollContext:
     """The context of a long poll in progress."""
 
     contact: Contact
     owned: OwnedEpoch
     held_poll: HeldPoll
-    begun_mono_s: float
+    started_mono_s: float
     wait_s: float
 
 
@@ -74,9 +80,9 @@ class Admission:
         self._urls = tuple(urls)
         self._timing = timing
         # Polls are the heartbeat: holding one any longer would make a live worker look lost.
-        self._longest_s = min(timing.poll_s, timing.contact_s / POLLS_IN_CONTACT)
+        self._max_hold_s = min(timing.poll_s, timing.contact_s / POLLS_PER_CONTACT_TIMEOUT)
         self._held_polls = 0
-        self._waiting: dict[str, int] = {}
+        self._queued_by_credential: dict[str, int] = {}
         self._large_poll_locks = WeakValueDictionary[str, asyncio.Lock]()
 
     async def poll(self, principal: Principal, message: Poll) -> PollReply | NotOwner:
@@ -94,16 +100,16 @@ class Admission:
         owned = self._runner.owned
         if owned is None:
             return self._not_owner()
-        holder = credential_of(principal.name)
+        credential = credential_of(principal.name)
         try:
             await self._check_lineage(message)
-        except LineageRefused as fault:
-            owned.workers.refused[holder] = str(fault)
+        except LineageRefused as error:
+            owned.workers.lineage_errors[credential] = str(error)
             raise
-        owned.workers.refused.pop(holder, None)
+        owned.workers.lineage_errors.pop(credential, None)
         worker, incarnation = principal.name, message.incarnation
         mono_s = self._clock.mono_s()
-        known = owned.workers.get(worker)
+        previous = owned.workers.get(worker)
         contact = owned.workers.record_poll(
             worker,
             principal.pools,
@@ -114,22 +120,22 @@ class Admission:
             contact_s=self._timing.contact_s,
         )
         if contact is None:  # out of order: respond, but ignore its stale contents
-            listing = await self._listing(worker, message, {})
-            return self._reply(owned, listing, relist=True)
-        if known is None or known.incarnation != incarnation:
+            listing = await self._read_listing(worker, message, {})
+            return self._poll_reply(owned, listing, relist=True)
+        if previous is None or previous.incarnation != incarnation:
             owned.watch_at_mono_s = mono_s  # check the previous incarnation's attempts immediately
         self._runner.request_turn()
         may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
-        wait_s = min(message.wait_s, self._longest_s) if may_wait else 0.0
+        wait_s = min(message.wait_s, self._max_hold_s) if may_wait else 0.0
         held_poll = owned.workers.polls.hold(worker)
         self._held_polls += 1
         try:
-            listing = await self._hold_poll(_Held(contact, owned, held_poll, mono_s, wait_s))
+            listing = await self._hold_poll(_PollContext(contact, owned, held_poll, mono_s, wait_s))
         finally:
             self._held_polls -= 1
             owned.workers.polls.release(worker, held_poll)
         owned.workers.record_answer(contact, listing.keys)
-        return self._reply(owned, listing, owned.outputs.take_unsent(worker), relist=not contact.known)
+        return self._poll_reply(owned, listing, owned.outputs.take_unsent(worker), relist=not contact.known)
 
     async def permits(self, principal: Principal, message: Permits) -> Answers | NotOwner:
         """Grant or deny permits. Repeating a reservation returns the same permit while it is valid.
@@ -146,9 +152,9 @@ class Admission:
                 raise NotApplied(Why.QUEUE_FULL, "too many outstanding permit requests")
             for item in message.items:
                 key = (item.binding.run_id, item.binding.attempt)
-                ask = PermitRequestSeen(item.binding.incarnation, message.number, owned.served.served_s)
+                request = PermitRequestSeen(item.binding.incarnation, message.number, owned.served.served_s)
                 if item.binding.worker == principal.name:
-                    owned.workers.record_permit_request(key, ask)
+                    owned.workers.record_permit_request(key, request)
             results = await self._runner.submit_all([permit_op(principal, item) for item in message.items])
         return answers(results, refused="denied")
 
@@ -176,80 +182,82 @@ class Admission:
         if owned is None:
             return self._not_owner()
         await self._check_lineage(message)
-        owned.outputs.answered(principal.name, message.items)
+        owned.outputs.deliver(principal.name, message.items)
         return Answers([Answer("recorded")] * len(message.items))
 
     @contextlib.contextmanager
     def _reserve_queue(self, principal: Principal, count: int) -> Iterator[None]:
         """Reserve queue capacity for a credential's items during the block; raise `NotApplied` if over quota."""
         credential = credential_of(principal.name)
-        waiting = self._waiting.get(credential, 0) + count
-        if waiting > MAX_WAITING_OF_ONE:
+        waiting = self._queued_by_credential.get(credential, 0) + count
+        if waiting > MAX_QUEUED_PER_CREDENTIAL:
             raise NotApplied(Why.QUEUE_FULL, f"credential {credential} has too many queued requests")
-        self._waiting[credential] = waiting
+        self._queued_by_credential[credential] = waiting
         try:
             yield
         finally:
-            self._waiting[credential] -= count
-            if not self._waiting[credential]:
-                del self._waiting[credential]
+            self._queued_by_credential[credential] -= count
+            if not self._queued_by_credential[credential]:
+                del self._queued_by_credential[credential]
 
-    async def _hold_poll(self, held: _Held) -> Listing:
+    async def _hold_poll(self, context: _PollContext) -> Listing:
         """Hold a poll until it must respond and return its listing; also resume attempts and flag corrupt targets."""
-        contact, owned, held_poll = held.contact, held.owned, held.held_poll
+        contact, owned, held_poll = context.contact, context.owned, context.held_poll
         resumed = False
         while True:
             held_poll.changed.clear()
-            listing = await self._listing(contact.worker, contact, contact.held)
+            listing = await self._read_listing(contact.worker, contact, contact.held)
             self._report_corrupt_targets(listing.altered, owned)
             if listing.resumed and not resumed:
                 resumed = True
-                await self._resume(contact, listing.resumed)
+                await self._resume_attempts(contact, listing.resumed)
             already_sent = owned.workers.last_answer(contact.worker)
-            longest_s = hold_s(listing, already_sent, wait_s=held.wait_s, repeat_s=self._timing.repeat_s)
-            left_s = held.begun_mono_s + longest_s - self._clock.mono_s()
-            if left_s <= 0 or held_poll.due or owned.ended or owned.outputs.has_unsent(contact.worker):
+            max_hold_s = hold_s(listing, already_sent, wait_s=context.wait_s, repeat_s=self._timing.repeat_s)
+            remaining_s = context.started_mono_s + max_hold_s - self._clock.mono_s()
+            if remaining_s <= 0 or held_poll.due or owned.ended or owned.outputs.has_unsent(contact.worker):
                 return listing
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(left_s):
+                async with asyncio.timeout(remaining_s):
                     await held_poll.changed.wait()
 
-    def _report_corrupt_targets(self, altered: Sequence[AttemptKey], owned: OwnedEpoch) -> None:
+    def _report_corrupt_targets(self, corrupt: Sequence[AttemptKey], owned: OwnedEpoch) -> None:
         """Report corrupt targets so that another voter takes over, and delay claiming those runs again."""
-        for run_id, n in altered:
+        for run_id, n in corrupt:
             self._node.distrust(f"the target of run {run_id} does not match its digest")
-            owned.quarantine.put(claim_after(run_id, n), owned.served.served_s)
+            owned.quarantine.put(next_claim_key(run_id, n), owned.served.served_s)
 
-    async def _resume(self, contact: Contact, watched: Sequence[AttemptKey]) -> None:
+    async def _resume_attempts(self, contact: Contact, monitored: Sequence[AttemptKey]) -> None:
         """Record that a worker is monitoring lost or handed-over attempts. On failure, its next poll retries."""
-        of = (contact.worker, contact.incarnation, contact.ledger)
+        identity = (contact.worker, contact.incarnation, contact.ledger)
         with contextlib.suppress(NotApplied, OutcomeUnknown):
-            for first in range(0, len(watched), MAX_ITEMS):
-                await self._runner.submit_all([ResumeOp(*key, *of) for key in watched[first : first + MAX_ITEMS]])
+            for first in range(0, len(monitored), MAX_ITEMS):
+                await self._runner.submit_all(
+                    [ResumeOp(*key, *identity) for key in monitored[first : first + MAX_ITEMS]]
+                )
 
     async def _check_lineage(self, message: WorkerMessage) -> None:
         """Raise `LineageRefused` if the message is from another cluster or a later generation."""
         owned = self._runner.owned  # a read would wait for the command in flight, and the request would miss a turn
         check_lineage(await self._node.read(queries.head) if owned is None else owned.first_head, message)
 
-    async def _listing(self, worker: str, life: Contact | Poll, held: Mapping[AttemptKey, Held]) -> Listing:
+    async def _read_listing(self, worker: str, sender: Contact | Poll, held: Mapping[AttemptKey, Held]) -> Listing:
         """Read the listing for a worker's poll. Large polls are read one at a time per credential."""
-        of = (worker, life.incarnation, life.ledger)
-        if len(held) <= FEW_HELD:
-            return await self._node.read(lambda db: listing_of(db, self._memory, *of, held))
+        identity = (worker, sender.incarnation, sender.ledger)
+        if len(held) <= HELD_CHECK_THRESHOLD:
+            return await self._node.read(lambda db: listing_of(db, self._memory, *identity, held))
         # Long lists take milliseconds, so serialize them per credential and yield in between.
         async with self._large_poll_locks.setdefault(credential_of(worker), asyncio.Lock()):
-            listing = await self._node.read(lambda db: listing_of(db, self._memory, *of, held))
+            listing = await self._node.read(lambda db: listing_of(db, self._memory, *identity, held))
             await asyncio.sleep(0)
             return listing
 
-    def _reply(
-        self, owned: OwnedEpoch, listing: Listing, wanted: Sequence[OutputWanted] = (), *, relist: bool = False
+    def _poll_reply(
+        self, owned: OwnedEpoch, listing: Listing, output_requests: Sequence[OutputWanted] = (), *, relist: bool = False
     ) -> PollReply | NotOwner:
         """Return the poll response, or `NotOwner` if the epoch is over and the listing may be another owner's."""
         if owned.ended:
             return self._not_owner()
-        return listing.reply(self._runner.name, owned.epoch, wanted, relist=relist)
+        return listing.reply(self._runner.name, owned.epoch, output_requests, relist=relist)
 
     def _not_owner(self) -> NotOwner:
         """Build the reply that redirects a worker: the known owner and the voters' URLs."""

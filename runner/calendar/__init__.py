@@ -5,9 +5,9 @@ Times named `_ms` or `_s` are Unix time, unless they are described as wall times
 
 from fencepost.runner.calendar.definition import starts_ms, timing_of
 from fencepost.runner.calendar.errors import BadExpression
-from fencepost.runner.calendar.moment import parse_timestamp_ms
 from fencepost.runner.calendar.planning import ForcedSkip, Plan, plan, plan_all, shadowed, skip
 from fencepost.runner.calendar.tally import Tally, tallies
+from fencepost.runner.calendar.timestamps import parse_timestamp_ms
 from fencepost.runner.calendar.timing import (
     Occurrence,
     Timing,

@@ -4,8 +4,8 @@ from functools import lru_cache
 
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.errors import BadExpression
-from fencepost.runner.calendar.exclusions import NONE, Dates, Exclusions, entry, exclusions_of
-from fencepost.runner.calendar.jitter import start_ms
+from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, DateRange, Exclusions, parse_exclusion, parse_exclusions
+from fencepost.runner.calendar.jitter import jittered_start_ms
 from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.timing import Timing, next_occurrence
 from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec
@@ -29,7 +29,7 @@ def timing_of(
         spec.timezone,
         anchor_ms,
         DstPolicy(spec.dst_gap, spec.dst_fold),
-        NONE if not spec.exclude else _exclusions(spec.exclude, spec.calendars),
+        NO_EXCLUSIONS if not spec.exclude else _parse_spec_exclusions(spec.exclude, spec.calendars),
         spec.start_ms,
         spec.end_ms,
         defined_ms,
@@ -54,22 +54,22 @@ def starts_ms(
     for at_ms in due:
         following = next_occurrence(timing, at_ms)
         next_ms = None if following is None else following.at_ms
-        found.append(start_ms(schedule_id, at_ms, spec.jitter_ms, next_ms=next_ms, window_ms=window_ms))
+        found.append(jittered_start_ms(schedule_id, at_ms, spec.jitter_ms, next_ms=next_ms, window_ms=window_ms))
     return tuple(found)
 
 
 @lru_cache(maxsize=1024)
-def _exclusions(texts: tuple[str, ...], calendars: tuple[NamedDates, ...]) -> Exclusions:
+def _parse_spec_exclusions(texts: tuple[str, ...], calendars: tuple[NamedDates, ...]) -> Exclusions:
     """Parse `exclude` entries, resolving the named calendars. The result is cached."""
-    return exclusions_of(texts, tuple((each.name, tuple(_dates(each))) for each in calendars))
+    return parse_exclusions(texts, tuple((each.name, tuple(_parse_calendar(each))) for each in calendars))
 
 
-def _dates(calendar: NamedDates) -> list[Dates]:
+def _parse_calendar(calendar: NamedDates) -> list[DateRange]:
     """Parse a named calendar's entries; raise `BadExpression` for one that is not a date or date range."""
-    found: list[Dates] = []
+    found: list[DateRange] = []
     for text in calendar.dates:
-        each = entry(text)
-        if not isinstance(each, Dates):
+        each = parse_exclusion(text)
+        if not isinstance(each, DateRange):
             raise BadExpression(
                 "calendars",
                 f"calendar {calendar.name}: {text[:60]!r} is not a date; write 2026-12-25 or a range of dates",

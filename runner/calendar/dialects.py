@@ -27,7 +27,7 @@ from fencepost.runner.calendar.fields import (
     Field,
     expand_item,
     parse_value,
-    unwrap,
+    unwrap_range,
 )
 
 _QUARTZ_WEEKDAY: Final = replace(WEEKDAY, low=1)
@@ -62,18 +62,22 @@ def translate(text: str) -> list[Translation]:
             return [Translation(dialect, {} if every.endswith("ms") else {"every": every})]
     if prefixed := _ZONE_PREFIX.fullmatch(text):
         return [Translation("robfig/cron", {"cron": prefixed[2], "timezone": prefixed[1]})]
-    dialects, parts = _recognize(text)
+    dialects, parts = _detect_dialects(text)
     translations = []
     for dialect in dialects:
         try:
-            settings = _from_hashed(parts, dialect) if len(parts) == len(FIELDS) else _from_extended(parts, dialect)
+            settings = (
+                _translate_hashed(parts, dialect)
+                if len(parts) == len(FIELDS)
+                else _translate_seven_fields(parts, dialect)
+            )
         except BadExpression:
             settings = {}
         translations.append(Translation(dialect, settings))
     return translations
 
 
-def _recognize(text: str) -> tuple[list[str], list[str]]:
+def _detect_dialects(text: str) -> tuple[list[str], list[str]]:
     """Return the possible dialects and the fields: five for Jenkins and cronie, otherwise padded to seven."""
     is_wrapped = text.startswith("cron(") and text.endswith(")")
     parts = (text[len("cron(") : -1] if is_wrapped else text).split()
@@ -97,7 +101,7 @@ def _recognize(text: str) -> tuple[list[str], list[str]]:
     return dialects, parts
 
 
-def _from_extended(parts: list[str], dialect: str) -> dict[str, str]:
+def _translate_seven_fields(parts: list[str], dialect: str) -> dict[str, str]:
     """Translate seven fields, second to year, into schedule settings; empty if there is no equivalent."""
     second, minute, hour, day, month, weekday, year = parts
     day, weekday = ("*" if each == "?" else each for each in (day, weekday))
@@ -107,11 +111,11 @@ def _from_extended(parts: list[str], dialect: str) -> dict[str, str]:
     if dialect in _SUNDAY_IS_ONE:
         if re.search(r"[A-Za-z]/", f"{month} {weekday}"):  # Quartz versions disagree on a step after a name
             return {}
-        weekday = ",".join(map(_quartz_weekday, weekday.lower().split(",")))
+        weekday = ",".join(map(_name_quartz_weekdays, weekday.lower().split(",")))
     elif re.search(r"(^|,)[^-,]*/", weekday):  # these dialects disagree on where an open-ended week starts and ends
         return {}
     fields = [
-        ",".join(unwrap(field, f"*{item}" if item.startswith("/") else item) for item in text.split(","))
+        ",".join(unwrap_range(field, f"*{item}" if item.startswith("/") else item) for item in text.split(","))
         for field, text in zip((SECOND, *FIELDS), (second, minute, hour, day, month, weekday.lower()), strict=True)
     ]
     settings = {"cron": " ".join(fields[1:] if second == "0" else fields)}
@@ -120,17 +124,17 @@ def _from_extended(parts: list[str], dialect: str) -> dict[str, str]:
     return settings
 
 
-def _quartz_weekday(item: str) -> str:
+def _name_quartz_weekdays(item: str) -> str:
     """Rewrite a list item with day names, which mean the same in every dialect."""
     if item == "l":
         return "sat"
     if "/" in item:
-        pieces = unwrap(_QUARTZ_WEEKDAY, item).split(",")
-        return ",".join(WEEKDAY.words[day - 1] for piece in pieces for day in expand_item(_QUARTZ_WEEKDAY, piece))
-    return re.sub(r"(?<![#\d])\d+", lambda day: WEEKDAY.words[parse_value(_QUARTZ_WEEKDAY, day[0]) - 1], item)
+        pieces = unwrap_range(_QUARTZ_WEEKDAY, item).split(",")
+        return ",".join(WEEKDAY.value_names[day - 1] for piece in pieces for day in expand_item(_QUARTZ_WEEKDAY, piece))
+    return re.sub(r"(?<![#\d])\d+", lambda day: WEEKDAY.value_names[parse_value(_QUARTZ_WEEKDAY, day[0]) - 1], item)
 
 
-def _from_hashed(parts: list[str], dialect: str) -> dict[str, str]:
+def _translate_hashed(parts: list[str], dialect: str) -> dict[str, str]:
     """Replace each `H` or `~` with its lowest choice, and spread the start over the other choices with jitter.
 
     Returns schedule settings, with a longer catch-up window if the jitter spans hours. They are empty if a Jenkins

@@ -20,15 +20,15 @@ class DstPolicy:
     fold: Fold = "first"
 
 
-DEFAULT: Final = DstPolicy()
+DEFAULT_DST_POLICY: Final = DstPolicy()
 
 
-def dst_policy(gap: str, fold: str) -> DstPolicy:
+def parse_dst_policy(gap: str, fold: str) -> DstPolicy:
     """Parse the two policy names; raises BadExpression if either is unknown."""
-    for each in get_args(Gap):
-        for other in get_args(Fold):
-            if (each, other) == (gap, fold):
-                return DstPolicy(each, other)
+    for gap_policy in get_args(Gap):
+        for fold_policy in get_args(Fold):
+            if (gap_policy, fold_policy) == (gap, fold):
+                return DstPolicy(gap_policy, fold_policy)
     if gap not in get_args(Gap):
         raise BadExpression("dst_gap", f"dst_gap {gap[:60]!r} is not a policy; write {' or '.join(get_args(Gap))}")
     raise BadExpression("dst_fold", f"dst_fold {fold[:60]!r} is not a policy; write {', '.join(get_args(Fold))}")

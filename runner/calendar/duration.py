@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Final
 
 MS_PER: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-LONGEST_MS: Final = 3_650 * MS_PER["d"]
+MAX_DURATION_MS: Final = 3_650 * MS_PER["d"]
 MAX_CHARS: Final = 100
 
 _UNIT_MS: Final = {
@@ -38,7 +38,7 @@ def parse_duration_ms(text: str, *, min_ms: int = 1) -> int:
     """Parse a duration exactly, without rounding.
 
     Raises:
-        BadDuration: the text is invalid or ambiguous, or the result is outside `min_ms` to `LONGEST_MS`.
+        BadDuration: the text is invalid or ambiguous, or the result is outside `min_ms` to `MAX_DURATION_MS`.
     """
     terms = _split_terms(text.strip()) if len(text) <= MAX_CHARS else []
     if any(unit in _VARIABLE_UNITS for _, unit in terms):
@@ -50,7 +50,7 @@ def parse_duration_ms(text: str, *, min_ms: int = 1) -> int:
     total_ms = sum(Fraction(number) * _UNIT_MS[unit] for number, unit in terms)
     if total_ms.denominator != 1:
         raise BadDuration("the duration must be a multiple of 1ms")
-    if not min_ms <= total_ms <= LONGEST_MS:
+    if not min_ms <= total_ms <= MAX_DURATION_MS:
         raise BadDuration(f"the duration must be {'positive and ' if min_ms else ''}at most 3650d")
     return int(total_ms)
 

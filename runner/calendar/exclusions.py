@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Final
 
 from fencepost.runner.calendar.errors import BadExpression, abbreviate
-from fencepost.runner.calendar.fields import WEEKDAY, values
+from fencepost.runner.calendar.fields import WEEKDAY, expand_field
 from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL, EPOCH_WEEKDAY
 
 MAX_ENTRIES: Final = 1_000
@@ -29,7 +29,7 @@ _EXAMPLES: Final = "write 2026-12-25, 2026-12-24..2027-01-01, sat,sun, mon-fri 2
 
 
 @dataclass(frozen=True, slots=True)
-class Dates:
+class DateRange:
     """An inclusive range of dates, in days since 1970-01-01."""
 
     first: int
@@ -37,7 +37,7 @@ class Dates:
 
 
 @dataclass(frozen=True, slots=True)
-class Window:
+class WeeklyWindow:
     """The same hours on some days of each week.
 
     Attributes:
@@ -52,13 +52,13 @@ class Window:
 
 
 @dataclass(frozen=True, slots=True)
-class Named:
+class CalendarRef:
     """A reference to a named calendar."""
 
     name: str
 
 
-Entry = Dates | Window | Named
+Entry = DateRange | WeeklyWindow | CalendarRef
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class Exclusions:
             found = None if interval is None else (sunday_s + interval[0], sunday_s + interval[1])
         return found
 
-    def free_until(self, wall_s: int) -> int | None:
+    def next_excluded_s(self, wall_s: int) -> int | None:
         """Return the start of the next excluded interval, if any. The given wall time must not be excluded."""
         begins = [from_s for from_s, _ in self.dates[bisect_right(self.dates, wall_s, key=_interval_start) :][:1]]
         if self.week:
@@ -93,32 +93,34 @@ class Exclusions:
         return min(begins, default=None)
 
 
-NONE: Final = Exclusions()
+NO_EXCLUSIONS: Final = Exclusions()
 
 
-def entry(text: str) -> Entry:
+def parse_exclusion(text: str) -> Entry:
     """Parse one item of `exclude`: a calendar name, dates or a weekly window. Raises BadExpression if invalid."""
     if len(text) > MAX_CHARS:
-        raise _invalid(text, f"has {len(text)} characters; {_EXAMPLES}")
+        raise _exclusion_error(text, f"has {len(text)} characters; {_EXAMPLES}")
     if match := _NAMED.fullmatch(text):
-        return Named(match[1])
+        return CalendarRef(match[1])
     if match := _RANGE.fullmatch(text):
         first, last = _parse_date(text, match[1]), _parse_date(text, match[2] or match[1])
         if last < first:
-            raise _invalid(text, "ends before it starts; check the years and the order of the dates")
-        return Dates(first, last)
+            raise _exclusion_error(text, "ends before it starts; check the years and the order of the dates")
+        return DateRange(first, last)
     if match := _WINDOW.fullmatch(text):
         weekdays = tuple(sorted({day % 7 for day in _parse_weekdays(text, match[1])}))
         if match[2] is None:
-            return Window(weekdays, 0, DAY_S // 60)
+            return WeeklyWindow(weekdays, 0, DAY_S // 60)
         from_minute, to_minute = _parse_minute(text, match[2], match[3]), _parse_minute(text, match[4], match[5])
         if from_minute == to_minute or from_minute == DAY_S // 60:
-            raise _invalid(text, "is an empty window; write the days alone for whole days, or a different end time")
-        return Window(weekdays, from_minute, to_minute or DAY_S // 60)
-    raise _invalid(text, f"is not an exclusion; {_EXAMPLES}")
+            raise _exclusion_error(
+                text, "is an empty window; write the days alone for whole days, or a different end time"
+            )
+        return WeeklyWindow(weekdays, from_minute, to_minute or DAY_S // 60)
+    raise _exclusion_error(text, f"is not an exclusion; {_EXAMPLES}")
 
 
-def exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[Dates]]) -> Exclusions:
+def compile_exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[DateRange]]) -> Exclusions:
     """Compile parsed entries, resolving calendar references in `calendars`.
 
     Raises:
@@ -130,12 +132,12 @@ def exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[Dates]
         if count > MAX_ENTRIES:
             raise BadExpression("exclude", f"exclude has more than {MAX_ENTRIES} entries; put dates into a calendar")
         match each:
-            case Dates():
+            case DateRange():
                 dates.append(_date_interval(each))
-            case Window():
+            case WeeklyWindow():
                 week += _weekly_intervals(each)
-            case Named(name=name):
-                dates += [_date_interval(days) for days in _calendar(name, calendars)]
+            case CalendarRef(name=name):
+                dates += [_date_interval(days) for days in _lookup_calendar(name, calendars)]
         if len(dates) > MAX_DATES:
             raise BadExpression("exclude", f"exclude has more than {MAX_DATES} dates and ranges; merge adjacent dates")
     joined = _merge_intervals(week)
@@ -145,9 +147,11 @@ def exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[Dates]
 
 
 @lru_cache(maxsize=1024)
-def exclusions_of(texts: tuple[str, ...], calendars: tuple[tuple[str, tuple[Dates, ...]], ...] = ()) -> Exclusions:
+def parse_exclusions(
+    texts: tuple[str, ...], calendars: tuple[tuple[str, tuple[DateRange, ...]], ...] = ()
+) -> Exclusions:
     """Parse and compile exclusions, with caching; raises BadExpression if they are invalid."""
-    return exclusions((entry(text) for text in texts), dict(calendars)) if texts else NONE
+    return compile_exclusions((parse_exclusion(text) for text in texts), dict(calendars)) if texts else NO_EXCLUSIONS
 
 
 def _interval_start(interval: tuple[int, int]) -> int:
@@ -171,12 +175,12 @@ def _merge_intervals(intervals: list[tuple[int, int]]) -> tuple[tuple[int, int],
     return tuple(found)
 
 
-def _date_interval(days: Dates) -> tuple[int, int]:
+def _date_interval(days: DateRange) -> tuple[int, int]:
     """Convert an inclusive range of dates to a half-open interval of local-time seconds."""
     return days.first * DAY_S, (days.last + 1) * DAY_S
 
 
-def _weekly_intervals(window: Window) -> list[tuple[int, int]]:
+def _weekly_intervals(window: WeeklyWindow) -> list[tuple[int, int]]:
     """Return a window's intervals within a week, split where one crosses from Saturday into Sunday."""
     crosses = window.to_minute <= window.from_minute
     length_s = (window.to_minute - window.from_minute) * 60 + (DAY_S if crosses else 0)
@@ -190,7 +194,7 @@ def _weekly_intervals(window: Window) -> list[tuple[int, int]]:
     return found
 
 
-def _calendar(name: str, calendars: Mapping[str, Iterable[Dates]]) -> Iterable[Dates]:
+def _lookup_calendar(name: str, calendars: Mapping[str, Iterable[DateRange]]) -> Iterable[DateRange]:
     """Return the named calendar's dates, or raise `BadExpression` with a suggested fix."""
     if name in calendars:
         return calendars[name]
@@ -204,29 +208,29 @@ def _parse_date(text: str, written: str) -> int:
     try:
         found = date.fromisoformat(written)
     except ValueError:
-        raise _invalid(text, f"has an invalid date: {written}; {_EXAMPLES}") from None
+        raise _exclusion_error(text, f"has an invalid date: {written}; {_EXAMPLES}") from None
     if found.year not in YEARS:
-        raise _invalid(text, f"is outside the years {YEARS[0]} to {YEARS[-1]}")
+        raise _exclusion_error(text, f"is outside the years {YEARS[0]} to {YEARS[-1]}")
     return found.toordinal() - EPOCH_ORDINAL
 
 
 def _parse_weekdays(text: str, written: str) -> frozenset[int]:
     """Parse `written`, the weekday part of the exclusion `text`; raise BadExpression if it is invalid."""
     try:
-        return values(WEEKDAY, written)
+        return expand_field(WEEKDAY, written)
     except BadExpression as error:
         problem = str(error) if any(letter.isalpha() for letter in written) else _EXAMPLES
-        raise _invalid(text, f"is not an exclusion; {problem}") from error
+        raise _exclusion_error(text, f"is not an exclusion; {problem}") from error
 
 
 def _parse_minute(text: str, hour: str, minute: str) -> int:
     """Return minutes since midnight, up to 24:00; errors quote the whole exclusion, `text`."""
     found = int(hour) * 60 + int(minute)
     if int(minute) >= 60 or found > DAY_S // 60:  # noqa: PLR2004 - minutes of an hour
-        raise _invalid(text, f"has an invalid time of day: {hour}:{minute}; write 00:00 to 24:00")
+        raise _exclusion_error(text, f"has an invalid time of day: {hour}:{minute}; write 00:00 to 24:00")
     return found
 
 
-def _invalid(text: str, problem: str) -> BadExpression:
+def _exclusion_error(text: str, problem: str) -> BadExpression:
     """Return, without raising it, an `exclude` error that quotes the entry."""
     return BadExpression("exclude", f"exclude {abbreviate(text)} {problem}")

@@ -11,10 +11,16 @@ from functools import lru_cache
 from types import MappingProxyType
 from typing import Final
 
-from fencepost.runner.calendar.dates import days_of_month, days_of_week, kind_index, lengths, matching_days
+from fencepost.runner.calendar.dates import (
+    matching_days,
+    month_kind_index,
+    month_lengths,
+    parse_days_of_month,
+    parse_days_of_week,
+)
 from fencepost.runner.calendar.dialects import Translation, translate
 from fencepost.runner.calendar.errors import BadExpression
-from fencepost.runner.calendar.fields import FIELDS, HOUR, MINUTE, MONTH, SECOND, values
+from fencepost.runner.calendar.fields import FIELDS, HOUR, MINUTE, MONTH, SECOND, expand_field
 
 MAX_CHARS: Final = 1_000
 ALIASES: Final = MappingProxyType(
@@ -38,7 +44,7 @@ class Expression:
         seconds: matching seconds of a minute; only 0 for a five-field expression.
         minutes_of_day: matching minutes since local midnight.
         months: matching months, 1 to 12.
-        days: matching days for each kind of month (`dates.kind_index`).
+        days: matching days for each kind of month (`dates.month_kind_index`).
         wildcard: the minute or hour field starts with `*`, so the job runs whenever local time matches, regardless of
             DST policy.
     """
@@ -94,12 +100,14 @@ def _dialect_advice(translations: list[Translation]) -> str:
 
 def _parse_fields(text: str) -> Expression:
     """Parse a cron expression; raise `BadExpression` if it is invalid or can never match."""
-    second, minute, hour, day, month, weekday = _split(text)
-    seconds, minutes, hours = values(SECOND, second), values(MINUTE, minute), values(HOUR, hour)
-    of_month = days_of_month(day)
-    months, of_week = values(MONTH, month), days_of_week(weekday)
+    second, minute, hour, day, month, weekday = _split_fields(text)
+    seconds, minutes, hours = expand_field(SECOND, second), expand_field(MINUTE, minute), expand_field(HOUR, hour)
+    of_month = parse_days_of_month(day)
+    months, of_week = expand_field(MONTH, month), parse_days_of_week(weekday)
     days = matching_days(of_month, of_week)
-    if not any(days[kind_index(length, first)] for each in months for length in lengths(each) for first in range(7)):
+    if not any(
+        days[month_kind_index(length, first)] for each in months for length in month_lengths(each) for first in range(7)
+    ):
         condition = f"is {day!r}" if weekday == "*" else f"is both day of month {day!r} and day of week {weekday!r}"
         raise BadExpression(
             "cron", f"cron {text!r} never matches: no day of its months {condition}; change the day or month"
@@ -113,7 +121,7 @@ def _parse_fields(text: str) -> Expression:
     )
 
 
-def _split(text: str) -> list[str]:
+def _split_fields(text: str) -> list[str]:
     """Split into six fields, expanding a macro and defaulting the seconds to 0, or raise `BadExpression`."""
     parts = text.split()
     if parts and parts[0].startswith("@"):

@@ -16,34 +16,36 @@ class Field:
 
     Attributes:
         size: the number of distinct values (weekday 7 equals 0), which is also the largest step.
-        more: additional syntax to list in error messages.
+        extra_syntax: additional syntax to list in error messages.
     """
 
     name: str
     low: int
     high: int
     size: int
-    words: tuple[str, ...] = ()
-    more: str = ""
+    value_names: tuple[str, ...] = ()
+    extra_syntax: str = ""
 
 
 SECOND: Final = Field("second", 0, 59, 60)
 MINUTE: Final = Field("minute", 0, 59, 60)
 HOUR: Final = Field("hour", 0, 23, 24)
-DAY: Final = Field("day of month", 1, 31, 31, more=", L, L-3, LW or 15W")
+DAY: Final = Field("day of month", 1, 31, 31, extra_syntax=", L, L-3, LW or 15W")
 MONTH: Final = Field(
     "month", 1, 12, 12, ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 )
-WEEKDAY: Final = Field("day of week", 0, 7, 7, ("sun", "mon", "tue", "wed", "thu", "fri", "sat"), more=", 5L or 1#2")
+WEEKDAY: Final = Field(
+    "day of week", 0, 7, 7, ("sun", "mon", "tue", "wed", "thu", "fri", "sat"), extra_syntax=", 5L or 1#2"
+)
 FIELDS: Final = (MINUTE, HOUR, DAY, MONTH, WEEKDAY)
 
 
-def values(field: Field, text: str) -> frozenset[int]:
+def expand_field(field: Field, text: str) -> frozenset[int]:
     """Expand a field that has no `L`, `W` or `#` into the values that it matches."""
-    return frozenset(value for item in items(field, text) for value in expand_item(field, item))
+    return frozenset(value for item in split_items(field, text) for value in expand_item(field, item))
 
 
-def items(field: Field, text: str) -> list[str]:
+def split_items(field: Field, text: str) -> list[str]:
     """Split a comma-separated list, rejecting empty items."""
     found = text.split(",")
     if not all(found):
@@ -66,11 +68,11 @@ def expand_item(field: Field, item: str) -> range:
         return range(first, (field.high if slash else first) + 1, step)
     last = _range_end(field, first, last_text)
     if last < first:
-        raise BadExpression("cron", f"{field.name}: range {text!r} wraps around; write {unwrap(field, item)}")
+        raise BadExpression("cron", f"{field.name}: range {text!r} wraps around; write {unwrap_range(field, item)}")
     return range(first, last + 1, step)
 
 
-def unwrap(field: Field, item: str) -> str:
+def unwrap_range(field: Field, item: str) -> str:
     """Rewrite a range that wraps around as a list, `22-6` as `22-23,0-6`. Other items are returned unchanged.
 
     A step continues across the wrap, as in Quartz.
@@ -84,14 +86,14 @@ def unwrap(field: Field, item: str) -> str:
     if first <= last:
         return item
 
-    def spell(value: int) -> str:
+    def format_value(value: int) -> str:
         """Format a value as the range's start was written: as a number or as a name."""
-        return str(value) if first_text.isdigit() else field.words[(value - field.low) % field.size]
+        return str(value) if first_text.isdigit() else field.value_names[(value - field.low) % field.size]
 
     head, tail = range(first, field.high + 1), range(field.high + 1 - field.size, last + 1)
     if slash:
-        return ",".join(map(spell, [*head, *tail][:: _parse_step(field, item, step_text)]))
-    return ",".join("-".join(map(spell, sorted({part[0], part[-1]}))) for part in (head, tail) if part)
+        return ",".join(map(format_value, [*head, *tail][:: _parse_step(field, item, step_text)]))
+    return ",".join("-".join(map(format_value, sorted({part[0], part[-1]}))) for part in (head, tail) if part)
 
 
 def _range_end(field: Field, first: int, text: str) -> int:
@@ -102,8 +104,8 @@ def _range_end(field: Field, first: int, text: str) -> int:
 
 def parse_value(field: Field, text: str) -> int:
     """Parse one number, or a name such as `mon`; raise `BadExpression` if it is invalid or out of range."""
-    if text.lower() in field.words:
-        return field.low + field.words.index(text.lower())
+    if text.lower() in field.value_names:
+        return field.low + field.value_names.index(text.lower())
     value = _parse_digits(text)
     if value is None:
         raise BadExpression("cron", _invalid_value_message(field, text))
@@ -130,9 +132,11 @@ def _parse_step(field: Field, item: str, text: str) -> int:
 def _invalid_value_message(field: Field, text: str) -> str:
     """Describe an invalid value, suggesting a similar name or else the allowed range."""
     word = text.lower()
-    allowed = f"{field.low} to {field.high}" + (f" or {field.words[0]} … {field.words[-1]}" if field.words else "")
-    near = get_close_matches(word[:3], field.words, n=1)
+    allowed = f"{field.low} to {field.high}" + (
+        f" or {field.value_names[0]} … {field.value_names[-1]}" if field.value_names else ""
+    )
+    near = get_close_matches(word[:3], field.value_names, n=1)
     if field is WEEKDAY and word.startswith("week"):
         near = ["sat,sun" if word.startswith("weekend") else "mon-fri"]
-    hint = f"did you mean {near[0]}?" if near else f"write {allowed}{field.more}"
+    hint = f"did you mean {near[0]}?" if near else f"write {allowed}{field.extra_syntax}"
     return f"{field.name}: {text!r} is invalid; {hint}"

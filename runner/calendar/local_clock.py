@@ -6,7 +6,7 @@ from typing import Final
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def local_text(at_ms: int, tz: tzinfo) -> str:
+def format_local_time(at_ms: int, tz: tzinfo) -> str:
     """Format a time as local ISO 8601 with its offset."""
     timespec = "milliseconds" if at_ms % 1000 else "seconds"
     whole = datetime.fromtimestamp(at_ms // 1000, UTC).replace(microsecond=at_ms % 1000 * 1000)

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from fencepost.runner.calendar import zones
-from fencepost.runner.calendar.instants import offset_periods
+from fencepost.runner.calendar.fire_times import offset_periods
 from fencepost.runner.calendar.wall import DAY_S
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- subtracted from local and UTC times alike
@@ -42,15 +42,15 @@ def periods_of(rules: tzinfo, from_s: int, until_s: int) -> tuple[Period, ...]:
     """Return a zone's periods of constant UTC offset over a whole number of days. The result is cached."""
     periods: list[Period] = []
     for day_s in range(from_s, until_s, DAY_S):
-        for stretch in offset_periods(rules, day_s):
-            if stretch.from_s < until_s and (not periods or periods[-1].offset_s != stretch.offset_s):
-                periods.append(Period(stretch.from_s, stretch.offset_s))
+        for period in offset_periods(rules, day_s):
+            if period.from_s < until_s and (not periods or periods[-1].offset_s != period.offset_s):
+                periods.append(Period(period.from_s, period.offset_s))
     return tuple(periods)
 
 
 def offset_at(periods: tuple[Period, ...], at_s: int) -> int:
     """Return the offset in seconds at a time that the periods cover."""
-    return periods[_index(periods, at_s)].offset_s
+    return periods[_period_index(periods, at_s)].offset_s
 
 
 def planning_zone(name: str, pin: Pin | None) -> tzinfo:
@@ -85,10 +85,10 @@ class _PinnedZone(tzinfo):
 
     def fromutc(self, dt: datetime, /) -> datetime:
         """Convert UTC to local time by the pinned offsets, or by the installed zone outside the pinned range."""
-        at_s = _seconds(dt)
+        at_s = _naive_seconds(dt)
         if at_s not in self._covered:
             return self._installed.fromutc(dt.replace(tzinfo=self._installed)).replace(tzinfo=self)
-        index = _index(self._periods, at_s)
+        index = _period_index(self._periods, at_s)
         offset_s = self._periods[index].offset_s
         repeated = index > 0 and at_s + offset_s < self._local_starts[0][index - 1]
         return (dt + timedelta(seconds=offset_s)).replace(fold=int(repeated))
@@ -97,7 +97,7 @@ class _PinnedZone(tzinfo):
         """Return the pinned offset for a local time, or the installed zone's outside the pinned range."""
         if dt is None:
             return None
-        local_s = _seconds(dt)
+        local_s = _naive_seconds(dt)
         offset_s = self._periods[bisect_right(self._local_starts[dt.fold], local_s)].offset_s
         return timedelta(seconds=offset_s) if local_s - offset_s in self._covered else self._installed.utcoffset(dt)
 
@@ -108,11 +108,11 @@ class _PinnedZone(tzinfo):
         return None
 
 
-def _index(periods: tuple[Period, ...], at_s: int) -> int:
+def _period_index(periods: tuple[Period, ...], at_s: int) -> int:
     """Return the index of the period that contains `at_s`; 0 for a time before the first."""
     return bisect_right(periods, at_s, lo=1, key=lambda period: period.from_s) - 1
 
 
-def _seconds(dt: datetime) -> int:
+def _naive_seconds(dt: datetime) -> int:
     """Return the seconds from 1970-01-01 to the date and time of `dt`, ignoring its zone."""
     return (dt.replace(tzinfo=None) - _EPOCH) // timedelta(seconds=1)

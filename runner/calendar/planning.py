@@ -9,14 +9,14 @@ from dataclasses import dataclass, field
 from itertools import islice, takewhile
 from typing import Final, Literal
 
-from fencepost.runner.calendar.tally import Tally, pieces, tallies
+from fencepost.runner.calendar.tally import Tally, tallies, unmerged_tallies
 from fencepost.runner.calendar.timing import Occurrence, Timing, next_occurrence, next_run, occurrences
 from fencepost.runner.schedule_spec import LATENESS_MS, CatchUp, Missed
 
 # These limits keep each call under about 0.1 s.
 MAX_COUNTED: Final = 5_000
 MAX_RANGES: Final = 500
-MAX_ALL: Final = 200
+MAX_ENUMERATED: Final = 200
 MAX_SPAN_MS: Final = 100 * 86_400_000
 
 ForcedSkip = Literal["restored", "frozen"]
@@ -77,7 +77,7 @@ def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> P
 
 
 def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, counts_from_ms: int | None = None) -> Plan:
-    """Plan `(watermark_ms, now_ms]`, running every occurrence within the window: oldest first, up to `MAX_ALL`.
+    """Plan `(watermark_ms, now_ms]`, running every occurrence within the window: oldest first, up to `MAX_ENUMERATED`.
 
     Args:
         counts_from_ms: if set, the window of earlier occurrences starts here instead of at their scheduled time.
@@ -93,7 +93,7 @@ def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, cou
     found: list[Occurrence] = []
     until_ms, next_ms = now_ms, None
     for each in occurrences(timing, expired_ms):
-        if each.at_ms > now_ms or len(found) == MAX_ALL:
+        if each.at_ms > now_ms or len(found) == MAX_ENUMERATED:
             until_ms, next_ms = (until_ms if each.at_ms > now_ms else found[-1].at_ms), each.at_ms
             break
         found.append(each)
@@ -109,7 +109,7 @@ def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: ForcedSkip) -
     found, reached_ms = _count_ranges(timing, watermark_ms, until_ms)
     if reason == "frozen" or not found:
         # Frozen occurrences can be backfilled, so excluded ones keep their own reason.
-        return Plan(reached_ms, _skip_records(found, runs="frozen"), (), next_ms=reached_ms)
+        return Plan(reached_ms, _skip_records(found, default_reason="frozen"), (), next_ms=reached_ms)
     count = sum(each.count for each in found)
     missed = Missed(found[0].first_ms, found[-1].last_ms, count, reason)
     return Plan(reached_ms, (missed,), (), next_ms=reached_ms)
@@ -122,7 +122,7 @@ def shadowed(timing: Timing, watermark_ms: int, now_ms: int) -> Plan:
     found, until_ms = _count_ranges(timing, watermark_ms, now_ms)
     following = next_occurrence(timing, until_ms) if until_ms == now_ms else None
     next_ms = until_ms if until_ms < now_ms else None if following is None else following.at_ms
-    return Plan(until_ms, _skip_records(found, runs="shadow"), (), next_ms=next_ms)
+    return Plan(until_ms, _skip_records(found, default_reason="shadow"), (), next_ms=next_ms)
 
 
 def _count_ranges(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Tally], int]:
@@ -132,7 +132,7 @@ def _count_ranges(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Ta
     until_ms = min(until_ms, after_ms + MAX_SPAN_MS)
     found: list[Tally] = []
     ranges = 0
-    for each in pieces(timing, after_ms, until_ms):
+    for each in unmerged_tallies(timing, after_ms, until_ms):
         ranges += not found or found[-1].skipped != each.skipped
         if ranges > MAX_RANGES or len(found) == MAX_COUNTED:
             return found, found[-1].last_ms
@@ -140,7 +140,7 @@ def _count_ranges(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Ta
     return found, until_ms
 
 
-def _between(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Occurrence]:
+def _occurrences_between(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Occurrence]:
     """Return the occurrences after `after_ms`, up to and including `until_ms`."""
     return takewhile(lambda each: each.at_ms <= until_ms, occurrences(timing, after_ms))
 
@@ -172,7 +172,7 @@ def _count_newer(
     if until_ms >= late_ms:
         return 0
     count = 0
-    for each in islice(pieces(timing, until_ms, min(late_ms, until_ms + MAX_SPAN_MS)), MAX_COUNTED):
+    for each in islice(unmerged_tallies(timing, until_ms, min(late_ms, until_ms + MAX_SPAN_MS)), MAX_COUNTED):
         count, until_ms = count + (each.count if each.skipped is None else 0), each.last_ms
         if count >= limit:
             return limit
@@ -183,18 +183,18 @@ def _count_newer(
 
 def _split_newest(timing: Timing, late: Sequence[Tally], keep: int) -> tuple[list[Tally], tuple[int, ...]]:
     """Split off the newest `keep` runnable occurrences. Return the remaining ranges and those times, oldest first."""
-    left: deque[Tally] = deque()
+    remaining: deque[Tally] = deque()
     run: deque[int] = deque()
     for each in reversed(late):
         if each.skipped is not None or keep <= 0:
-            left.appendleft(each)
+            remaining.appendleft(each)
             continue
         kept = _last_times(timing, each, min(keep, each.count))
         keep -= len(kept)
         run.extendleft(reversed(kept))
         if len(kept) < each.count:
-            left.extendleft(reversed(list(_count_ranges(timing, each.first_ms - 1, kept[0] - 1)[0])))
-    return list(left), tuple(run)
+            remaining.extendleft(reversed(list(_count_ranges(timing, each.first_ms - 1, kept[0] - 1)[0])))
+    return list(remaining), tuple(run)
 
 
 def _last_times(timing: Timing, within: Tally, count: int) -> list[int]:
@@ -210,22 +210,22 @@ def _last_times(timing: Timing, within: Tally, count: int) -> list[int]:
             enough = sum(each.count for each in tallies(timing, middle_s * 1000 - 1, within.last_ms)) >= count
             low_s, high_s = (middle_s, high_s) if enough else (low_s, middle_s - 1)
         after_ms = max(after_ms, low_s * 1000 - 1)
-    return list(deque((each.at_ms for each in _between(timing, after_ms, within.last_ms)), count))
+    return list(deque((each.at_ms for each in _occurrences_between(timing, after_ms, within.last_ms)), count))
 
 
 def _skip_records(
     ranges: Iterable[Tally],
     due: Sequence[int] = (),
-    runs: Literal["missed_window", "shadow", "frozen"] = "missed_window",
+    default_reason: Literal["missed_window", "shadow", "frozen"] = "missed_window",
 ) -> tuple[Missed, ...]:
     """Convert ranges to skip records, merging neighbours with the same reason unless a due run separates them.
 
     Args:
-        runs: the reason for occurrences that would otherwise have run.
+        default_reason: the reason for occurrences that would otherwise have run.
     """
     found: list[Missed] = []
     for each in ranges:
-        reason = each.skipped or runs
+        reason = each.skipped or default_reason
         last = found[-1] if found else None
         if last is None or last.reason != reason or any(last.last_ms < at_ms < each.first_ms for at_ms in due):
             found.append(Missed(each.first_ms, each.last_ms, each.count, reason))

@@ -5,9 +5,9 @@ from dataclasses import dataclass, replace
 from datetime import tzinfo
 from itertools import pairwise, takewhile
 
-from fencepost.runner.calendar.exclusions import NONE, Exclusions
+from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
 from fencepost.runner.calendar.expression import Expression, parse
-from fencepost.runner.calendar.instants import FIRST_S, LAST_S, OffsetPeriod, offset_periods
+from fencepost.runner.calendar.fire_times import FIRST_S, LAST_S, OffsetPeriod, offset_periods
 from fencepost.runner.calendar.timing import Skip, Timing, is_offset_stable, occurrences
 from fencepost.runner.calendar.wall import DAY_S, count_wall_times
 from fencepost.runner.schedule_spec import Cron, Every
@@ -30,7 +30,7 @@ def tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
         BadExpression: see `occurrences`.
     """
     last: Tally | None = None
-    for each in pieces(timing, after_ms, until_ms):
+    for each in unmerged_tallies(timing, after_ms, until_ms):
         if last is not None and last.skipped == each.skipped:
             last = replace(last, last_ms=each.last_ms, count=last.count + each.count)
         else:
@@ -41,7 +41,7 @@ def tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
         yield last
 
 
-def pieces(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
+def unmerged_tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
     """Like `tallies`, but unmerged, so that a caller can bound the work by the number of ranges that it takes.
 
     A range covers at most a day, except for `every` without exclusions. Occurrences of multiple triggers, and of
@@ -56,10 +56,10 @@ def pieces(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
             for period in _daily_periods(tz, after_ms, until_ms):
                 for part, is_affected in ((period, False),) if expression.wildcard else _split_near_changes(tz, period):
                     if is_affected:
-                        yield from _enumerate(timing, part.from_s * 1000 - 1, part.to_s * 1000 - 1)
+                        yield from _single_tallies(timing, part.from_s * 1000 - 1, part.to_s * 1000 - 1)
                     else:
                         yield from _count_cron(expression, timing.exclusions, part)
-        case Every(interval_s=interval_s) if timing.exclusions == NONE:
+        case Every(interval_s=interval_s) if timing.exclusions == NO_EXCLUSIONS:
             yield from _count_interval(
                 interval_s * 1000, timing.anchor_ms, after_ms + 1, min(until_ms + 1, LAST_S * 1000)
             )
@@ -70,7 +70,7 @@ def pieces(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
                     for each in _count_interval(interval_s * 1000, timing.anchor_ms, from_ms, to_ms):
                         yield replace(each, skipped=skipped)
         case _:
-            yield from _enumerate(timing, after_ms, until_ms)
+            yield from _single_tallies(timing, after_ms, until_ms)
 
 
 def _daily_periods(tz: tzinfo, after_ms: int, until_ms: int) -> Iterator[OffsetPeriod]:
@@ -108,10 +108,10 @@ def _split_at_exclusions(exclusions: Exclusions, period: OffsetPeriod) -> Iterat
     from_s = period.from_s
     while from_s < period.to_s:
         wall_s = from_s + period.offset_s
-        piece = exclusions.covering(wall_s)
-        end_s = piece[1] if piece is not None else exclusions.free_until(wall_s)
+        interval = exclusions.covering(wall_s)
+        end_s = interval[1] if interval is not None else exclusions.next_excluded_s(wall_s)
         to_s = period.to_s if end_s is None else min(end_s - period.offset_s, period.to_s)
-        yield from_s, to_s, None if piece is None else "excluded"
+        yield from_s, to_s, None if interval is None else "excluded"
         from_s = to_s
 
 
@@ -132,7 +132,7 @@ def _count_interval(interval_ms: int, anchor_ms: int, from_ms: int, to_ms: int) 
         yield Tally(anchor_ms + first * interval_ms, anchor_ms + last * interval_ms, last - first + 1, None)
 
 
-def _enumerate(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
+def _single_tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
     """Yield a tally of one for each occurrence in `(after_ms, until_ms]`, skipped ones included."""
     if until_ms <= after_ms:
         return

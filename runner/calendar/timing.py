@@ -10,12 +10,12 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from fencepost.runner.calendar.dst import DEFAULT, DstPolicy
+from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY, DstPolicy
 from fencepost.runner.calendar.errors import BadExpression, Key
-from fencepost.runner.calendar.exclusions import NONE, Exclusions
+from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.instants import LAST_S, REACH_S, instants, offset_periods, offset_s
-from fencepost.runner.calendar.local_clock import format_wall_time, is_in_fold, is_second_pass, local_text
+from fencepost.runner.calendar.fire_times import HORIZON_S, LAST_S, cron_fire_times, offset_periods, offset_s
+from fencepost.runner.calendar.local_clock import format_local_time, format_wall_time, is_in_fold, is_second_pass
 from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
 from fencepost.runner.calendar.trigger import check_trigger
 from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS
@@ -45,8 +45,8 @@ class Timing:
     trigger: TriggerSpec
     timezone: str
     anchor_ms: int = 0
-    policy: DstPolicy = DEFAULT
-    exclusions: Exclusions = NONE
+    policy: DstPolicy = DEFAULT_DST_POLICY
+    exclusions: Exclusions = NO_EXCLUSIONS
     start_ms: int | None = None
     end_ms: int | None = None
     defined_ms: int | None = None
@@ -57,7 +57,7 @@ class Timing:
         """The time zone to plan in. Raises `BadExpression` if it is unknown."""
         return planning_zone(self.timezone, self.pin)
 
-    def reaches(self, at_ms: int) -> bool:
+    def is_within_end(self, at_ms: int) -> bool:
         """Return whether a time is at or before the schedule's end."""
         return self.end_ms is None or at_ms <= self.end_ms
 
@@ -85,7 +85,7 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
         BadExpression: the timing is invalid. For a stored schedule, this means that tzdata changed since it was applied.
     """
     tz = timing.zone
-    excluding = timing.exclusions != NONE
+    excluding = timing.exclusions != NO_EXCLUSIONS
     if timing.start_ms is not None:
         after_ms = max(after_ms, timing.start_ms - 1)
     if isinstance(timing.trigger, Every) and not excluding:  # an overloaded owner enumerates these for every run
@@ -94,7 +94,7 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
         yield from map(Occurrence, range(times.start, end_ms, times.step))
         return
     for each in takewhile(
-        lambda each: timing.reaches(each.at_ms), _trigger_occurrences(timing, timing.trigger, tz, after_ms)
+        lambda each: timing.is_within_end(each.at_ms), _trigger_occurrences(timing, timing.trigger, tz, after_ms)
     ):
         if excluding and each.skipped is None and timing.exclusions.covering(_wall_time_s(each.at_ms, tz)) is not None:
             yield Occurrence(each.at_ms, "excluded", "excluded")
@@ -109,14 +109,14 @@ def next_occurrence(timing: Timing, after_ms: int) -> Occurrence | None:
 
 def next_run(timing: Timing, after_ms: int) -> Occurrence | None:
     """Return the first of `occurrences` that runs, giving up after `MAX_SKIPS` skips."""
-    tz, left, excluded_ms = timing.zone, MAX_SKIPS, after_ms
-    while left > 0:
+    tz, skips_left, excluded_ms = timing.zone, MAX_SKIPS, after_ms
+    while skips_left > 0:
         for found in occurrences(timing, max(after_ms, excluded_ms)):
             if found.skipped is None:
                 return found
-            if left == 0 or found.at_ms <= excluded_ms:
+            if skips_left == 0 or found.at_ms <= excluded_ms:
                 break  # more than one in the same excluded interval: jump to its end
-            after_ms, left = found.at_ms, left - 1
+            after_ms, skips_left = found.at_ms, skips_left - 1
             if found.skipped == "excluded":
                 excluded_ms = _excluded_until_ms(timing.exclusions, tz, after_ms)
         else:
@@ -134,19 +134,19 @@ def check_timing(timing: Timing, now_ms: int) -> None:
     if first is None and next_occurrence(replace(timing, start_ms=None, end_ms=None), now_ms) is not None:
         key: Key = "start" if timing.end_ms is None else "end"
         bounds = " and ".join(
-            f"{name} {local_text(at_ms, timing.zone)}"
+            f"{name} {format_local_time(at_ms, timing.zone)}"
             for name, at_ms in (("start", timing.start_ms), ("end", timing.end_ms))
             if at_ms is not None
         )
         raise BadExpression(key, f"nothing would run: no future occurrence is within {bounds}; move {key}")
     if first is None:
-        if isinstance(timing.trigger, Cron) and now_ms // 1000 < LAST_S - REACH_S:
+        if isinstance(timing.trigger, Cron) and now_ms // 1000 < LAST_S - HORIZON_S:
             cron, years = timing.trigger.expression, SEARCH_DAYS // 366
             why = f"it falls in a DST gap of {timing.timezone} for the next {years} years"
             raise BadExpression("cron", f"cron {cron!r} never matches: {why}; choose another time of day")
         return
     key = "exclude" if first.skipped == "excluded" else "dst_gap"
-    at = local_text(first.at_ms, timing.zone)
+    at = format_local_time(first.at_ms, timing.zone)
     raise BadExpression(key, f"nothing would run: every occurrence checked from {at} is skipped; change {key}")
 
 
@@ -160,7 +160,7 @@ def _check_bounds(timing: Timing) -> None:
         if at_ms is not None and not 0 <= at_ms < LAST_S * 1000:
             raise BadExpression(key, f"{key} {at_ms} ms is outside the years 1970 to 9995")
     if timing.start_ms is not None and timing.end_ms is not None and timing.end_ms < timing.start_ms:
-        start, end = (local_text(at_ms, timing.zone) for at_ms in (timing.start_ms, timing.end_ms))
+        start, end = (format_local_time(at_ms, timing.zone) for at_ms in (timing.start_ms, timing.end_ms))
         raise BadExpression("end", f"end {end} is before start {start}; swap them, or leave one out")
 
 
@@ -176,9 +176,9 @@ def describe_rule(timing: Timing, occurrence: Occurrence) -> str | None:
             which = "second" if is_second_pass(at_ms, tz) else "first"
             return f"the clock shows {format_wall_time(_wall_time_s(at_ms, tz))} twice; this is the {which} time"
         case "excluded":
-            piece = timing.exclusions.covering(_wall_time_s(at_ms, tz))
-            assert piece is not None, "what was excluded is covered"
-            return f"excluded from {format_wall_time(piece[0])} until {format_wall_time(piece[1])}"
+            interval = timing.exclusions.covering(_wall_time_s(at_ms, tz))
+            assert interval is not None, "what was excluded is covered"
+            return f"excluded from {format_wall_time(interval[0])} until {format_wall_time(interval[1])}"
         case None:
             return None
 
@@ -194,17 +194,17 @@ def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after
         return
     if isinstance(trigger, Cron):
         stable_until_s = checked_until_s = after_ms // 1000
-        for instant in instants(parse(trigger.expression), tz, after_ms // 1000, timing.policy):
+        for fire_time in cron_fire_times(parse(trigger.expression), tz, after_ms // 1000, timing.policy):
             rule: Rule | None = None
-            if instant.made_up or instant.skipped is not None:
+            if fire_time.replaces_gap or fire_time.skipped is not None:
                 rule = "gap"
-            elif instant.at_s >= stable_until_s:
+            elif fire_time.at_s >= stable_until_s:
                 # A repeated wall time is always within a day of a clock change.
-                if instant.at_s >= checked_until_s:
-                    stable_until_s = instant.at_s + (DAY_S if is_offset_stable(tz, instant.at_s) else 0)
-                    checked_until_s = instant.at_s + HOUR_S  # the check is expensive near a change, so do it hourly
-                rule = "fold" if is_in_fold(instant.at_s * 1000, tz) else None
-            yield Occurrence(instant.at_s * 1000, rule, instant.skipped)
+                if fire_time.at_s >= checked_until_s:
+                    stable_until_s = fire_time.at_s + (DAY_S if is_offset_stable(tz, fire_time.at_s) else 0)
+                    checked_until_s = fire_time.at_s + HOUR_S  # the check is expensive near a change, so do it hourly
+                rule = "fold" if is_in_fold(fire_time.at_s * 1000, tz) else None
+            yield Occurrence(fire_time.at_s * 1000, rule, fire_time.skipped)
         return
     if not isinstance(trigger, After | Manual | OnNews):  # these fire on events, not at times
         yield from map(Occurrence, _absolute_times(trigger, timing.anchor_ms, after_ms))
@@ -236,9 +236,9 @@ def is_offset_stable(tz: tzinfo, at_s: int) -> bool:
 def _excluded_until_ms(exclusions: Exclusions, tz: tzinfo, at_ms: int) -> int:
     """Given an excluded time, return a cheap lower bound on the last excluded time of its interval."""
     at_s = at_ms // 1000
-    offset, piece = offset_s(tz, at_s), exclusions.covering(_wall_time_s(at_ms, tz))
-    assert piece is not None, "an excluded instant is covered"
-    from_s, to_s = piece
+    offset, interval = offset_s(tz, at_s), exclusions.covering(_wall_time_s(at_ms, tz))
+    assert interval is not None, "an excluded instant is covered"
+    from_s, to_s = interval
     # No offset change reaches two days, so times that far from both ends are certainly excluded.
     inside_s = to_s - offset - 2 * DAY_S
     if inside_s > at_s and at_s + offset - 2 * DAY_S >= from_s:

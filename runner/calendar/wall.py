@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from datetime import MAXYEAR, date
 from typing import Final
 
-from fencepost.runner.calendar.dates import FEBRUARY, MONTH_DAYS, kind_index
+from fencepost.runner.calendar.dates import FEBRUARY, MONTH_DAYS, month_kind_index
 from fencepost.runner.calendar.expression import Expression
 
 DAY_S: Final = 86_400
@@ -20,7 +20,7 @@ LAST_DAY: Final = date(9998, 12, 31).toordinal() - EPOCH_ORDINAL
 SEARCH_DAYS: Final = 48 * 366
 
 
-def matching_day(expression: Expression, from_day: int) -> int | None:
+def next_matching_day(expression: Expression, from_day: int) -> int | None:
     """Return the first matching date within `SEARCH_DAYS` from `from_day`, both in days since 1970-01-01.
 
     The search advances by months, so it takes at most a few hundred steps.
@@ -28,11 +28,11 @@ def matching_day(expression: Expression, from_day: int) -> int | None:
     last_day = min(from_day + SEARCH_DAYS, LAST_DAY)
     if from_day > last_day:
         return None
-    for year, month in _months(expression, date.fromordinal(from_day + EPOCH_ORDINAL)):
+    for year, month in _matching_months(expression, date.fromordinal(from_day + EPOCH_ORDINAL)):
         before = date(year, month, 1).toordinal() - EPOCH_ORDINAL - 1
         if before >= last_day:
             break
-        days = expression.days[kind_index(_days_in_month(year, month), (before + 1 + EPOCH_WEEKDAY) % 7)]
+        days = expression.days[month_kind_index(_days_in_month(year, month), (before + 1 + EPOCH_WEEKDAY) % 7)]
         index = bisect_left(days, from_day - before)
         if index < len(days):
             found = before + days[index]
@@ -42,7 +42,7 @@ def matching_day(expression: Expression, from_day: int) -> int | None:
 
 def wall_times(expression: Expression, from_s: int, to_s: int) -> Iterator[int]:
     """Yield the matching wall times in `[from_s, to_s)`, ascending."""
-    day = matching_day(expression, from_s // DAY_S)
+    day = next_matching_day(expression, from_s // DAY_S)
     while day is not None and day * DAY_S < to_s:
         midnight_s = day * DAY_S
         first = bisect_left(expression.minutes_of_day, (from_s - midnight_s) // 60)
@@ -53,7 +53,7 @@ def wall_times(expression: Expression, from_s: int, to_s: int) -> Iterator[int]:
                     return
                 if wall_s >= from_s:
                     yield wall_s
-        day = matching_day(expression, day + 1)
+        day = next_matching_day(expression, day + 1)
 
 
 def count_wall_times(expression: Expression, from_s: int, to_s: int) -> tuple[int, int, int] | None:
@@ -62,19 +62,22 @@ def count_wall_times(expression: Expression, from_s: int, to_s: int) -> tuple[in
     The cost is linear in the number of days, not of matches.
     """
     count, first_s, last_s = 0, 0, 0
-    day = matching_day(expression, from_s // DAY_S)
+    day = next_matching_day(expression, from_s // DAY_S)
     while day is not None and day * DAY_S < to_s:
         midnight_s = day * DAY_S
-        low, high = _rank(expression, from_s - midnight_s), _rank(expression, to_s - midnight_s)
+        low, high = (
+            _fire_times_before(expression, from_s - midnight_s),
+            _fire_times_before(expression, to_s - midnight_s),
+        )
         if low < high:
             first_s = first_s if count else midnight_s + _second_at_rank(expression, low)
             last_s = midnight_s + _second_at_rank(expression, high - 1)
             count += high - low
-        day = matching_day(expression, day + 1)
+        day = next_matching_day(expression, day + 1)
     return (count, first_s, last_s) if count else None
 
 
-def _rank(expression: Expression, second_of_day: int) -> int:
+def _fire_times_before(expression: Expression, second_of_day: int) -> int:
     """Count a matching day's fire times before a second, which is clamped to the day."""
     minute, second = divmod(min(max(second_of_day, 0), DAY_S), 60)
     index = bisect_left(expression.minutes_of_day, minute)
@@ -88,7 +91,7 @@ def _second_at_rank(expression: Expression, rank: int) -> int:
     return expression.minutes_of_day[index] * 60 + expression.seconds[second]
 
 
-def _months(expression: Expression, since: date) -> Iterator[tuple[int, int]]:
+def _matching_months(expression: Expression, since: date) -> Iterator[tuple[int, int]]:
     """Yield each matching (year, month), starting with the month of `since`."""
     yield from ((since.year, month) for month in expression.months if month >= since.month)
     for year in range(since.year + 1, MAXYEAR):

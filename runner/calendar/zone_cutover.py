@@ -12,7 +12,7 @@ import msgspec
 
 from fencepost.runner.calendar import zones
 from fencepost.runner.calendar.expression import Expression, parse
-from fencepost.runner.calendar.instants import LAST_S
+from fencepost.runner.calendar.fire_times import LAST_S
 from fencepost.runner.calendar.pinned_zone import Period, Pin, decode_pin, offset_at, periods_of
 from fencepost.runner.calendar.wall import DAY_S, count_wall_times
 from fencepost.runner.schedule_spec import AnyOf, Cron, ScheduleSpec

@@ -137,7 +137,7 @@ _TEXTS: Final[dict[str, str]] = {
     "voter_away, over": "Voter {name} is back.",
     "test": "This is a test of {name}. Nothing has happened.",
 }
-_ABOUT: Final = {"endpoint_off": "endpoint", "no_worker": "pool", "voter_away": "voter"}
+_SUBJECT_TYPES: Final = {"endpoint_off": "endpoint", "no_worker": "pool", "voter_away": "voter"}
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
@@ -154,7 +154,7 @@ def parse_event(op: str, why: str | None, evidence: str | None) -> Fact | None:
             code, _, reason = key.partition(":")
             if evidence and code in {"attested", "lost"}:
                 fields |= parse(EVENT_EVIDENCE[code], evidence) or {}
-            return _fact({"code": code, "reason": reason or None, **fields})
+            return _to_fact({"code": code, "reason": reason or None, **fields})
     return None
 
 
@@ -176,7 +176,7 @@ def parse_report(line: str) -> Fact:
         fields = {"code": "attested", **attested}
     else:
         fields = _report_fields(text)
-    return _fact({"at": at, **fields}) or Fact("text", at=at, message=text)
+    return _to_fact({"at": at, **fields}) or Fact("text", at=at, message=text)
 
 
 def _report_fields(text: str) -> dict[str, object]:
@@ -191,7 +191,7 @@ def _report_fields(text: str) -> dict[str, object]:
     return {}
 
 
-def _fact(fields: Mapping[str, object]) -> Fact | None:
+def _to_fact(fields: Mapping[str, object]) -> Fact | None:
     """Convert parsed fields to a `Fact`, or return None if they are invalid."""
     try:
         return msgspec.convert(fields, Fact, strict=False)
@@ -199,10 +199,10 @@ def _fact(fields: Mapping[str, object]) -> Fact | None:
         return None
 
 
-def heard(by_owner: str | None, alive: Sequence[Attempt], *, of_incarnation: bool) -> str:
-    """Return the `heard` field of a `still_alive` refusal.
+def still_alive_text(owner_evidence: str | None, alive: Sequence[Attempt], *, of_incarnation: bool) -> str:
+    """Return the `still_alive_text` field of a `still_alive` refusal.
 
-    For one attempt, that is `by_owner` or else its last sign of life. For an incarnation, all of these are joined.
+    For one attempt, that is `owner_evidence` or else its last sign of life. For an incarnation, all of these are joined.
     """
 
     def last_line(attempt: Attempt) -> str:
@@ -210,9 +210,9 @@ def heard(by_owner: str | None, alive: Sequence[Attempt], *, of_incarnation: boo
         return next((line for line in reversed(attempt.evidence.split("\n")) if " lose cannot_tell" in line), "")
 
     if not of_incarnation:
-        return by_owner or last_line(alive[-1])
+        return owner_evidence or last_line(alive[-1])
     lines = [f"{each.run_id} {each.n}: {last_line(each)}" for each in alive]
-    return "; ".join(lines if by_owner is None else [by_owner, *lines])
+    return "; ".join(lines if owner_evidence is None else [owner_evidence, *lines])
 
 
 def quota_usage(namespace: str, unit: str, used: int, limit: int, added: int) -> str:
@@ -225,9 +225,9 @@ def quota_usage(namespace: str, unit: str, used: int, limit: int, added: int) ->
 def notification_body(style: str, rule: str, news: Sequence[News], count: int) -> str:
     """Return the JSON body of a webhook notification."""
     if style == "events":
-        events = [_news_event(each) for each in news]
+        events = [_notification_json(each) for each in news]
         return _encoder.encode({"notice": rule, "count": count, "events": events}).decode()
-    lines = [_news_text(each) for each in news]
+    lines = [_notification_sentence(each) for each in news]
     if count > len(news):
         lines.append(f"… and {count - len(news)} more: `fencepost runs` lists them.")
     return _encoder.encode({"text": "\n".join(lines)}).decode()
@@ -235,7 +235,7 @@ def notification_body(style: str, rule: str, news: Sequence[News], count: int) -
 
 def notification_env(news: Sequence[News], count: int) -> dict[str, str]:
     """Return the environment variables of a command notification."""
-    lines = [_news_text(each) for each in news]
+    lines = [_notification_sentence(each) for each in news]
     parts = [
         f"{line}\n\n{each.output.strip()}" if each.output else line for line, each in zip(lines, news, strict=True)
     ]
@@ -245,42 +245,44 @@ def notification_env(news: Sequence[News], count: int) -> dict[str, str]:
     return {name: "".join(each for each in text if each >= " " or each in "\n\t") for name, text in fields.items()}
 
 
-def _news_text(news: News) -> str:
+def _notification_sentence(event: News) -> str:
     """Return the version 1 sentence for a notification event."""
-    planned = "" if news.planned_ms is None else instant_text(news.planned_ms)
-    more = "" if news.until_ms is None else f" to {instant_text(news.until_ms)}, {news.count} times"
-    words = _TEXTS.get(f"{news.kind}, {'over' if news.is_over else news.reason}", _TEXTS[news.kind])
-    return words.format(name=news.subject, why=_news_cause(news), planned=planned, more=more, run_id=news.run_id)
+    planned = "" if event.planned_ms is None else instant_text(event.planned_ms)
+    more = "" if event.until_ms is None else f" to {instant_text(event.until_ms)}, {event.count} times"
+    template = _TEXTS.get(f"{event.kind}, {'over' if event.is_over else event.reason}", _TEXTS[event.kind])
+    return template.format(
+        name=event.subject, why=_notification_cause(event), planned=planned, more=more, run_id=event.run_id
+    )
 
 
-def _news_cause(news: News) -> str:
+def _notification_cause(event: News) -> str:
     """Return a suffix such as ` (exit code 1)`, or an empty string if the event has no cause."""
-    if news.reason == "timeout":
+    if event.reason == "timeout":
         return " (timeout)"
     statuses = [
-        *([f"exit code {news.exit_code}"] if news.exit_code is not None else []),
-        *([f"HTTP status {news.http_status}"] if news.http_status is not None else []),
+        *([f"exit code {event.exit_code}"] if event.exit_code is not None else []),
+        *([f"HTTP status {event.http_status}"] if event.http_status is not None else []),
     ]
-    words = statuses or ([news.reason.replace("_", " ")] if news.reason else [])
-    return f" ({', '.join(words)})" if words else ""
+    causes = statuses or ([event.reason.replace("_", " ")] if event.reason else [])
+    return f" ({', '.join(causes)})" if causes else ""
 
 
-def _news_event(news: News) -> dict[str, object]:
+def _notification_json(event: News) -> dict[str, object]:
     """Return an event as a version 1 JSON object, without its unset fields."""
-    about = _ABOUT.get(news.kind, "schedule")
+    subject_type = _SUBJECT_TYPES.get(event.kind, "schedule")
     fields: dict[str, object] = {
-        "type": _TYPES[news.kind],
-        "at": instant_text(news.at_ms),
-        "namespace": news.namespace or None,
-        about: news.of,
-        "run_id": news.run_id,
-        "scheduled_for": None if news.planned_ms is None else instant_text(news.planned_ms),
-        "scheduled_until": None if news.until_ms is None else instant_text(news.until_ms),
-        "count": None if news.count == 1 else news.count,
-        "reason": news.reason,
-        "exit_code": news.exit_code,
-        "http_status": news.http_status,
-        "is_over": news.is_over or None,
-        "text": _news_text(news),
+        "type": _TYPES[event.kind],
+        "at": instant_text(event.at_ms),
+        "namespace": event.namespace or None,
+        subject_type: event.of,
+        "run_id": event.run_id,
+        "scheduled_for": None if event.planned_ms is None else instant_text(event.planned_ms),
+        "scheduled_until": None if event.until_ms is None else instant_text(event.until_ms),
+        "count": None if event.count == 1 else event.count,
+        "reason": event.reason,
+        "exit_code": event.exit_code,
+        "http_status": event.http_status,
+        "is_over": event.is_over or None,
+        "text": _notification_sentence(event),
     }
     return {key: value for key, value in fields.items() if value is not None}

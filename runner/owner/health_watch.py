@@ -6,7 +6,7 @@ from typing import Final, cast
 
 from fencepost.models.common import ClusterNewsKind
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble
-from fencepost.runner.ids import is_named
+from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.registry import Contact
 
 MIN_DURATION_S: Final = 300.0
@@ -29,23 +29,23 @@ class HealthWatch:
     _since_s: dict[HealthProblem, float] = field(default_factory=dict)
 
     def take(
-        self, found: Iterable[HealthProblem], on_record: Collection[HealthProblem], served_s: float
+        self, problems: Iterable[HealthProblem], recorded: Collection[HealthProblem], served_s: float
     ) -> Iterator[ClusterTrouble]:
         """Schedule the next check; yield ops that record problems lasting `MIN_DURATION_S` and clear resolved ones.
 
-        Iterating also starts timers for newly `found` problems and drops those of resolved ones.
+        Iterating also starts timers for newly `problems` problems and drops those of resolved ones.
         """
         self.look_at_s = served_s + CHECK_EVERY_S
-        self._since_s = {each: self._since_s.get(each, served_s) for each in found}
+        self._since_s = {each: self._since_s.get(each, served_s) for each in problems}
         for each, since_s in sorted(self._since_s.items()):
-            if served_s - since_s >= MIN_DURATION_S and each not in on_record:
-                yield _op(each, is_over=False)
-        for each in sorted(set(on_record) - self._since_s.keys()):
-            yield _op(each, is_over=True)
+            if served_s - since_s >= MIN_DURATION_S and each not in recorded:
+                yield _problem_op(each, is_over=False)
+        for each in sorted(set(recorded) - self._since_s.keys()):
+            yield _problem_op(each, is_over=True)
 
 
 def find_problems(
-    away: Iterable[str],
+    unreachable: Iterable[str],
     waiting: Iterable[str],
     contacts: Collection[Contact],
     drained: Mapping[str, int],
@@ -56,21 +56,21 @@ def find_problems(
     """Yield the current problems: unreachable voters, and pools with waiting runs but no available worker.
 
     Args:
-        away: disconnected voters.
+        unreachable: disconnected voters.
         waiting: pools with waiting runs.
         contacts: each worker's latest poll.
         drained: workers that get no new work.
         contact_s: the worker contact timeout.
     """
-    heard = (each for each in contacts if served_s - each.served_s <= contact_s)
-    working = [each for each in heard if not is_named(each.worker, drained) and not each.takes_nothing]
-    yield from (("voter_away", name) for name in away)
+    connected = (each for each in contacts if served_s - each.served_s <= contact_s)
+    working = [each for each in connected if not is_worker_listed(each.worker, drained) and not each.takes_nothing]
+    yield from (("voter_away", name) for name in unreachable)
     for pool in waiting:
         if not any(each.pools is None or pool in each.pools for each in working):
             yield "no_worker", pool
 
 
-def _op(trouble: HealthProblem, *, is_over: bool) -> ClusterTrouble:
+def _problem_op(problem: HealthProblem, *, is_over: bool) -> ClusterTrouble:
     """Build the op that records the start or the end of a cluster health problem."""
-    kind, of = trouble
-    return ClusterTrouble(cast("ClusterNewsKind", kind), of, is_over)
+    kind, subject = problem
+    return ClusterTrouble(cast("ClusterNewsKind", kind), subject, is_over)

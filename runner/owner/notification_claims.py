@@ -10,14 +10,14 @@ from fencepost.runner.notification_text import render
 from fencepost.runner.owner.proposer import BatchItem
 
 
-def with_notifications(slots: list[BatchItem], drafts: Mapping[str, Draft]) -> list[BatchItem]:
+def with_notifications(items: list[BatchItem], drafts: Mapping[str, Draft]) -> list[BatchItem]:
     """Render the claimed drafts and move their claims to the front, before any operation can add an event to them."""
     if not drafts:
-        return slots
+        return items
     first, rest = [], []
-    for slot in slots:
-        if isinstance(slot.op, ClaimOp) and slot.op.run_id in drafts:
-            first.append(BatchItem(replace(slot.op, notification=render(drafts[slot.op.run_id]))))
+    for item in items:
+        if isinstance(item.op, ClaimOp) and item.op.run_id in drafts:
+            first.append(BatchItem(replace(item.op, notification=render(drafts[item.op.run_id]))))
         else:
-            rest.append(slot)
+            rest.append(item)
     return first + rest

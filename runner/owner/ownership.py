@@ -25,7 +25,7 @@ RETRY_S: Final = 0.05
 DRAIN_POLL_S: Final = 0.1
 TRANSFER_S: Final = 2.0  # leadership transfer timeout; a transfer normally takes milliseconds
 # The watchdog counts its own wake-ups, so it ignores a stall of the whole process, which Raft detects.
-GUARD_CHECKS: Final = 4
+WATCHDOG_CHECKS: Final = 4
 
 _log = structlog.get_logger("runner.ownership")
 
@@ -97,8 +97,8 @@ class Ownership:
 
         Raises `NotApplied` when the node closes.
         """
-        async for news in self._node.leadership():
-            term = news.term if news.role == "leader" else None
+        async for leadership in self._node.leadership():
+            term = leadership.term if leadership.role == "leader" else None
             if term == self._term:
                 continue
             self._term = term
@@ -120,7 +120,7 @@ class Ownership:
                 continue
             self._idle.clear()
             try:
-                await self._drive(owned)
+                await self._run_epoch(owned)
             finally:
                 self._idle.set()
 
@@ -131,8 +131,8 @@ class Ownership:
                 while self._term == term and self._eligible:
                     try:
                         return await self._try_acquire()
-                    except (NotApplied, OutcomeUnknown, Overtaken) as fault:
-                        _log.info("not acquired", term=term, fault=str(fault))
+                    except (NotApplied, OutcomeUnknown, Overtaken) as error:
+                        _log.info("not acquired", term=term, fault=str(error))
                     await asyncio.sleep(RETRY_S)
         except TimeoutError:
             self._resign(f"the checkpoint was not acquired within {self._timing.acquire_s:g} s")
@@ -162,24 +162,24 @@ class Ownership:
         if result.verdict != "applied":
             raise Overtaken(f"{result.verdict}: epoch {result.epoch}, revision {result.revision}")
         # A turn comes at least once per pulse; twice that is the longest gap that still counts as served.
-        served = ServedTime(most_s=2 * self._timing.pulse_s)
+        served = ServedTime(max_gap_s=2 * self._timing.pulse_s)
         retention, backlogs = RetentionScan(self._timing.sweep_s), Backlogs(inherited_ms=head.now_ms)
         return OwnedEpoch(result.epoch, result.revision, result.now_ms, served, retention, backlogs, head)
 
-    async def _drive(self, owned: OwnedEpoch) -> None:
+    async def _run_epoch(self, owned: OwnedEpoch) -> None:
         """Run the loop for one epoch, then transfer leadership if the loop asked for it.
 
         Errors that end the epoch are logged and followed by a delay of `RETRY_S`, not raised.
         """
         _log.info("owner", epoch=owned.epoch, revision=owned.revision)
-        fault: NotApplied | OutcomeUnknown | Overtaken | None = None
+        error: NotApplied | OutcomeUnknown | Overtaken | None = None
         try:
             await self._loop.drive(owned)
         except (NotApplied, OutcomeUnknown, Overtaken) as ended:
-            fault = ended
-        why = str(fault) if fault else "lost contact with most workers" if owned.moves else "leadership moved"
+            error = ended
+        why = str(error) if error else "lost contact with most workers" if owned.moves else "leadership moved"
         _log.info("no longer owner", epoch=owned.epoch, why=why)
-        if fault is not None:
+        if error is not None:
             await asyncio.sleep(RETRY_S)
         elif owned.moves and self._eligible:
             leader = await self._node.transfer(TRANSFER_S)
@@ -193,8 +193,8 @@ class Ownership:
     async def _watchdog(self) -> NoReturn:
         """Watch the loop forever, and resign leadership if a turn hangs or none starts after a pulse."""
         seen, checks = 0, 0
-        every_s = self._timing.stalled_s / GUARD_CHECKS
-        idle_checks = GUARD_CHECKS + math.ceil(self._timing.pulse_s / every_s)
+        every_s = self._timing.stalled_s / WATCHDOG_CHECKS
+        idle_checks = WATCHDOG_CHECKS + math.ceil(self._timing.pulse_s / every_s)
         while True:
             if self._loop.owned is None:
                 await self._elected.wait()
@@ -202,6 +202,6 @@ class Ownership:
             stuck = self._loop.owned is not None and self._loop.steps == seen
             checks = checks + 1 if stuck else 0
             seen = self._loop.steps
-            if checks >= (GUARD_CHECKS if self._loop.turning else idle_checks):
+            if checks >= (WATCHDOG_CHECKS if self._loop.turning else idle_checks):
                 checks = 0
                 self._resign(f"the owner's loop has stalled for {self._timing.stalled_s:g} s")

@@ -10,10 +10,10 @@ from fencepost.runner.checkpoint.tables.claimable import Claimable
 
 QUARANTINE_S: Final = 60.0
 
-Subject = tuple[str, ...]
+QuarantineKey = tuple[str, ...]
 
 
-def subject_of(op: Op) -> Subject:
+def subject_of(op: Op) -> QuarantineKey:
     """Return an operation's quarantine key: its type and row, which are stable across turns."""
     kind = type(op).__name__
     match op:
@@ -29,22 +29,22 @@ def subject_of(op: Op) -> Subject:
             return (kind,)
 
 
-def plan_of(schedule_id: str) -> Subject:
+def plan_of(schedule_id: str) -> QuarantineKey:
     """Return the quarantine key for planning a schedule."""
     return (Materialise.__name__, schedule_id)
 
 
-def prune_of(schedule_id: str) -> Subject:
+def prune_of(schedule_id: str) -> QuarantineKey:
     """Return the quarantine key for pruning a schedule, so that one failure does not block others."""
     return (Prune.__name__, schedule_id)
 
 
-def claim_of(candidate: Claimable) -> Subject:
+def claim_of(candidate: Claimable) -> QuarantineKey:
     """Return the quarantine key for a claim, so that an unclaimable run does not occupy a worker's slot."""
     return (ClaimOp.__name__, candidate.run_id, str(candidate.attempt))
 
 
-def claim_after(run_id: str, attempt: int) -> Subject:
+def next_claim_key(run_id: str, attempt: int) -> QuarantineKey:
     """Return the quarantine key for the claim after `attempt`."""
     return (ClaimOp.__name__, run_id, str(attempt + 1))
 
@@ -53,20 +53,20 @@ def claim_after(run_id: str, attempt: int) -> Subject:
 class Quarantine:
     """Operation keys that are suppressed until a deadline in served time."""
 
-    _until_s: dict[Subject, float] = field(default_factory=dict)
+    _until_s: dict[QuarantineKey, float] = field(default_factory=dict)
 
-    def put(self, subject: Subject, served_s: float, for_s: float = QUARANTINE_S) -> bool:
+    def put(self, key: QuarantineKey, served_s: float, for_s: float = QUARANTINE_S) -> bool:
         """Quarantine a key for `for_s` seconds and drop expired keys; return False, unchanged, if it already is."""
-        if self.holds(subject, served_s):
+        if self.holds(key, served_s):
             return False
         self._until_s = {one: until_s for one, until_s in self._until_s.items() if until_s > served_s}
-        self._until_s[subject] = served_s + for_s
+        self._until_s[key] = served_s + for_s
         return True
 
     def count(self, kind: type[Op], served_s: float) -> int:
         """Count the operations of a type that are still quarantined."""
         return sum(key[0] == kind.__name__ and until_s > served_s for key, until_s in self._until_s.items())
 
-    def holds(self, subject: Subject, served_s: float) -> bool:
+    def holds(self, key: QuarantineKey, served_s: float) -> bool:
         """Whether a key is still quarantined."""
-        return self._until_s.get(subject, 0.0) > served_s
+        return self._until_s.get(key, 0.0) > served_s

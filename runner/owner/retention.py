@@ -45,78 +45,78 @@ class RetentionScan:
     """The sweep cursor and pruning queue of one epoch. Times are served time.
 
     Attributes:
-        pause_s: delay between sweeps.
-        made: new runs of each recently pruned schedule.
-        turns: schedules waiting to be pruned, oldest first.
+        sweep_interval_s: delay between sweeps.
+        new_runs: new runs of each recently pruned schedule.
+        queue: schedules waiting to be pruned, oldest first.
     """
 
-    pause_s: float
+    sweep_interval_s: float
     at_s: float = field(init=False)
     after: str = ""
     prune_at_s: float = 0.0
-    made: dict[str, int] = field(default_factory=dict)
-    turns: dict[str, None] = field(default_factory=dict)
+    new_runs: dict[str, int] = field(default_factory=dict)
+    queue: dict[str, None] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Delay the first sweep, because a new owner has more urgent work."""
-        self.at_s = self.pause_s / 2
+        self.at_s = self.sweep_interval_s / 2
 
     def wanted(self, served_s: float) -> str | None:
         """Return the scan cursor, or None if no scan is due."""
         return self.after if served_s >= self.at_s else None
 
-    def take(self, look: ScanResult, served_s: float) -> None:
+    def take(self, scan: ScanResult, served_s: float) -> None:
         """Queue a scan's schedules for pruning, advance or reset the cursor, and schedule the next scan."""
-        self.turns.update(dict.fromkeys(look.found))
-        self.at_s = served_s + (self.pause_s if look.reached is None else NEXT_SCAN_S)
-        self.after = look.reached or ""
+        self.queue.update(dict.fromkeys(scan.found))
+        self.at_s = served_s + (self.sweep_interval_s if scan.reached is None else NEXT_SCAN_S)
+        self.after = scan.reached or ""
 
-    def committed(self, op: Op, answer: OpResult, served_s: float) -> None:
+    def committed(self, op: Op, result: OpResult, served_s: float) -> None:
         """After a plan, count its new runs toward pruning; after a prune, update the queue and delay the next one."""
         match op:
             case Materialise():
-                self._count_new_runs(op.schedule_id, len(answer.detail.get("runs", ())))
+                self._count_new_runs(op.schedule_id, len(result.detail.get("runs", ())))
             case Prune():
                 self.prune_at_s = served_s + NEXT_PRUNE_S
-                self._pruned(op.schedule_id, answer)
+                self._on_pruned(op.schedule_id, result)
             case _:
                 pass
 
     def wait_s(self, served_s: float) -> float | None:
         """Return the seconds until the next pruning; None if the queue is empty."""
-        return max(self.prune_at_s - served_s, 0.0) if self.turns else None
+        return max(self.prune_at_s - served_s, 0.0) if self.queue else None
 
-    def prunes(self, served_s: float, before_ms: int, is_aside: Callable[[str], bool]) -> tuple[Prune, ...]:
+    def prunes(self, served_s: float, before_ms: int, is_quarantined: Callable[[str], bool]) -> tuple[Prune, ...]:
         """Return the `Prune` operations that are due.
 
         Args:
             before_ms: runs that finished later are kept.
-            is_aside: whether pruning a schedule is quarantined.
+            is_quarantined: whether pruning a schedule is quarantined.
         """
         if served_s < self.prune_at_s:
             return ()
-        named = tuple(islice((each for each in self.turns if not is_aside(each)), MAX_PRUNES))
-        return tuple(Prune(each, before_ms, MAX_ROWS // len(named)) for each in named)
+        schedule_ids = tuple(islice((each for each in self.queue if not is_quarantined(each)), MAX_PRUNES))
+        return tuple(Prune(each, before_ms, MAX_ROWS // len(schedule_ids)) for each in schedule_ids)
 
     def _count_new_runs(self, schedule_id: str, runs: int) -> None:
         """Count a recently pruned schedule's new runs, and requeue it after `PRUNE_EVERY_RUNS`."""
-        if schedule_id in self.made:
-            self.made[schedule_id] += runs
-            if self.made[schedule_id] >= PRUNE_EVERY_RUNS:
-                self.turns[schedule_id] = None
+        if schedule_id in self.new_runs:
+            self.new_runs[schedule_id] += runs
+            if self.new_runs[schedule_id] >= PRUNE_EVERY_RUNS:
+                self.queue[schedule_id] = None
 
-    def _pruned(self, schedule_id: str, answer: OpResult) -> None:
+    def _on_pruned(self, schedule_id: str, result: OpResult) -> None:
         """Dequeue a pruned schedule, or move it to the back if rows remain.
 
         Its count of new runs restarts if anything was deleted, and is dropped otherwise.
         """
-        del self.turns[schedule_id]
-        if answer.detail.get("runs") or answer.detail.get("skips"):
-            self.made[schedule_id] = 0
+        del self.queue[schedule_id]
+        if result.detail.get("runs") or result.detail.get("skips"):
+            self.new_runs[schedule_id] = 0
         else:
-            self.made.pop(schedule_id, None)
-        if answer.detail.get("more"):
-            self.turns[schedule_id] = None
+            self.new_runs.pop(schedule_id, None)
+        if result.detail.get("more"):
+            self.queue[schedule_id] = None
 
 
 def scan_expired(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int, version: int = VERSION) -> ScanResult:
@@ -125,10 +125,10 @@ def scan_expired(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int
     Returns the IDs of those with something to prune, and the next cursor, which is None at the end.
     """
     rows = list(queries.schedules_after(db, after, MAX_SCANNED))
-    pasts = ((row, expired_history(db, row, before_ms, now_ms, 1, version=version)) for row in rows)
+    histories = ((row, expired_history(db, row, before_ms, now_ms, 1, version=version)) for row in rows)
     found = tuple(
         row.schedule_id
-        for row, past in pasts
-        if past.planned or past.manual or past.skips or is_tombstone_expired(db, row, now_ms)
+        for row, expired in histories
+        if expired.planned or expired.manual or expired.skips or is_tombstone_expired(db, row, now_ms)
     )
     return ScanResult(found, rows[-1].schedule_id if len(rows) == MAX_SCANNED else None)

@@ -8,7 +8,7 @@ def has_disk_space(status: Status) -> bool:
     return sum(not each.low for each in status.voters) > len(status.voters) // 2
 
 
-def healthy_peers(status: Status) -> int:
+def count_healthy_peers(status: Status) -> int:
     """Count the other voters that are connected, have voting rights and whose disks are not full."""
     return sum(
         each.connected and each.suffrage == "voter" and not each.full
@@ -19,10 +19,10 @@ def healthy_peers(status: Status) -> int:
 
 def can_transfer(status: Status) -> bool:
     """Whether another voter could become the owner while this one keeps voting."""
-    able = healthy_peers(status)
-    return able > 0 and 1 + able > len(status.voters) // 2
+    peers = count_healthy_peers(status)
+    return peers > 0 and 1 + peers > len(status.voters) // 2
 
 
 def has_successor(status: Status) -> bool:
     """Whether another voter could become the owner without this one."""
-    return healthy_peers(status) > len(status.voters) // 2
+    return count_healthy_peers(status) > len(status.voters) // 2

@@ -22,23 +22,23 @@ class Ticker:
 
     def __init__(self, *, clock: Clock, pulse_s: float) -> None:
         self._clock = clock
-        self._ticker_s = pulse_s
+        self._pulse_s = pulse_s
         self._until_mono_s: float | None = None
-        self._set = asyncio.Event()
+        self._rescheduled = asyncio.Event()
 
     def wake_in(self, in_s: float | None) -> None:
         """Replace the wake-up time. None waits for the next pulse."""
         self._until_mono_s = None if in_s is None else self._clock.mono_s() + in_s + _ROUND_UP_S
-        self._set.set()
+        self._rescheduled.set()
 
-    async def run(self, look: Callable[[], None]) -> NoReturn:
-        """Call `look` at each wake-up time, or after an idle pulse, until cancelled. `wake_in` restarts the wait."""
+    async def run(self, on_tick: Callable[[], None]) -> NoReturn:
+        """Call `on_tick` at each wake-up time, or after an idle pulse, until cancelled. `wake_in` restarts the wait."""
         while True:
-            self._set.clear()
-            wait = wait_s(self._until_mono_s, self._clock.mono_s(), self._ticker_s)
+            self._rescheduled.clear()
+            wait = wait_s(self._until_mono_s, self._clock.mono_s(), self._pulse_s)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait):
-                    await self._set.wait()
+                    await self._rescheduled.wait()
                     continue
             self._until_mono_s = None
-            look()
+            on_tick()

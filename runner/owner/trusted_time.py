@@ -17,9 +17,9 @@ from fencepost.cluster.ports import PeerClock
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.runner.settings import Timing
 
-LEAP_MS: Final = 3_600_000
+MAX_TRUSTED_STEP_MS: Final = 3_600_000
 """A larger forward step needs an operator's acceptance."""
-OUTAGE_MS: Final = 7 * 24 * 3_600_000
+MAX_TRUSTED_OUTAGE_MS: Final = 7 * 24 * 3_600_000
 """A longer apparent outage needs an operator's acceptance."""
 
 
@@ -52,19 +52,19 @@ class TimeEstimate:
     credible_ms: int
 
 
-def state_of(reckoning: TimeEstimate | None, timing: Timing) -> ClockState:
+def state_of(estimate: TimeEstimate | None, timing: Timing) -> ClockState:
     """Classify the clocks for operators; OK before the first sample."""
-    if reckoning is None:
+    if estimate is None:
         return ClockState.OK
-    if reckoning.stepped:
+    if estimate.stepped:
         return ClockState.STEPPED
-    behind_ms = reckoning.now_ms - reckoning.median_ms
+    behind_ms = estimate.now_ms - estimate.median_ms
     return ClockState.BEHIND if behind_ms > _ms(timing.clock_step_s) else ClockState.OK
 
 
-def accepted(reckoning: TimeEstimate) -> TimeEstimate:
+def accepted(estimate: TimeEstimate) -> TimeEstimate:
     """Return the estimate with `stepped` cleared, for an accepted step. `now_ms` changes only at the next sample."""
-    return replace(reckoning, stepped=False)
+    return replace(estimate, stepped=False)
 
 
 def fresh_clocks(own_wall_ms: int, peers: Iterable[PeerClock], *, mono_s: float, seen_s: float) -> tuple[int, ...]:
@@ -73,10 +73,10 @@ def fresh_clocks(own_wall_ms: int, peers: Iterable[PeerClock], *, mono_s: float,
     Peer clocks are advanced by the time since their frame arrived. Network delay is ignored, so they can only read
     early.
     """
-    heard = (
+    peer_clocks = (
         peer.wall_ms + _ms(mono_s - peer.seen_mono_s) for peer in peers if 0 <= mono_s - peer.seen_mono_s <= seen_s
     )
-    return tuple(sorted((own_wall_ms, *heard)))
+    return tuple(sorted((own_wall_ms, *peer_clocks)))
 
 
 def estimate_time(
@@ -112,13 +112,13 @@ def estimate_time(
         step = abs(median_ms - before.median_ms - passed_ms) > limit_ms
     since_s = _agreed_since(before, clocks, step=step, voters=voters, mono_s=mono_s, limit_ms=limit_ms)
     steady = since_s is not None and mono_s - since_s >= timing.clock_steady_s
-    doubted = step or (before is not None and before.stepped)
-    if doubted and steady and median_ms <= credible_ms:
-        doubted = False
-    now_ms = max(now_ms if doubted else median_ms, committed_ms)
-    if not doubted and median_ms >= now_ms:  # otherwise `now` is frozen, but the limit keeps advancing
-        credible_ms = now_ms + LEAP_MS
-    return TimeEstimate(now_ms, median_ms, mono_s, doubted, since_s, credible_ms)
+    untrusted = step or (before is not None and before.stepped)
+    if untrusted and steady and median_ms <= credible_ms:
+        untrusted = False
+    now_ms = max(now_ms if untrusted else median_ms, committed_ms)
+    if not untrusted and median_ms >= now_ms:  # otherwise `now` is frozen, but the limit keeps advancing
+        credible_ms = now_ms + MAX_TRUSTED_STEP_MS
+    return TimeEstimate(now_ms, median_ms, mono_s, untrusted, since_s, credible_ms)
 
 
 def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
@@ -129,8 +129,8 @@ def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
     """
     if committed_ms == 0:
         return LATEST_INSTANT_MS
-    credible_ms = max(committed_ms, unset_ms) + LEAP_MS
-    return credible_ms if voters == 1 else min(credible_ms, committed_ms + OUTAGE_MS)
+    credible_ms = max(committed_ms, unset_ms) + MAX_TRUSTED_STEP_MS
+    return credible_ms if voters == 1 else min(credible_ms, committed_ms + MAX_TRUSTED_OUTAGE_MS)
 
 
 def _agreed_since(

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Pool
-from fencepost.runner.checkpoint.tables.claimable import Served
+from fencepost.runner.checkpoint.tables.claimable import ServedScopes
 from fencepost.runner.workers.assignment import WorkerCapacity
 from fencepost.worker.protocol.slots import Kind
 
@@ -21,7 +21,7 @@ class ClaimFilter:
         by_pool: free slots per pool.
     """
 
-    served: Served
+    served: ServedScopes
     does: frozenset[str]
     room: int
     by_pool: Mapping[str, int]
@@ -31,39 +31,41 @@ _DELIVERIES: Final[tuple[Kind, ...]] = ("webhook",)
 _RUNS: Final[tuple[Kind, ...]] = ("command", "task", "remote", "pod")
 
 
-def delivery_filter(rooms: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:
+def delivery_filter(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:
     """Return the filter for webhook deliveries."""
-    return _build_filter(_DELIVERIES, rooms, pools)
+    return _build_filter(_DELIVERIES, capacities, pools)
 
 
-def run_filters(rooms: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> dict[Kind, ClaimFilter]:
+def run_filters(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> dict[Kind, ClaimFilter]:
     """Return the filters for runs other than webhooks, keyed by each scan's first kind.
 
     One scan normally covers all kinds. If a worker has per-kind limits, each kind is scanned separately, so that one
     kind's backlog cannot hide another's runs.
     """
-    if any(each.occupied is not None and each.occupied.places.kinds for each in rooms):
-        return {kind: _build_filter((kind,), rooms, pools) for kind in _RUNS}
-    return {"command": _build_filter(_RUNS, rooms, pools)}
+    if any(each.occupied is not None and each.occupied.places.kinds for each in capacities):
+        return {kind: _build_filter((kind,), capacities, pools) for kind in _RUNS}
+    return {"command": _build_filter(_RUNS, capacities, pools)}
 
 
-def _build_filter(kinds: Collection[Kind], rooms: Iterable[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:
+def _build_filter(
+    kinds: Collection[Kind], capacities: Iterable[WorkerCapacity], pools: Mapping[str, Pool]
+) -> ClaimFilter:
     """Combine the workers' scopes, capabilities and free slots for `kinds`, leaving out full pools."""
-    roomy = {name for name, pool in pools.items() if pool.held < pool.limit}
+    open_pools = {name for name, pool in pools.items() if pool.held < pool.limit}
     served: dict[str, frozenset[str] | None] = {}
     by_pool: dict[str, int] = {}
-    does, room = set[str](), 0
-    for each in rooms:
-        contact, most = each.contact, 0
-        launches = [kind for kind in kinds if contact.launches(kind)]
-        for pool in roomy if contact.pools is None else roomy & contact.pools:
+    capabilities, free_slots = set[str](), 0
+    for each in capacities:
+        contact, max_free = each.contact, 0
+        launches = [kind for kind in kinds if contact.can_launch(kind)]
+        for pool in open_pools if contact.pools is None else open_pools & contact.pools:
             free = {kind: count for kind in launches if (count := each.free_for(kind, pool)) > 0}
             if not free:
                 continue
             before = served.get(pool, frozenset())
             served[pool] = None if before is None or contact.namespaces is None else before | contact.namespaces
             by_pool[pool] = by_pool.get(pool, 0) + max(free.values())
-            most = max(most, *free.values())
-            does.update(*(contact.needs_met(kind) for kind in free))
-        room += most
-    return ClaimFilter(served, frozenset(does), room, by_pool)
+            max_free = max(max_free, *free.values())
+            capabilities.update(*(contact.capabilities(kind) for kind in free))
+        free_slots += max_free
+    return ClaimFilter(served, frozenset(capabilities), free_slots, by_pool)

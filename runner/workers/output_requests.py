@@ -11,11 +11,11 @@ from typing import Final
 
 from fencepost.worker.protocol import OutputPiece, OutputWanted, StreamName
 
-MAX_OPEN: Final = 100
-ANSWER_S: Final = 5.0
+MAX_PENDING: Final = 100
+RESPONSE_TIMEOUT_S: Final = 5.0
 
 
-class NotRead(Exception):
+class OutputUnavailable(Exception):
     """The output could not be fetched. The message is shown to the user."""
 
 
@@ -31,14 +31,14 @@ class _PendingRequest:
 class OutputRequests:
     """The pending output requests of one epoch."""
 
-    _open: dict[str, _PendingRequest] = field(default_factory=dict)
+    _pending: dict[str, _PendingRequest] = field(default_factory=dict)
     _numbers: "count[int]" = field(default_factory=count)
 
     async def read(
         self,
         worker: str,
         epoch: int,
-        of: tuple[str, int],
+        attempt_key: tuple[str, int],
         stream: StreamName,
         offset: int,
         wake: Callable[[str], None],
@@ -49,41 +49,41 @@ class OutputRequests:
 
         Args:
             epoch: part of the request ID, so that responses to earlier owners never match.
-            of: run ID and attempt number.
+            attempt_key: run ID and attempt number.
             wake: wakes the worker's held poll.
             back: read the chunk before `offset` instead of the one after it.
 
         Raises:
-            NotRead: no response within `ANSWER_S`, or too many pending requests.
+            OutputUnavailable: no response within `RESPONSE_TIMEOUT_S`, or too many pending requests.
         """
-        if len(self._open) >= MAX_OPEN:
-            raise NotRead("too many concurrent output requests")
-        wanted = OutputWanted(f"{epoch}.{next(self._numbers)}", *of, stream, offset, back)
-        question = _PendingRequest(worker, wanted, asyncio.get_running_loop().create_future())
-        self._open[wanted.id] = question
+        if len(self._pending) >= MAX_PENDING:
+            raise OutputUnavailable("too many concurrent output requests")
+        wanted = OutputWanted(f"{epoch}.{next(self._numbers)}", *attempt_key, stream, offset, back)
+        request = _PendingRequest(worker, wanted, asyncio.get_running_loop().create_future())
+        self._pending[wanted.id] = request
         wake(worker)
         try:
-            async with asyncio.timeout(ANSWER_S):
-                return await question.answer
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                return await request.answer
         except TimeoutError:
-            raise NotRead(f"worker {worker} did not respond within {ANSWER_S:.0f} s") from None
+            raise OutputUnavailable(f"worker {worker} did not respond within {RESPONSE_TIMEOUT_S:.0f} s") from None
         finally:
-            del self._open[wanted.id]
+            del self._pending[wanted.id]
 
     def has_unsent(self, worker: str) -> bool:
         """Whether there are unsent requests for a worker."""
-        return any(each.worker == worker and not each.is_sent for each in self._open.values())
+        return any(each.worker == worker and not each.is_sent for each in self._pending.values())
 
     def take_unsent(self, worker: str) -> list[OutputWanted]:
         """Return a worker's unsent requests and mark them as sent."""
-        news = [each for each in self._open.values() if each.worker == worker and not each.is_sent]
-        for each in news:
+        unsent = [each for each in self._pending.values() if each.worker == worker and not each.is_sent]
+        for each in unsent:
             each.is_sent = True
-        return [each.wanted for each in news]
+        return [each.wanted for each in unsent]
 
-    def answered(self, worker: str, pieces: Iterable[OutputPiece]) -> None:
+    def deliver(self, worker: str, pieces: Iterable[OutputPiece]) -> None:
         """Deliver chunks to their readers, ignoring any that were requested from another worker."""
         for piece in pieces:
-            question = self._open.get(piece.id)
-            if question is not None and question.worker == worker and not question.answer.done():
-                question.answer.set_result(piece)
+            request = self._pending.get(piece.id)
+            if request is not None and request.worker == worker and not request.answer.done():
+                request.answer.set_result(piece)

@@ -18,14 +18,14 @@ from fencepost.worker.protocol.slots import Group, Kind, Occupancy, Places, Take
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 
-INSTANCE_KEPT_S: Final = 600.0
+INSTANCE_RETENTION_S: Final = 600.0
 MAX_INSTANCES: Final = 300
 """Worker instances per credential."""
 MAX_TASK_BYTES: Final = 1 << 20
 """Total size of task signatures per credential. Identical task sets count once."""
 MAX_HELD: Final = 20_000
 """Attempts listed by all workers of one credential."""
-FEW_HELD: Final = 100
+HELD_CHECK_THRESHOLD: Final = 100
 """Up to this many attempts per worker, the `MAX_HELD` check is skipped."""
 AttemptKey = tuple[str, int]  # (run_id, n)
 PollItem = tuple[str, str, int]  # ("claim" or "stop", run_id, n)
@@ -74,7 +74,7 @@ class Contact:
         served_s: served time of the poll.
         mono_s: monotonic time of the poll.
         since_s: served time of this incarnation's first poll.
-        barred: a token of its credential was revoked since the poll, so the next process to poll gets the name.
+        revoked: a token of its credential was revoked since the poll, so the next process to poll gets the name.
         places: its slot limits; None if it reports only the free count in `slots`.
         taken: its occupied slots.
         leaves: it is shutting down gracefully.
@@ -95,7 +95,7 @@ class Contact:
     served_s: float
     mono_s: float
     since_s: float = 0.0
-    barred: bool = False
+    revoked: bool = False
     serves: frozenset[str] | None = None
     tasks: Mapping[str, TaskForm] = field(default_factory=dict)
     known: bool = True
@@ -115,11 +115,11 @@ class Contact:
         """Return the slot group that an attempt of this kind and pool uses."""
         return (None, None) if self.places is None else self.places.group_of(kind, pool)
 
-    def launches(self, kind: Kind) -> bool:
+    def can_launch(self, kind: Kind) -> bool:
         """Whether the worker can launch this kind. For tasks, it must have at least one."""
         return bool(self.tasks) if kind == "task" else self.does(kind)
 
-    def needs_met(self, kind: Kind) -> Iterable[str]:
+    def capabilities(self, kind: Kind) -> Iterable[str]:
         """Return the `Run.needs` values of this kind that the worker satisfies; "" stands for commands."""
         if kind == "task":
             return self.tasks
@@ -142,7 +142,7 @@ class Contact:
         return (self.pools is None or pool in self.pools) and (self.namespaces is None or namespace in self.namespaces)
 
     @property
-    def has_left(self) -> bool:
+    def has_shut_down(self) -> bool:
         """Whether the worker is shutting down and has no unfinished attempts."""
         return self.leaves and self.complete and all(row.phase == "ended" for row in self.held.values())
 
@@ -165,17 +165,17 @@ class PermitRequestSeen:
 class ServedTime:
     """Time since takeover during which the owner's loop was running and could commit.
 
-    A gap between turns counts for at most `most_s`, because a stalled owner cannot receive polls.
+    A gap between turns counts for at most `max_gap_s`, because a stalled owner cannot receive polls.
     """
 
-    most_s: float
+    max_gap_s: float
     served_s: float = 0.0
     _last_mono_s: float | None = None
 
     def turned(self, mono_s: float, *, could_commit: bool) -> None:
-        """Add the time since the previous turn, at most `most_s`, to `served_s` if this turn could commit."""
+        """Add the time since the previous turn, at most `max_gap_s`, to `served_s` if this turn could commit."""
         if could_commit and self._last_mono_s is not None:
-            self.served_s += min(max(mono_s - self._last_mono_s, 0.0), self.most_s)
+            self.served_s += min(max(mono_s - self._last_mono_s, 0.0), self.max_gap_s)
         self._last_mono_s = mono_s
 
 
@@ -183,11 +183,11 @@ class WorkerRegistry:
     """The workers that have polled in this epoch, by name.
 
     Attributes:
-        refused: the latest lineage error of each rejected credential.
+        lineage_errors: the latest lineage error of each rejected credential.
     """
 
     def __init__(self) -> None:
-        self.refused: dict[str, str] = {}
+        self.lineage_errors: dict[str, str] = {}
         self._contacts: dict[str, Contact] = {}
         self.polls = HeldPolls()
         self._last_sent: dict[str, frozenset[PollItem]] = {}
@@ -220,17 +220,17 @@ class WorkerRegistry:
             IncarnationRefused: another process holds the name, and this is not a later start of its ledger.
             NotApplied: the credential exceeds a quota; the poll is discarded.
         """
-        known = self._contacts.get(worker)
-        if known is None:
+        previous = self._contacts.get(worker)
+        if previous is None:
             self._enforce_instance_limit(credential_of(worker), served_s - contact_s)
-        same = known if known is not None and _is_from(known, poll) else None
+        same = previous if previous is not None and _is_same_process(previous, poll) else None
         if same is not None and poll.number <= same.number:
             return None
-        in_contact = known is not None and not known.barred and served_s - known.served_s < contact_s
-        if known is not None and same is None and in_contact:
-            _refuse_unless_later(known, poll)
+        in_contact = previous is not None and not previous.revoked and served_s - previous.served_s < contact_s
+        if previous is not None and same is None and in_contact:
+            _refuse_unless_later(previous, poll)
         held, is_known = _merge_held(same, poll)
-        if len(held) > FEW_HELD and (same is None or len(held) > len(same.held)):
+        if len(held) > HELD_CHECK_THRESHOLD and (same is None or len(held) > len(same.held)):
             self._enforce_held_limit(worker, len(held))
         tasks = self._intern_tasks(worker, poll.tasks)
         if same is None:
@@ -288,21 +288,21 @@ class WorkerRegistry:
 
     def _intern_tasks(self, worker: str, forms: Sequence[TaskForm]) -> Mapping[str, TaskForm]:
         """Return a worker's tasks by name, sharing identical task sets. Raises `NotApplied` over `MAX_TASK_BYTES`."""
-        tasks, known = {each.name: each for each in forms}, self._contacts.get(worker)
+        tasks, previous = {each.name: each for each in forms}, self._contacts.get(worker)
         if not tasks:
             return tasks
-        if known is not None and known.tasks == tasks:
-            return known.tasks
+        if previous is not None and previous.tasks == tasks:
+            return previous.tasks
         credential = credential_of(worker)
-        programs = {
+        task_sets = {
             id(each.tasks): each.tasks for each in self._workers_of(credential) if each.worker != worker and each.tasks
         }
-        for program in programs.values():
-            if program == tasks:
-                return program
-        if programs and sum(map(_encoded_size, (tasks, *programs.values()))) > MAX_TASK_BYTES:
-            what = f"the task signatures of credential {credential} exceed {MAX_TASK_BYTES} bytes"
-            raise NotApplied(Why.QUEUE_FULL, what)
+        for task_set in task_sets.values():
+            if task_set == tasks:
+                return task_set
+        if task_sets and sum(map(_encoded_size, (tasks, *task_sets.values()))) > MAX_TASK_BYTES:
+            detail = f"the task signatures of credential {credential} exceed {MAX_TASK_BYTES} bytes"
+            raise NotApplied(Why.QUEUE_FULL, detail)
         return tasks
 
     def _evict(self, worker: str) -> None:
@@ -316,13 +316,13 @@ class WorkerRegistry:
 
     def record_answer(self, contact: Contact, listed: Iterable[PollItem]) -> None:
         """Remember a response's items, unless a newer poll means that the worker will not read it."""
-        known = self._contacts.get(contact.worker)
-        if known is not None and (known.incarnation, known.number) == (contact.incarnation, contact.number):
+        previous = self._contacts.get(contact.worker)
+        if previous is not None and (previous.incarnation, previous.number) == (contact.incarnation, contact.number):
             self._last_sent[contact.worker] = frozenset(listed)
 
-    def record_permit_request(self, key: AttemptKey, ask: PermitRequestSeen) -> None:
+    def record_permit_request(self, key: AttemptKey, request: PermitRequestSeen) -> None:
         """Record an attempt's latest permit request."""
-        self.asks[key] = ask
+        self.asks[key] = request
 
     def bar(self, credential: str) -> None:
         """After a revocation, release a credential's polls and assign its workers no runs until they poll again.
@@ -331,7 +331,7 @@ class WorkerRegistry:
         """
         for name, contact in self._contacts.items():
             if credential_of(name) == credential:
-                self._contacts[name] = replace(contact, slots=0, barred=True)
+                self._contacts[name] = replace(contact, slots=0, revoked=True)
                 self.polls.wake(name, answer=True)
 
     def evict_gone(self, busy: Collection[str], served_s: float) -> None:
@@ -344,7 +344,7 @@ class WorkerRegistry:
             name
             for name, contact in self._contacts.items()
             if name not in busy
-            and (contact.has_left or ("/" in name and served_s - contact.served_s > INSTANCE_KEPT_S))
+            and (contact.has_shut_down or ("/" in name and served_s - contact.served_s > INSTANCE_RETENTION_S))
         ]
         for name in gone:
             self._evict(name)
@@ -352,7 +352,7 @@ class WorkerRegistry:
     def prune_permit_requests(self, open_keys: Iterable[AttemptKey]) -> None:
         """Drop the permit requests of attempts that are no longer open."""
         keep = set(open_keys)
-        self.asks = {key: ask for key, ask in self.asks.items() if key in keep}
+        self.asks = {key: request for key, request in self.asks.items() if key in keep}
 
 
 def credential_of(worker: str) -> str:
@@ -388,12 +388,12 @@ def _served_pools(pools: frozenset[str] | None, poll: Poll) -> frozenset[str] | 
     return frozenset(poll.pools) if pools is None else pools.intersection(poll.pools)
 
 
-def _is_from(known: Contact, poll: Poll) -> bool:
+def _is_same_process(previous: Contact, poll: Poll) -> bool:
     """Whether a poll is from the known incarnation. Incarnation IDs are public, so the ledger ID must match too."""
-    return (poll.incarnation, poll.ledger) == (known.incarnation, known.ledger)
+    return (poll.incarnation, poll.ledger) == (previous.incarnation, previous.ledger)
 
 
-def _refuse_unless_later(known: Contact, poll: Poll) -> None:
+def _refuse_unless_later(previous: Contact, poll: Poll) -> None:
     """Raise `IncarnationRefused` unless the poll is from a later start of the connected worker's ledger.
 
     Only one process can open a ledger, so its start counter orders incarnations, and a late poll from an older one
@@ -402,12 +402,12 @@ def _refuse_unless_later(known: Contact, poll: Poll) -> None:
 
     This applies only until the connected worker times out, because any past holder of the ledger can forge the counter.
     """
-    if poll.ledger != known.ledger or poll.life == known.life:
-        whose = "a copy of this worker's ledger" if poll.ledger == known.ledger else "a different ledger"
+    if poll.ledger != previous.ledger or poll.life == previous.life:
+        whose = "a copy of this worker's ledger" if poll.ledger == previous.ledger else "a different ledger"
         raise IncarnationRefused(
-            f"another process is connected as {known.worker}: incarnation {known.incarnation}, with {whose}"
+            f"another process is connected as {previous.worker}: incarnation {previous.incarnation}, with {whose}"
         )
-    if poll.life < known.life:
+    if poll.life < previous.life:
         raise IncarnationRefused(
-            f"incarnation {poll.incarnation} of {known.worker} was superseded by a later start with the same ledger"
+            f"incarnation {poll.incarnation} of {previous.worker} was superseded by a later start with the same ledger"
         )

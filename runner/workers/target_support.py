@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.ids import is_named
+from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.assignment import taken_by
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import CallTrouble
@@ -23,7 +23,7 @@ class TargetSupport:
     def __init__(self, db: sqlite3.Connection, workers: Collection[Contact]) -> None:
         """Note whether all workers support every target extension, in which case no target is read from `db`."""
         self._db = db
-        self._is_taken = taken_by(workers)
+        self._any_worker_accepts = taken_by(workers)
         supported = supported_extensions()
         self._all_current = all(supported <= worker.extensions for worker in workers)
         self._by_digest: dict[str, frozenset[str]] = {}
@@ -43,10 +43,12 @@ class TargetSupport:
 
     def is_taken(self, run: Claimable) -> bool:
         """Return whether at least one worker supports the run's target and accepts its arguments."""
-        return self._is_taken(self.with_extensions(run))
+        return self._any_worker_accepts(self.with_extensions(run))
 
 
-def upgrade_needed(target: Target, workers: Collection[Contact], drained: Collection[str]) -> CallTrouble | None:
+def diagnose_outdated_workers(
+    target: Target, workers: Collection[Contact], drained: Collection[str]
+) -> CallTrouble | None:
     """Return why a target's runs wait, if every worker that would otherwise launch them is too old.
 
     Args:
@@ -58,10 +60,10 @@ def upgrade_needed(target: Target, workers: Collection[Contact], drained: Collec
         worker.worker: used - worker.extensions
         for worker in workers
         if (target.task in worker.tasks if isinstance(target, TaskTarget) else worker.does(kind_of(target)))
-        and not is_named(worker.worker, drained)
+        and not is_worker_listed(worker.worker, drained)
     }
     if not missing or not all(missing.values()):
         return None
     name = min(missing)
-    words = f"no available worker supports {', '.join(sorted(missing[name]))}: upgrade Fencepost on worker {name}"
-    return CallTrouble(words, refused=False, waits=True)
+    message = f"no available worker supports {', '.join(sorted(missing[name]))}: upgrade Fencepost on worker {name}"
+    return CallTrouble(message, refused=False, waits=True)

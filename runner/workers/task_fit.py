@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from fencepost.models.cluster import ALLOW_POOL_HINT
-from fencepost.runner.ids import is_named
+from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, Shape, TaskForm
@@ -31,12 +31,12 @@ class CallTrouble:
     """Why some or all connected workers cannot run a target.
 
     Attributes:
-        words: the message for users.
+        message: the message for users.
         refused: every worker that has the task rejects the arguments.
         waits: no worker can run it now, so its runs wait. Otherwise they go to the workers that can.
     """
 
-    words: str
+    message: str
     refused: bool
     waits: bool
 
@@ -50,35 +50,39 @@ def check_call(call: TaskTarget, contacts: Collection[Contact], drained: Collect
         contacts: the connected workers that serve its pool and namespace.
         drained: names of workers that receive no new runs.
     """
-    having = [each for each in contacts if call.task in each.tasks]
-    if not having:
+    with_task = [each for each in contacts if call.task in each.tasks]
+    if not with_task:
         return CallTrouble(f"no connected worker has the task {call.task}", refused=False, waits=True)
-    faults = {
-        each.worker: fault
-        for each in having
-        if (fault := first_argument_error(call, each.tasks[call.task])) is not None
+    errors = {
+        each.worker: error
+        for each in with_task
+        if (error := first_argument_error(call, each.tasks[call.task])) is not None
     }
-    able = [each.worker for each in having if each.worker not in faults]
-    if able and all(is_named(each, drained) for each in able):
-        words = f"task {call.task}: all eligible workers are drained: {', '.join(able[:_MAX_LISTED])}"
-        return CallTrouble(words, refused=False, waits=True)
-    if not faults:
+    eligible = [each.worker for each in with_task if each.worker not in errors]
+    if eligible and all(is_worker_listed(each, drained) for each in eligible):
+        message = f"task {call.task}: all eligible workers are drained: {', '.join(eligible[:_MAX_LISTED])}"
+        return CallTrouble(message, refused=False, waits=True)
+    if not errors:
         return None
-    who, why = next(iter(faults.items()))
-    if len(faults) == len(having):
-        return CallTrouble(f"task {call.task}: {why}, according to worker {who}", refused=True, waits=True)
-    others = f"{len(faults)} of the {len(having)} workers that have it reject the arguments and will get no runs"
-    return CallTrouble(f"task {call.task}: {others}: {why}, according to worker {who}", refused=False, waits=False)
+    worker, reason = next(iter(errors.items()))
+    if len(errors) == len(with_task):
+        return CallTrouble(f"task {call.task}: {reason}, according to worker {worker}", refused=True, waits=True)
+    others = f"{len(errors)} of the {len(with_task)} workers that have it reject the arguments and will get no runs"
+    return CallTrouble(
+        f"task {call.task}: {others}: {reason}, according to worker {worker}", refused=False, waits=False
+    )
 
 
-def pool_denied(pool: str, workers: Collection[str]) -> CallTrouble:
+def denied_pool_problem(pool: str, workers: Collection[str]) -> CallTrouble:
     """Return the diagnosis for a pool that only workers without permission for it have listed."""
-    which = ", ".join(islice(workers, _MAX_LISTED))
-    words = f"pool {pool} is listed by {which}, whose credential does not allow it: {ALLOW_POOL_HINT}"
-    return CallTrouble(words, refused=False, waits=True)
+    names = ", ".join(islice(workers, _MAX_LISTED))
+    message = f"pool {pool} is listed by {names}, whose credential does not allow it: {ALLOW_POOL_HINT}"
+    return CallTrouble(message, refused=False, waits=True)
 
 
-def unserved(pool: str, namespace: str, serving: Collection[str], drained: Collection[str]) -> CallTrouble | None:
+def diagnose_unserved_pool(
+    pool: str, namespace: str, serving: Collection[str], drained: Collection[str]
+) -> CallTrouble | None:
     """Return why a pool and namespace have no available worker, or None.
 
     Args:
@@ -87,15 +91,15 @@ def unserved(pool: str, namespace: str, serving: Collection[str], drained: Colle
     """
     if not serving:
         fix = f"start one that does, or invite one with `fencepost worker add NAME --pools {pool}`"
-        words = f"no connected worker serves pool {pool} for namespace {namespace}: {fix}"
-    elif all(is_named(each, drained) for each in serving):
-        which = ", ".join(islice(serving, _MAX_LISTED))
-        words = (
-            f"all workers serving pool {pool} for namespace {namespace} are drained: {which}; run `fencepost undrain`"
+        message = f"no connected worker serves pool {pool} for namespace {namespace}: {fix}"
+    elif all(is_worker_listed(each, drained) for each in serving):
+        names = ", ".join(islice(serving, _MAX_LISTED))
+        message = (
+            f"all workers serving pool {pool} for namespace {namespace} are drained: {names}; run `fencepost undrain`"
         )
     else:
         return None
-    return CallTrouble(words, refused=False, waits=True)
+    return CallTrouble(message, refused=False, waits=True)
 
 
 @lru_cache(maxsize=1_024)  # called in each turn for every run and worker instance
@@ -114,10 +118,10 @@ def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
     known = {each.name: each for each in task.parameters}
     for name, value in call.args.items():
         if name not in known:
-            right = ", ".join([*known][:_MAX_LISTED]) or "none"
-            yield f"it has no parameter {name[:64]!r}; it takes {right}"
-        elif (wrong := _value_error(value, known[name])) is not None:
-            yield f"args.{name}: {wrong}"
+            expected = ", ".join([*known][:_MAX_LISTED]) or "none"
+            yield f"it has no parameter {name[:64]!r}; it takes {expected}"
+        elif (error := _value_error(value, known[name])) is not None:
+            yield f"args.{name}: {error}"
     for name, parameter in known.items():
         if parameter.required and name not in call.args:
             yield f"args.{name} is missing"
@@ -127,11 +131,11 @@ def _value_error(value: object, parameter: Parameter) -> str | None:
     """Return a message if the value is not among the parameter's choices or JSON types; otherwise None."""
     if parameter.choices is not None and value not in parameter.choices:
         return f"must be one of {', '.join(map(str, parameter.choices[:_MAX_LISTED]))}"
-    if parameter.shapes is not None and (shape := _shape_of(value)) not in parameter.shapes:
+    if parameter.shapes is not None and (shape := _json_type(value)) not in parameter.shapes:
         return f"expected {' or '.join(parameter.shapes)}, got {shape}"
     return None
 
 
-def _shape_of(value: object) -> Shape:
+def _json_type(value: object) -> Shape:
     """Return the JSON type of a task argument, treating unrecognized types as strings."""
     return next((shape for kind, shape in _SHAPES if isinstance(value, kind)), "string")

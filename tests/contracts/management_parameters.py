@@ -5,17 +5,17 @@ from typing import Any, Final
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
-from fencepost.runner.management.api.idempotency_key import MOST_CHARS
-from fencepost.runner.management.api.metrics import MOST_SCHEDULES, SCHEDULES
+from fencepost.runner.management.api.idempotency_key import MAX_BECAUSE_CHARS
+from fencepost.runner.management.api.metrics import DEFAULT_SCHEDULE_LIMIT, MAX_SCHEDULE_LIMIT
 from fencepost.runner.management.api.parameters import DEFAULT_ROWS
-from fencepost.runner.management.api.request_kinds import MOST_ROWS
-from fencepost.runner.management.api.resources.occurrences import DEFAULT_INSTANTS, MOST_UPCOMING
-from fencepost.runner.management.api.resources.runs import MOST_SPAN_S, MOST_SPANS, SPAN_S, SPANS
-from fencepost.runner.management.api.resources.schedules import MOST_RECENT
+from fencepost.runner.management.api.request_kinds import MAX_ROWS
+from fencepost.runner.management.api.resources.occurrences import DEFAULT_OCCURRENCES, MAX_UPCOMING
+from fencepost.runner.management.api.resources.runs import DEFAULT_SPAN_S, DEFAULT_SPANS, MAX_SPAN_S, MAX_SPANS
+from fencepost.runner.management.api.resources.schedules import MAX_RECENT
 
 _TEXT: Final = {"type": "string"}
 _PAIR: Final = {"type": "string", "pattern": "^[^/]+/[^/]+$"}
-_BECAUSE: Final = {"type": "string", "minLength": 1, "maxLength": MOST_CHARS}
+_BECAUSE: Final = {"type": "string", "minLength": 1, "maxLength": MAX_BECAUSE_CHARS}
 _FLAG: Final = {"type": "boolean", "default": False}
 _INSTANT: Final = "RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`"
 _CURSOR: Final = "Pagination cursor from the previous page's `Fencepost-Next` header."
@@ -57,17 +57,17 @@ PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
     "explain": ("explain", "Include skipped occurrences and the rule behind each occurrence.", _FLAG),
     "from": ("from", f"{_INSTANT}. Start of the range; defaults to one day before `to`.", _TEXT),
     "incarnation": ("incarnation", "Filter by worker incarnation.", _TEXT),
-    "limit": ("limit", "Maximum number of rows per page.", _number(MOST_ROWS, DEFAULT_ROWS)),
-    "limit_of_names": ("limit", "Maximum number of rows per page.", _number(MOST_ROWS, MOST_ROWS)),
-    "limit_of_upcoming": ("limit", "Maximum number of rows.", _number(MOST_UPCOMING, DEFAULT_ROWS)),
-    "limit_of_spans": ("limit", "Number of time buckets.", _number(MOST_SPANS, SPANS)),
+    "limit": ("limit", "Maximum number of rows per page.", _number(MAX_ROWS, DEFAULT_ROWS)),
+    "limit_of_names": ("limit", "Maximum number of rows per page.", _number(MAX_ROWS, MAX_ROWS)),
+    "limit_of_upcoming": ("limit", "Maximum number of rows.", _number(MAX_UPCOMING, DEFAULT_ROWS)),
+    "limit_of_spans": ("limit", "Number of time buckets.", _number(MAX_SPANS, DEFAULT_SPANS)),
     "job_id": ("id", "The ID that the job was submitted with.", {"type": "string", "minLength": 1}),
     "job_namespace": ("namespace", "The job's namespace.", {"type": "string", "minLength": 1}),
     "job_prefix": ("prefix", "Only jobs whose ID starts with this.", _TEXT),
     "job_state": ("state", "Filter by state.", {"enum": ["Scheduled", *(each.value for each in RunState)]}),
     "jobs_namespace": ("namespace", "Filter by namespace.", _TEXT),
     "match": ("match", "Substring of NAMESPACE/NAME.", _TEXT),
-    "n": ("n", "Number of occurrences.", _number(MOST_ROWS, DEFAULT_INSTANTS)),
+    "n": ("n", "Number of occurrences.", _number(MAX_ROWS, DEFAULT_OCCURRENCES)),
     "name": ("name", "Identifies the schedule.", {"type": "string", "minLength": 1}),
     "namespace": ("namespace", "Identifies the schedule.", {"type": "string", "minLength": 1}),
     "not": ("not", "Comma-separated schedules to exclude, each as NAMESPACE/NAME.", _TEXT),
@@ -85,17 +85,17 @@ PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
     "recent": (
         "recent",
         "Number of recent occurrence states to include per schedule.",
-        _number(MOST_RECENT, 0, least=0),
+        _number(MAX_RECENT, 0, least=0),
     ),
     "run_id": ("run_id", "Filter by run.", _TEXT),
     "schedule": ("schedule", "NAMESPACE/NAME: only runs of this schedule.", _PAIR),
     "schedules": (
         "schedules",
         "Maximum number of schedules with their own series, unhealthy ones first.",
-        _number(MOST_SCHEDULES, SCHEDULES, least=0),
+        _number(MAX_SCHEDULE_LIMIT, DEFAULT_SCHEDULE_LIMIT, least=0),
     ),
     "since": ("since", f"{_INSTANT}. Excludes earlier occurrences.", _TEXT),
-    "span_s": ("span_s", "Bucket width in seconds.", _number(MOST_SPAN_S, SPAN_S)),
+    "span_s": ("span_s", "Bucket width in seconds.", _number(MAX_SPAN_S, DEFAULT_SPAN_S)),
     "state": ("state", "Filter by state.", {"enum": [each.value for each in RunState]}),
     "stream": ("stream", "Standard output, or standard error.", {"enum": ["out", "err"], "default": "out"}),
     "to": ("to", f"{_INSTANT}. End of the range, inclusive.", _TEXT),

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver, SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.ports import Terms
+from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
 from fencepost.runner.workers.task_fit import CallTrouble
@@ -187,8 +187,8 @@ def served(night: Night) -> tuple[Voter, Voter]:
     owner, follower = voters(night.db)
     loop = BookOwner(night)
     owner.owner = loop
-    terms = Terms(["https://10.0.0.1:7201"], ca="-----BEGIN", issue=lambda _, request: request)
-    owner.management = replace(owner.management, owner=loop, terms=terms)
+    terms = JoinConfig(["https://10.0.0.1:7201"], ca="-----BEGIN", issue=lambda _, request: request)
+    owner.management = replace(owner.management, owner=loop, join_config=terms)
     return owner, follower
 
 

@@ -61,7 +61,7 @@ def access() -> str:
     return _printed(heads, rows)
 
 
-def _outcome(state: State | None, row: attempt.Row) -> tuple[str, str]:
+def _outcome(state: State | None, row: attempt.Rule) -> tuple[str, str]:
     match row:
         case attempt.Move(to, unless):
             return _becomes(state, to), _words(unless)
@@ -71,7 +71,7 @@ def _outcome(state: State | None, row: attempt.Row) -> tuple[str, str]:
             return f"unchanged: denied, `{reason.value}`", ""
         case attempt.Answer():
             return "unchanged: `permit_exists`", ""
-        case attempt.Keep():
+        case attempt.KeepAsEvidence():
             return "unchanged: kept as evidence", ""
 
 

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from fencepost.cli.commands import parser
-from fencepost.runner.management.api.metrics import MOST_SCHEDULES, SCHEDULES
+from fencepost.runner.management.api.metrics import DEFAULT_SCHEDULE_LIMIT, MAX_SCHEDULE_LIMIT
 from tests.rigs.management import cluster
 
 ROOT = Path(__file__).parents[2]
@@ -41,8 +41,8 @@ async def test_the_page_has_a_row_for_each_metric_and_no_other() -> None:
     cells = re.findall(r"^\| (`fencepost_[^|]*) \|", PAGE, re.MULTILINE)
     named = [name for cell in cells for name in re.findall(r"`(\w+)`", cell)]
     assert sorted(named) == sorted(await exported())
-    assert f"the first {SCHEDULES:,} by namespace and name" in PAGE
-    assert f"{MOST_SCHEDULES:,} at most" in PAGE
+    assert f"the first {DEFAULT_SCHEDULE_LIMIT:,} by namespace and name" in PAGE
+    assert f"{MAX_SCHEDULE_LIMIT:,} at most" in PAGE
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from fencepost.runner.calendar import Plan, Timing, next_occurrence
 from fencepost.runner.calendar import plan as plan_of
-from fencepost.runner.calendar.local_clock import local_text
+from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import CatchUp, TriggerSpec
 
@@ -19,7 +19,7 @@ class Planned:
 def next_after(trigger: TriggerSpec, timezone: str, anchor_ms: int, after_ms: int) -> Planned | None:
     """Return the first occurrence strictly after `after_ms`."""
     found = next_occurrence(Timing(trigger, timezone, anchor_ms), after_ms)
-    return None if found is None else Planned(found.at_ms, local_text(found.at_ms, zone(timezone)), found.rule)
+    return None if found is None else Planned(found.at_ms, format_local_time(found.at_ms, zone(timezone)), found.rule)
 
 
 HOURLY = CatchUp()

@@ -98,7 +98,7 @@ class Book:
 
     def claimable(self) -> list[str]:
         """Return the ids of the runs that could be claimed now, oldest first."""
-        roomy: claimable.Served = {pool.name: None for pool in queries.pools(self.db) if pool.held < pool.limit}
+        roomy: claimable.ServedScopes = {pool.name: None for pool in queries.pools(self.db) if pool.held < pool.limit}
         found, _ = claimable.claimable(self.db, roomy, self.now_ms, claimable.ScanCursor())
         sent, _ = deliverable(self.db, roomy, self.now_ms, None, dict.fromkeys(roomy, 10_000))
         return sorted(one.run_id for one in (*found, *sent))

@@ -22,7 +22,7 @@ from fencepost.console.sessions import Sessions
 from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
 from fencepost.runner.ids import uuid7
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 from tests.rigs import night
 from tests.rigs.management import BEARERS, OPERATOR, TOKENS, Voter
 
@@ -49,7 +49,7 @@ class MemoryVoters(AsyncClient):
         hanging: voters that accept a request and never respond.
     """
 
-    ends: dict[str, LocalEnd] = field(default_factory=dict)
+    ends: dict[str, StdinHandler] = field(default_factory=dict)
     away: set[str] = field(default_factory=set)
     losing: set[str] = field(default_factory=set)
     hanging: set[str] = field(default_factory=set)
@@ -102,7 +102,7 @@ async def console(
     """Serve a console for `voters`, by default the incident scenario in `night.py`."""
     owner, follower = voters or night.voters(night.a_bad_night().db)
     wall_ms, randomness = now_ms or owner.clock.wall_ms, Random(7)
-    ends = {each.node.name: LocalEnd(each.management, BEARERS) for each in (owner, follower)}
+    ends = {each.node.name: StdinHandler(each.management, BEARERS) for each in (owner, follower)}
     async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)) as http:
         asked = MemoryVoters(config.management_urls, http, _counting(), ends)
         known = [each(lambda: 0.0, lambda size: randomness.randbytes(size).hex()) for each in (Sessions, SignInLinks)]

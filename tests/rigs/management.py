@@ -27,7 +27,7 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.schema import STATEMENTS
-from fencepost.runner.management.api.ports import Terms
+from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import management_routes, relay_handler
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.schedule_spec import Cron, Every, ScheduleSpec
@@ -273,7 +273,7 @@ class Voter:
             randomness=Random(7),
             timing={"raft_min_s": 0.3},
             bearers=BEARERS,
-            terms=Terms(["http://10.0.0.1:7201"]),
+            join_config=JoinConfig(["http://10.0.0.1:7201"]),
         )
         self.table = RouteTable((route.method, route.path, route) for route in management_routes(self.management))
         relay.voters[name] = self

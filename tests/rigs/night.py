@@ -21,7 +21,7 @@ from fencepost.cluster.ports import PeerStatus
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.runner.planning.due_schedules import next_fire_time_of
 from fencepost.runner.schedule_spec import Cron, Every, Missed, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import WorkerContact
@@ -174,7 +174,7 @@ class BusyOwner(FakeOwner):
 
 def client(voter: Voter) -> Client:
     """Return an operator client connected to one voter."""
-    end = LocalEnd(voter.management, BEARERS)
+    end = StdinHandler(voter.management, BEARERS)
 
     def exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
         sent = {"authorization": f"Bearer {TOKENS[OPERATOR].decode()}"}

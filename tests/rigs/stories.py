@@ -197,7 +197,7 @@ class ScenarioRunner:
     def tell_invite(self, words: Words) -> str:
         """Add a credential, or rotate it if it exists."""
         operation, named = self._operation(words), (words["name"], _digest(words["invitation"]))
-        known = credentials.named(self.book.db, words["name"]) is not None
+        known = credentials.by_name(self.book.db, words["name"]) is not None
         add = AddCredential(operation, named[0], "worker", None, None, named[1])
         return self._said(self.book.do(RotateCredential(operation, *named, ("worker",)) if known else add))
 
@@ -211,7 +211,7 @@ class ScenarioRunner:
         )
 
     def tell_let_in(self, _: Words) -> str:
-        known = principals_by_digest(credentials.listed(self.book.db), self.book.now_ms)
+        known = principals_by_digest(credentials.list_all(self.book.db), self.book.now_ms)
         values = {_digest(value): value for value in ("v1", "v2", "v3")}
         return " ".join(sorted(values[each.hex()] for each in known if each.hex() in values)) or "nobody"
 

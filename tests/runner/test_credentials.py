@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     RotateCredential,
 )
 from fencepost.runner.checkpoint.ops.management_ops import Operation
-from fencepost.runner.credentials import SharedCredentials
+from fencepost.runner.credentials import CredentialSync
 from fencepost.runner.workers.registry import IncarnationRefused
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
@@ -38,10 +38,10 @@ def named(bearers: Bearers, token: bytes) -> str | None:
 @asynccontextmanager
 async def following(one: Voter) -> AsyncIterator[Bearers]:
     bearers = Bearers([(OWN, b"a-value-of-olga-0001")])
-    shared = SharedCredentials(node=one.node, memory=one.log.machine, clock=one.clock, bearers=bearers)
+    shared = CredentialSync(node=one.node, memory=one.log.machine, clock=one.clock, bearers=bearers)
     task = asyncio.create_task(shared.run())
     async with running(one):
-        await shared.known.wait()
+        await shared.loaded.wait()
         yield bearers
         task.cancel()
 
@@ -92,9 +92,9 @@ def test_a_value_that_has_ended_stays_so_when_the_clock_goes_back(monkeypatch: p
             await do(one, AddCredential, "w2", "worker", None, ("default",), digest(b"of-w2"))
             assert (named(bearers, VALUE), named(bearers, NEWER)) == (None, "w1 worker")
             again = Bearers([])
-            restarted = SharedCredentials(node=one.node, memory=one.log.machine, clock=one.clock, bearers=again)
+            restarted = CredentialSync(node=one.node, memory=one.log.machine, clock=one.clock, bearers=again)
             task = asyncio.create_task(restarted.run())
-            await restarted.known.wait()
+            await restarted.loaded.wait()
             assert (named(again, VALUE), named(again, NEWER)) == (None, "w1 worker")
             task.cancel()
 

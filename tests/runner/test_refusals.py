@@ -8,7 +8,7 @@ from fencepost.cluster.http.refusals import Refusal
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.refusals import EVERY_S, RefusalAuditor
+from fencepost.runner.refusals import SUMMARY_INTERVAL_S, RefusalAuditor
 from tests.rigs.clock import simulate
 from tests.rigs.runner import elapsed_s
 
@@ -51,7 +51,7 @@ async def running(trail: RefusalAuditor, story: Callable[[], Awaitable[None]]) -
 def test_a_flood_writes_a_line_a_minute() -> None:
     async def main() -> None:
         voter = Voter("node1", "node1")
-        trail = RefusalAuditor(name="node1", owner=voter, tell=nobody)
+        trail = RefusalAuditor(name="node1", owner=voter, send_summary=nobody)
 
         async def flood() -> None:
             for _ in range(3_000):
@@ -61,7 +61,8 @@ def test_a_flood_writes_a_line_a_minute() -> None:
         await running(trail, flood)
         assert 4 <= len(voter.lines) <= 5
         assert all(
-            later[0] - earlier[0] > EVERY_S - 0.01 for earlier, later in zip(voter.lines, voter.lines[1:], strict=False)
+            later[0] - earlier[0] > SUMMARY_INTERVAL_S - 0.01
+            for earlier, later in zip(voter.lines, voter.lines[1:], strict=False)
         )
         assert voter.lines[0][1:] == ("unknown", "management, 600 times from 10.0.0.7, at node1")
 
@@ -71,22 +72,22 @@ def test_a_flood_writes_a_line_a_minute() -> None:
 def test_a_voter_that_does_not_own_tells_the_owner_and_counts_on_while_there_is_none() -> None:
     async def main() -> None:
         owner, follower = Voter("node1", "node1"), Voter("node2", None)
-        own = RefusalAuditor(name="node1", owner=owner, tell=nobody)
+        own = RefusalAuditor(name="node1", owner=owner, send_summary=nobody)
 
         async def tell(name: str, summary: bytes) -> bool:
             assert name == "node1"
-            await own.take(summary)
+            await own.receive_summary(summary)
             return True
 
-        trail = RefusalAuditor(name="node2", owner=follower, tell=tell)
+        trail = RefusalAuditor(name="node2", owner=follower, send_summary=tell)
 
         async def story() -> None:
             trail.note(STRANGER)
-            await asyncio.sleep(EVERY_S + 1)
+            await asyncio.sleep(SUMMARY_INTERVAL_S + 1)
             assert owner.lines == []
             follower.owned_by = "node1"
             trail.note(STRANGER)
-            await asyncio.sleep(EVERY_S)
+            await asyncio.sleep(SUMMARY_INTERVAL_S)
 
         await running(trail, story)
         assert [line[1:] for line in owner.lines] == [("unknown", "management, 2 times from 10.0.0.7, at node2")]
@@ -97,14 +98,14 @@ def test_a_voter_that_does_not_own_tells_the_owner_and_counts_on_while_there_is_
 def test_what_is_not_done_is_told_with_the_next_summary() -> None:
     async def main() -> None:
         voter = Voter("node1", "node1")
-        trail = RefusalAuditor(name="node1", owner=voter, tell=nobody)
+        trail = RefusalAuditor(name="node1", owner=voter, send_summary=nobody)
 
         async def story() -> None:
             voter.fails = True
             trail.note(Refusal("tina", "127.0.0.1", "POST /v1/freeze"))
-            await asyncio.sleep(EVERY_S + 1)
+            await asyncio.sleep(SUMMARY_INTERVAL_S + 1)
             voter.fails = False
-            await asyncio.sleep(EVERY_S)
+            await asyncio.sleep(SUMMARY_INTERVAL_S)
 
         await running(trail, story)
         assert [line[1:] for line in voter.lines] == [("tina", "POST /v1/freeze, once from 127.0.0.1, at node1")]

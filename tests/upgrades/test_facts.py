@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import ALL_EVENTS, fact_of
-from fencepost.runner.management.api.resources.events import events as list_events
+from fencepost.runner.management.api.resources.events import list_events
 from fencepost.runner.management.forms.fact_text import describe_event, evidence_lines
 from fencepost.worker.protocol import CannotTell
 from tests.rigs import rows

@@ -8,7 +8,7 @@ from typing import Final
 
 from fencepost.models.definitions import TriggerBody
 from fencepost.runner.calendar import BadExpression
-from fencepost.runner.calendar.fields import DAY, WEEKDAY, values
+from fencepost.runner.calendar.fields import DAY, WEEKDAY, expand_field
 from fencepost.runner.ids import instant_text
 from fencepost.schedules.importing.job import Untranslatable
 
@@ -139,16 +139,16 @@ def _day_fields(text: str, weekdays: str, *, from_end: bool) -> tuple[str, str, 
     if not weekdays or days == "*":
         return days, weekdays or "*", ""
     try:
-        wanted = {each % 7 for each in values(WEEKDAY, weekdays)}
-        numbers = frozenset[int]() if from_end else values(DAY, days)
+        wanted = {each % 7 for each in expand_field(WEEKDAY, weekdays)}
+        numbers = frozenset[int]() if from_end else expand_field(DAY, days)
     except BadExpression as error:
         raise Untranslatable(str(error)) from error
     if before_end == _LAST_WEEK:
-        return "*", ",".join(f"{WEEKDAY.words[each]}L" for each in sorted(wanted)), ""
+        return "*", ",".join(f"{WEEKDAY.value_names[each]}L" for each in sorted(wanted)), ""
     weeks = [n for n, week in _WEEKS.items() if numbers.issuperset(week)]
     if numbers and numbers == {each for n in weeks for each in _WEEKS[n]}:
-        return "*", ",".join(f"{WEEKDAY.words[each]}#{n}" for n in weeks for each in sorted(wanted)), ""
-    return days, "*", ",".join(WEEKDAY.words[each] for each in range(7) if each not in wanted)
+        return "*", ",".join(f"{WEEKDAY.value_names[each]}#{n}" for n in weeks for each in sorted(wanted)), ""
+    return days, "*", ",".join(WEEKDAY.value_names[each] for each in range(7) if each not in wanted)
 
 
 def _days_from_end(text: str) -> frozenset[int]:

@@ -10,15 +10,15 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, FenceO
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Head, Run
-from fencepost.runner.checkpoint.states import attempt as attempts_of
+from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import attempt_commands as commands
-from fencepost.runner.checkpoint.states import endpoint as endpoints_of
-from fencepost.runner.checkpoint.states import run as runs_of
+from fencepost.runner.checkpoint.states import endpoint as endpoint_states
+from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt_commands import Denied, Granted, Moved, PermitExists
-from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, next_number
+from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, next_attempt_number
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import fencing_token
-from fencepost.runner.schedule_spec import kind_needed
+from fencepost.runner.schedule_spec import kind_from_capability
 from fencepost.worker.protocol import Binding
 from fencepost.worker.protocol.frozen_target import target_digest
 
@@ -79,25 +79,25 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         namespace=run.namespace,
         namespaces=_optional_set(op.namespaces),
         timeout_ms=None if endpoint is None else endpoint.spec.timeout_ms,
-        kind=kind_needed(run.needs, run.endpoint),
+        kind=kind_from_capability(run.needs, run.endpoint),
     )
     existing = find_attempt(history.attempts, op.attempt)
     facts = _claim_facts(commit, run, history, op, endpoint)
-    claimed, decision = attempts_of.step(existing, command, facts, now_ms=commit.now_ms)
+    claimed, decision = attempt_states.step(existing, command, facts, now_ms=commit.now_ms)
     if not isinstance(decision, Moved):
-        return _denied(decision)
+        return _denied_result(decision)
     assert claimed is not None
     if existing is not None:
         return OpResult("claimed", again=True)
-    after, status = runs_of.step(history, runs_of.Start(claimed), now_ms=commit.now_ms)
+    after, status = run_states.step(history, run_states.Start(claimed), now_ms=commit.now_ms)
     assert status is not None, "a Pending run can start"
     if not run.holds_slot and not run.beside:
         commit.take_slot(run.schedule_id, run.run_id)
         run = replace(run, holds_slot=True)
     if notification is not None:
-        run = notices.freeze(commit, run, notification)
+        run = notices.finalize_target(commit, run, notification)
     if endpoint is not None:
-        commit.cache.move_endpoint(endpoints_of.after_claim(endpoint, commit.now_ms))
+        commit.cache.move_endpoint(endpoint_states.after_claim(endpoint, commit.now_ms))
         run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))
     fact = None if commit.version >= STORED_FACTS else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
     write_transition(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
@@ -128,9 +128,9 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
     retired = commit.cache.is_retired(attempt.worker, attempt.incarnation)
     frozen = commit.head.frozen and not run.is_notice
     facts = commands.Facts(run_state=run.state, due_ms=run.not_before_ms, retired=retired, frozen=frozen)
-    admitted, decision = attempts_of.step(attempt, command, facts, now_ms=commit.now_ms)
+    admitted, decision = attempt_states.step(attempt, command, facts, now_ms=commit.now_ms)
     if not isinstance(decision, Granted):
-        return _denied(decision)
+        return _denied_result(decision)
     if decision.again:
         return OpResult("granted", token=decision.token, again=True)
     assert admitted is not None
@@ -151,42 +151,42 @@ def fence(commit: Commit, op: FenceOp) -> OpResult:
         return OpResult("no_such_run")
     run, history = found
     command = commands.Fence(why=op.why, worker=op.worker)
-    fenced, decision = attempts_of.step(attempt, command, commands.NO_FACTS, now_ms=commit.now_ms)
+    fenced, decision = attempt_states.step(attempt, command, commands.NO_FACTS, now_ms=commit.now_ms)
     if isinstance(decision, PermitExists):
         return OpResult("permit_exists", detail={"state": decision.state.value})
     if isinstance(decision, Denied):
-        return _denied(decision)
+        return _denied_result(decision)
     assert fenced is not None
     if fenced == attempt:
         return OpResult("fenced", again=True)
-    after, _ = runs_of.step(history, runs_of.Settle(fenced), now_ms=commit.now_ms)
+    after, _ = run_states.step(history, run_states.Settle(fenced), now_ms=commit.now_ms)
     write_transition(commit, run, history, after, Cause(op.worker or commit.voter, "fence", op.why))
     return OpResult("fenced")
 
 
 def _claim_facts(
-    commit: Commit, run: Run, history: runs_of.RunHistory, op: ClaimOp, endpoint: Endpoint | None
+    commit: Commit, run: Run, history: run_states.RunHistory, op: ClaimOp, endpoint: Endpoint | None
 ) -> commands.Facts:
     """Collect the state that decides a claim: the run, its slot, pool capacity, due time, endpoint and freeze."""
     return commands.Facts(
         run_state=run.state,
-        next_n=next_number(commit.head, run, history.attempts),
-        attempt_open=any(attempts_of.holds_capacity(attempt) for attempt in history.attempts),
+        next_n=next_attempt_number(commit.head, run, history.attempts),
+        attempt_open=any(attempt_states.holds_capacity(attempt) for attempt in history.attempts),
         slot_free_or_own=run.beside or _may_take_slot(commit, run),
-        capacity_free=commit.capacity_free(run.pool),
+        capacity_free=commit.has_free_slot(run.pool),
         due_ms=_due_ms(run, history, endpoint),
-        endpoint=None if endpoint is None else endpoints_of.denial_reason(endpoint, commit.now_ms),
-        closing_ms=runs_of.closing_ms(history),
+        endpoint=None if endpoint is None else endpoint_states.denial_reason(endpoint, commit.now_ms),
+        closing_ms=run_states.expiry_ms(history),
         retired=commit.cache.is_retired(op.worker, op.incarnation),
         frozen=commit.head.frozen and not run.is_notice,
     )
 
 
-def _due_ms(run: Run, history: runs_of.RunHistory, endpoint: Endpoint | None) -> int:
+def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None) -> int:
     """Return when the run becomes due for a claim, taking a webhook's endpoint into account."""
     if endpoint is None:
         return run.not_before_ms
-    return endpoints_of.due_ms(run, endpoint, was_tried=bool(history.attempts))
+    return endpoint_states.due_ms(run, endpoint, was_tried=bool(history.attempts))
 
 
 def _may_take_slot(commit: Commit, run: Run) -> bool:
@@ -201,7 +201,7 @@ def _optional_set(names: tuple[str, ...] | None) -> frozenset[str] | None:
     return None if names is None else frozenset(names)
 
 
-def _denied(decision: commands.Decision) -> OpResult:
+def _denied_result(decision: commands.Decision) -> OpResult:
     """Convert a Denied decision to an op result with its reason and any state."""
     assert isinstance(decision, Denied), decision
     state = {} if decision.state is None else {"state": decision.state.value}

@@ -9,9 +9,9 @@ from fencepost.runner.checkpoint.ops.management_ops import AttestIncarnationOp, 
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
-from fencepost.runner.checkpoint.states import attempt as attempts_of
+from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import attempt_commands as commands
-from fencepost.runner.checkpoint.states import run as runs_of
+from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt_commands import Denied
 from fencepost.runner.checkpoint.states.attempt_guards import permit_expiry_ms
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
@@ -46,7 +46,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
             detail["after"] = instant_text(permit_expiry_ms(attempt))
         return OpResult("refused", settled.reason.value, detail=detail)
     detail = {"run_id": op.run_id, "attempt": op.attempt, "state": "Quiesced"}
-    return OpResult("done", detail={**detail, "run_state": settled.value, **_skipped_meanwhile(commit, [run])})
+    return OpResult("done", detail={**detail, "run_state": settled.value, **_skipped_while_open(commit, [run])})
 
 
 def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
@@ -55,7 +55,7 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
     The request must list exactly the attestable rows at their current revisions, so that it covers only reviewed data.
     Refused with `still_open` while the incarnation may still report an attempt.
     """
-    refusal = _refusal(commit, op)
+    refusal = _incarnation_refusal(commit, op)
     if refusal is not None:
         return refusal
     attested, runs = [], []
@@ -72,10 +72,10 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
         attested.append({"run_id": row.run_id, "attempt": row.attempt, "state": "Quiesced", "run_state": settled.value})
     _retire_incarnation(commit, op.worker, op.incarnation)
     detail = {"worker": op.worker, "incarnation": op.incarnation, "attested": attested}
-    return OpResult("done", detail={**detail, **_skipped_meanwhile(commit, runs)})
+    return OpResult("done", detail={**detail, **_skipped_while_open(commit, runs)})
 
 
-def _skipped_meanwhile(commit: Commit, runs: Sequence[Run]) -> dict[str, object]:
+def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object]:
     """Return the reply's `skipped` field: per schedule, the occurrences skipped while these runs were open.
 
     The result is empty if none were skipped, and under cluster version 1.
@@ -92,7 +92,7 @@ def _skipped_meanwhile(commit: Commit, runs: Sequence[Run]) -> dict[str, object]
     return {"skipped": skipped} if skipped else {}
 
 
-def _refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
+def _incarnation_refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
     """Return the reason to refuse the attestation of an incarnation, or None."""
     if _is_too_long(op):
         return OpResult("refused", "attestation_too_long")
@@ -100,23 +100,23 @@ def _refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
         return OpResult("refused", commands.Reason.INCOMPLETE.value)
     if len(op.attempts) > MAX_ATTESTED:
         return OpResult("refused", "too_many_attempts")
-    awaited = attestable.count_in_flight(commit.tables, op.worker, op.incarnation)
+    in_flight = attestable.count_in_flight(commit.tables, op.worker, op.incarnation)
     return (
-        OpResult("refused", "still_open", detail={"open": awaited})
-        if awaited
+        OpResult("refused", "still_open", detail={"open": in_flight})
+        if in_flight
         else _check_rows_match(commit, op) or _check_permits_expired(commit, op) or _check_not_alive(commit, op)
     )
 
 
 def _check_rows_match(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
     """Return a refusal if there are no attestable rows or they differ from those listed; otherwise None."""
-    actual = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1)
+    actual = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1)
     if not op.incarnation or not actual:
         return OpResult("refused", "nothing_to_attest")
-    read = {(row.run_id, row.attempt): row.row_revision for row in op.attempts}
-    if len(read) != len(op.attempts) or read.keys() != {(each.run_id, each.n) for each in actual}:
+    listed = {(row.run_id, row.attempt): row.row_revision for row in op.attempts}
+    if len(listed) != len(op.attempts) or listed.keys() != {(each.run_id, each.n) for each in actual}:
         return OpResult("refused", "list_changed", detail={"attempts": _row_revisions(actual[:MAX_ATTESTED])})
-    changed = [each for each in actual if read[each.run_id, each.n] != each.revision]
+    changed = [each for each in actual if listed[each.run_id, each.n] != each.revision]
     if changed:
         return OpResult("refused", commands.Reason.ROW_CHANGED.value, detail={"attempts": _row_revisions(changed)})
     return None
@@ -124,7 +124,7 @@ def _check_rows_match(commit: Commit, op: AttestIncarnationOp) -> OpResult | Non
 
 def _check_permits_expired(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
     """Refuse while a stalled worker could still use one of the permits."""
-    rows = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
+    rows = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
     until_ms = max(map(permit_expiry_ms, rows))
     if commit.now_ms > until_ms:
         return None
@@ -135,7 +135,7 @@ def _check_not_alive(commit: Commit, op: AttestIncarnationOp) -> OpResult | None
     """Refuse if a job or its worker was last seen alive, unless the attester overrides that."""
     if op.despite is not None:
         return None
-    rows = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
+    rows = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
     alive = [each for each in rows if each.last_word == ALIVE]
     if not alive and op.heard is None:
         return None
@@ -144,18 +144,18 @@ def _check_not_alive(commit: Commit, op: AttestIncarnationOp) -> OpResult | None
 
 
 def _quiesce(
-    commit: Commit, run: Run, history: runs_of.RunHistory, op: _Op, row_revision: int, attempt: Attempt
+    commit: Commit, run: Run, history: run_states.RunHistory, op: _Op, row_revision: int, attempt: Attempt
 ) -> RunState | Denied:
     """Store and audit one attempt as Quiesced, update its run and return the run's state; or return the denial."""
-    heard = op.heard if isinstance(op, AttestOp) else None
-    command = commands.Attest(op.attester, op.statement, op.evidence, row_revision, op.despite, heard)
-    attested, decision = attempts_of.step(
+    owner_evidence = op.heard if isinstance(op, AttestOp) else None
+    command = commands.Attest(op.attester, op.statement, op.evidence, row_revision, op.despite, owner_evidence)
+    attested, decision = attempt_states.step(
         attempt, command, commands.Facts(version=commit.version), now_ms=commit.now_ms
     )
     if isinstance(decision, Denied):
         return decision
     assert attested is not None
-    after, status = runs_of.step(history, runs_of.Settle(attested), now_ms=commit.now_ms)
+    after, status = run_states.step(history, run_states.Settle(attested), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
     fact = attestation_fact(command, None if isinstance(op, AttestOp) else op.incarnation)
     write_transition(commit, run, history, after, Cause(op.operation.principal, "attest", fact=fact))

@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.states import run as runs_of
+from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 
 NO_SUCH_RUN: Final = "no_such_run"
@@ -24,7 +24,7 @@ def cancel(commit: Commit, op: CancelOp) -> OpResult:
     run, history = found
     state = run.state
     if state is not RunState.CANCELLING:
-        after, status = runs_of.step(history, runs_of.Cancel(), now_ms=commit.now_ms)
+        after, status = run_states.step(history, run_states.Cancel(), now_ms=commit.now_ms)
         if status is None:
             return OpResult("refused", "terminal", detail={"run_id": op.run_id, "state": state.value})
         state = write_transition(commit, run, history, after, Cause(op.operation.principal, "cancel")).state
@@ -37,13 +37,13 @@ def close(commit: Commit, op: CloseOp) -> OpResult:
     if found is None:
         return OpResult("refused", NO_SUCH_RUN)
     run, history = found
-    closing_ms = runs_of.closing_ms(history)
+    closing_ms = run_states.expiry_ms(history)
     if run.state is RunState.PENDING and (closing_ms is None or commit.now_ms < closing_ms):
         return OpResult("refused", "window_open", detail={"state": run.state.value})
-    after, status = runs_of.step(history, runs_of.Close(), now_ms=commit.now_ms)
+    after, status = run_states.step(history, run_states.Close(), now_ms=commit.now_ms)
     if status is None:
         return OpResult("refused", "illegal_move", detail={"state": run.state.value})
-    write_transition(commit, run, history, after, Cause(commit.voter, "close", runs_of.MISSED_WINDOW))
+    write_transition(commit, run, history, after, Cause(commit.voter, "close", run_states.MISSED_WINDOW))
     return OpResult("done", detail={"run_id": op.run_id, "state": status.state.value})
 
 

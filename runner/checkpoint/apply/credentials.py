@@ -30,12 +30,12 @@ def add(commit: Commit, op: AddCredential) -> OpResult:
     """Create and audit a credential with an invitation but no token; refuse a bad or taken name, or too many."""
     if not all(map(NAME.fullmatch, (op.name, *(op.namespaces or ()), *(op.pools or ())))):
         return OpResult("refused", "bad_name")
-    known = credentials.listed(commit.tables)
-    if any(each.name == op.name for each in known):
+    existing = credentials.list_all(commit.tables)
+    if any(each.name == op.name for each in existing):
         return OpResult("refused", "credential_exists")
-    if len(known) >= MAX_CREDENTIALS:
+    if len(existing) >= MAX_CREDENTIALS:
         return OpResult("refused", "too_many_credentials")
-    made = Credential(
+    created = Credential(
         name=op.name,
         role=op.role,
         namespaces=op.namespaces,
@@ -49,7 +49,7 @@ def add(commit: Commit, op: AddCredential) -> OpResult:
         invited_by=op.operation.principal,
         invited_until_ms=commit.now_ms + INVITATION_TTL_MS,
     )
-    return _store_invitation(commit, op, made)
+    return _store_invitation(commit, op, created)
 
 
 def rotate(commit: Commit, op: RotateCredential) -> OpResult:
@@ -80,17 +80,17 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
     if isinstance(found, OpResult):
         return found
     if op.older:
-        _put(commit, replace(found, older=None, older_until_ms=None))
+        _store_credential(commit, replace(found, older=None, older_until_ms=None))
         _audit(commit, op.operation.principal, "revoke", found, Fact("credential", "older_token"), to_state="joined")
         return OpResult("done", detail={"credential": op.name, "had_older": found.older is not None})
     credentials.delete(commit.db, op.name)
     _mark_changed(commit, op.name)
     _audit(commit, op.operation.principal, "revoke", found, to_state="revoked")
-    open_attempts = credentials.open_attempts(commit.tables, op.name) if found.role == "worker" else None
-    through = [each for each in credentials.listed(commit.tables) if op.name in {each.added_by, each.invited_by}]
-    unused = [each for each in through if each.invited_by == op.name and _is_redeemable(each, commit.now_ms)]
+    open_attempts = credentials.count_open_attempts(commit.tables, op.name) if found.role == "worker" else None
+    invited = [each for each in credentials.list_all(commit.tables) if op.name in {each.added_by, each.invited_by}]
+    unused = [each for each in invited if each.invited_by == op.name and _is_redeemable(each, commit.now_ms)]
     for each in unused:
-        _put(commit, replace(each, invited_until_ms=commit.now_ms))
+        _store_credential(commit, replace(each, invited_until_ms=commit.now_ms))
         fact = Fact("credential", "invitation", invited_by=op.name)
         _audit(commit, op.operation.principal, "revoke", each, fact, to_state="uninvited")
     return OpResult(
@@ -99,7 +99,7 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
             "credential": op.name,
             "open_attempts": open_attempts,
             "uninvited": [each.name for each in unused],
-            "let_in": [each.name for each in through if each.digest is not None],
+            "let_in": [each.name for each in invited if each.digest is not None],
         },
     )
 
@@ -114,7 +114,7 @@ def join(commit: Commit, op: JoinCredential) -> OpResult:
     if refused is not None:
         return refused
     name = op.operation.principal
-    found = credentials.named(commit.tables, name)
+    found = credentials.by_name(commit.tables, name)
     assert found is not None, "else it is refused"
     if found.invited is not Invited.OPEN:
         return _join_with_used_invitation(commit, op, found)
@@ -126,14 +126,14 @@ def join(commit: Commit, op: JoinCredential) -> OpResult:
         older=found.digest,
         older_until_ms=None if found.digest is None else commit.now_ms + ROTATION_GRACE_MS,
     )
-    _put(commit, joined)
+    _store_credential(commit, joined)
     _audit(commit, name, "join", found, Fact("credential", "joined", host=op.host), to_state="joined")
     return OpResult("done", detail={"credential": name})
 
 
 def join_refusal(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) -> OpResult | None:
     """Return the refusal of a join if it needs no write; None if the join succeeds or must be audited."""
-    found = credentials.named(tables, op.operation.principal)
+    found = credentials.by_name(tables, op.operation.principal)
     if found is None or found.invitation != op.invitation:
         return OpResult("refused", "no_such_invitation")
     if found.invited is not Invited.OPEN:
@@ -141,7 +141,7 @@ def join_refusal(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) ->
         return OpResult("refused", "invitation_used") if is_known else None
     if not _is_redeemable(found, now_ms):
         return OpResult("refused", "invitation_ended")
-    if any(op.digest in {each.digest, each.older} for each in credentials.listed(tables)):
+    if any(op.digest in {each.digest, each.older} for each in credentials.list_all(tables)):
         return OpResult("refused", "value_taken")
     return None
 
@@ -155,7 +155,7 @@ def _join_with_used_invitation(commit: Commit, op: JoinCredential, found: Creden
     """Acknowledge a repeat of the same join; otherwise mark the invitation contested, audit it and refuse."""
     if op.digest == found.digest:
         return OpResult("done", again=True, detail={"credential": found.name})
-    _put(commit, replace(found, invited=Invited.CONTESTED))
+    _store_credential(commit, replace(found, invited=Invited.CONTESTED))
     fact = Fact("credential", "invitation_used", host=op.host)
     _audit(commit, found.name, "join", found, fact, to_state="contested")
     return OpResult("refused", "invitation_used")
@@ -163,7 +163,7 @@ def _join_with_used_invitation(commit: Commit, op: JoinCredential, found: Creden
 
 def _find_manageable(commit: Commit, op: RotateCredential | RevokeCredential) -> Credential | OpResult:
     """Return the named credential, or a refusal if it is missing or the caller may not manage its role."""
-    found = credentials.named(commit.tables, op.name)
+    found = credentials.by_name(commit.tables, op.name)
     if found is None:
         return OpResult("refused", "no_such_credential")
     return found if found.role in op.hands_out else OpResult("refused", "role_not_yours", detail={"role": found.role})
@@ -171,16 +171,16 @@ def _find_manageable(commit: Commit, op: RotateCredential | RevokeCredential) ->
 
 def _store_invitation(commit: Commit, op: AddCredential | RotateCredential, credential: Credential) -> OpResult:
     """Store and audit the invited credential; return a result with its scope and the invitation's expiry."""
-    _put(commit, credential)
-    word = "add" if isinstance(op, AddCredential) else "rotate"
-    _audit(commit, op.operation.principal, word, credential, to_state="invited")
+    _store_credential(commit, credential)
+    action = "add" if isinstance(op, AddCredential) else "rotate"
+    _audit(commit, op.operation.principal, action, credential, to_state="invited")
     assert credential.invited_until_ms is not None, "it has an invitation"
     until = instant_text(credential.invited_until_ms)
-    about = {"role": credential.role, "namespaces": credential.namespaces, "pools": credential.pools}
-    return OpResult("done", detail={"credential": credential.name, **about, "until": until})
+    scope = {"role": credential.role, "namespaces": credential.namespaces, "pools": credential.pools}
+    return OpResult("done", detail={"credential": credential.name, **scope, "until": until})
 
 
-def _put(commit: Commit, credential: Credential) -> None:
+def _store_credential(commit: Commit, credential: Credential) -> None:
     """Store a credential at the commit's revision, and mark it as changed."""
     credentials.put(commit.db, replace(credential, revision=commit.revision))
     _mark_changed(commit, credential.name)
@@ -193,12 +193,12 @@ def _mark_changed(commit: Commit, name: str) -> None:
 
 
 def _audit(
-    commit: Commit, actor: str, word: str, credential: Credential, fact: Fact | None = None, *, to_state: str
+    commit: Commit, actor: str, action: str, credential: Credential, fact: Fact | None = None, *, to_state: str
 ) -> None:
     """Add an audit event with the credential's name, role and scope."""
     scope = {"pools": credential.pools, "namespaces": credential.namespaces, "targets": credential.targets}
     fact = replace(fact or Fact("credential"), name=credential.name, role=credential.role, **scope)
-    commit.event(Cause(actor, word, fact=replace(fact, rate_limit=credential.rate_limit)), to_state=to_state)
+    commit.event(Cause(actor, action, fact=replace(fact, rate_limit=credential.rate_limit)), to_state=to_state)
 
 
 CHANGES: Final[Handlers] = {

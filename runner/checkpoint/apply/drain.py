@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import WORKER, is_named
+from fencepost.runner.ids import WORKER, is_worker_listed
 
 _WORKER_OR_INSTANCES: Final = (
     "(worker = ?1 OR (worker > ?1 || '/' AND worker < ?1 || '0'))"  # instances; "0" sorts after "/"
@@ -30,20 +30,20 @@ def set_drained(commit: Commit, op: SetDrained) -> OpResult:
     """
     if WORKER.fullmatch(op.worker) is None:
         return OpResult("refused", "bad_name")
-    shared, slash, _ = op.worker.partition("/")
-    if slash and not op.drained and is_named(shared, queries.drained(commit.db)):
+    credential, slash, _ = op.worker.partition("/")
+    if slash and not op.drained and is_worker_listed(credential, queries.drained(commit.db)):
         return OpResult("refused", "drained_together")
     if op.drained:
-        done = commit.db.execute(
+        cursor = commit.db.execute(
             "INSERT OR IGNORE INTO drained (worker, since_ms) VALUES (?, ?)", (op.worker, commit.now_ms)
         )
     else:
-        done = commit.db.execute(_UNDRAIN, (op.worker,))
-    unchanged = done.rowcount == 0
+        cursor = commit.db.execute(_UNDRAIN, (op.worker,))
+    unchanged = cursor.rowcount == 0
     if not unchanged:
-        word = "drain" if op.drained else "undrain"
+        action = "drain" if op.drained else "undrain"
         commit.event(
-            Cause(op.operation.principal, word, fact=Fact("worker", worker=op.worker)),
+            Cause(op.operation.principal, action, fact=Fact("worker", worker=op.worker)),
             to_state="drained" if op.drained else "not drained",
         )
     open_attempts, unknown = commit.tables.execute(_OPEN, (op.worker,)).fetchone()

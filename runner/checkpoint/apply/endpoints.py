@@ -11,9 +11,9 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
-from fencepost.runner.checkpoint.states import endpoint as endpoints_of
+from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.schema import SENDS_TO
+from fencepost.runner.checkpoint.tables.schema import TARGET_ENDPOINT
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
@@ -27,7 +27,7 @@ _PUT: Final = (
     " DO UPDATE SET spec = excluded.spec, places = excluded.places, revision = excluded.revision"
 )
 _SCHEDULES: Final = (
-    f"SELECT name FROM schedules WHERE namespace = ? AND deleted_ms IS NULL AND {SENDS_TO} = ?"  # noqa: S608 -- a constant
+    f"SELECT name FROM schedules WHERE namespace = ? AND deleted_ms IS NULL AND {TARGET_ENDPOINT} = ?"  # noqa: S608 -- a constant
     " AND (listens >= 0 OR job_due_ms IS NOT NULL) ORDER BY name LIMIT 1"
 )
 _RUNS: Final = "SELECT run_id FROM runs WHERE namespace = ?1 AND endpoint = ?2 AND state IN ('Pending', 'Active', 'Cancelling') LIMIT 1"
@@ -43,28 +43,28 @@ def check_names(specs: Sequence[EndpointSpec]) -> OpResult | None:
     names: set[Name] = set()
     for spec in specs:
         name = (spec.namespace, spec.name)
-        wrong = not all(map(NAME.fullmatch, name))
-        if wrong or name in names:
-            return OpResult("refused", "bad_name" if wrong else "named_twice", detail={"endpoint": "/".join(name)})
+        is_invalid = not all(map(NAME.fullmatch, name))
+        if is_invalid or name in names:
+            return OpResult("refused", "bad_name" if is_invalid else "named_twice", detail={"endpoint": "/".join(name)})
         names.add(name)
     return None
 
 
-def is_unknown(commit: Commit, spec: ScheduleSpec, named: Container[Name]) -> bool:
+def names_unknown_endpoint(commit: Commit, spec: ScheduleSpec, applied: Container[Name]) -> bool:
     """Return whether a schedule's target names an endpoint that is neither in this apply nor stored."""
     if not isinstance(spec.target, WebhookTarget | RemoteTarget):
         return False
     name = (spec.namespace, spec.target.endpoint)
-    return name not in named and queries.endpoint(commit.tables, *name) is None
+    return name not in applied and queries.endpoint(commit.tables, *name) is None
 
 
-def growths(commit: Commit, op: Apply) -> Iterator[quota.Growth]:
+def usage_deltas(commit: Commit, op: Apply) -> Iterator[quota.UsageDelta]:
     """Yield the quota usage that each endpoint of an apply adds."""
     for spec in op.endpoints:
-        yield quota.endpoint_growth(spec, queries.endpoint(commit.tables, spec.namespace, spec.name))
+        yield quota.endpoint_usage_delta(spec, queries.endpoint(commit.tables, spec.namespace, spec.name))
 
 
-def put(commit: Commit, op: Apply) -> list[str]:
+def store_changed(commit: Commit, op: Apply) -> list[str]:
     """Store and audit new and changed endpoints; return their names. Attempts in flight keep the old settings."""
     changed = []
     for spec in op.endpoints:
@@ -76,7 +76,7 @@ def put(commit: Commit, op: Apply) -> list[str]:
         commit.db.execute(_PUT, written)
         commit.mark_changed(f"endpoint:{name}")
         outcome = "created" if stored is None else "changed"
-        commit.event(Cause(op.operation.principal, "apply", fact=_fact(spec)), to_state=outcome)
+        commit.event(Cause(op.operation.principal, "apply", fact=_endpoint_fact(spec)), to_state=outcome)
         changed.append(name)
     return changed
 
@@ -94,7 +94,7 @@ def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
         return OpResult("refused", "endpoint_used", detail={"run_id": run[0]})
     commit.db.execute("DELETE FROM endpoints WHERE namespace = ? AND name = ?", name)
     commit.mark_changed(f"endpoint:{'/'.join(name)}")
-    commit.event(Cause(op.operation.principal, "delete", fact=_fact(op)), to_state="deleted")
+    commit.event(Cause(op.operation.principal, "delete", fact=_endpoint_fact(op)), to_state="deleted")
     return OpResult("done", detail={"endpoint": "/".join(name)})
 
 
@@ -103,35 +103,35 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
     endpoint = commit.cache.endpoint(op.namespace, op.name)
     if endpoint is None:
         return OpResult("refused", NO_SUCH_ENDPOINT)
-    commit.cache.move_endpoint(endpoints_of.after_enable(endpoint, commit.revision))
+    commit.cache.move_endpoint(endpoint_states.after_enable(endpoint, commit.revision))
     name = f"{op.namespace}/{op.name}"
     commit.mark_changed(f"endpoint:{name}")
-    commit.event(Cause(op.operation.principal, "enable", fact=_fact(op)), to_state="enabled")
-    if endpoints_of.state_of(endpoint) != "well":
-        notices.on_endpoint_disabled(commit, endpoints_of.after_enable(endpoint, commit.revision))
+    commit.event(Cause(op.operation.principal, "enable", fact=_endpoint_fact(op)), to_state="enabled")
+    if endpoint_states.health_of(endpoint) != "well":
+        notices.on_endpoint_state_changed(commit, endpoint_states.after_enable(endpoint, commit.revision))
     return OpResult("done", detail={"endpoint": name, "was_off": endpoint.off})
 
 
-def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
+def record_delivery_result(commit: Commit, run: Run, attempt: Attempt) -> None:
     """Update the endpoint's circuit breaker after a delivery attempt; audit and notify any change of state."""
     assert run.endpoint is not None, "only a delivery has an endpoint"
     before = commit.cache.endpoint(run.namespace, run.endpoint)
     if before is None:
         return
-    after = endpoints_of.after_attempt(before, attempt, commit.now_ms, commit.revision)
+    after = endpoint_states.after_attempt(before, attempt, commit.now_ms, commit.revision)
     if after == before:
         return
     commit.cache.move_endpoint(after)
-    state_of = endpoints_of.state_of if commit.version >= ENDPOINT_ALERTS else endpoints_of.breaker_state
+    state_of = endpoint_states.health_of if commit.version >= ENDPOINT_ALERTS else endpoint_states.breaker_state
     from_state, to_state = state_of(before), state_of(after)
     if from_state != to_state:
         reason = "failed" if attempt.state is AttemptState.FAILED else "delivered"
         fact = Fact("endpoint_state", reason, run.namespace, run.endpoint, run_id=run.run_id, count=after.failures)
         commit.event(Cause(commit.voter, "endpoint", fact=fact), from_state=from_state, to_state=to_state)
-        notices.on_endpoint_disabled(commit, after)
+        notices.on_endpoint_state_changed(commit, after)
 
 
-def _fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:
+def _endpoint_fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:
     """Return the audit log fact that names an endpoint."""
     return Fact("endpoint", namespace=endpoint.namespace, name=endpoint.name)
 

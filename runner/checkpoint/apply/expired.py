@@ -13,14 +13,14 @@ from typing import Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS, key_time_ms
+from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS, key_time_ms
 from fencepost.runner.checkpoint.apply.limits import MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.run import TERMINAL as FINISHED
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.ids import NOTICE
+from fencepost.runner.ids import NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnNews
 
 MAX_PASSED_OVER: Final = 1_000
@@ -47,7 +47,7 @@ _MANUAL: Final = (
 # Notification ids do not sort by time, but run ids do.
 _NOTIFICATIONS: Final = (
     f"SELECT run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}) FROM runs"
-    f" WHERE schedule_id = ? AND state = ? AND run_id < ? AND ended_ms IS NOT NULL AND occurrence GLOB '{NOTICE}*'"
+    f" WHERE schedule_id = ? AND state = ? AND run_id < ? AND ended_ms IS NOT NULL AND occurrence GLOB '{NOTIFICATION_PREFIX}*'"
     " ORDER BY run_id LIMIT ?"
 )
 # Without the index hint, SQLite scans every retained run of the schedule.
@@ -107,15 +107,15 @@ def expired_history(
         limit: maximum number of run, attempt and skip rows; the first run may exceed it.
         version: the cluster version whose rules apply.
     """
-    aged_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
-    planned, room = _take_within_budget(_expired_scheduled(db, schedule, before_ms, aged_ms), max(limit, 0))
-    manual, room = _take_within_budget(_expired_manual(db, schedule, aged_ms, now_ms), room)
+    cutoff_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
+    planned, budget = _take_within_budget(_expired_scheduled(db, schedule, before_ms, cutoff_ms), max(limit, 0))
+    manual, budget = _take_within_budget(_expired_manual(db, schedule, cutoff_ms, now_ms), budget)
     if version >= NOTIFICATIONS_EXPIRE and isinstance(schedule.spec.trigger, OnNews):
-        notifications, room = _take_within_budget(_expired_notifications(db, schedule, aged_ms), room)
+        notifications, budget = _take_within_budget(_expired_notifications(db, schedule, cutoff_ms), budget)
         manual += notifications
-    until_ms = max(aged_ms, planned[-1].at_ms) if planned else aged_ms
-    skips = tuple(first_ms for (first_ms,) in db.execute(_SKIPS, (schedule.schedule_id, until_ms, room)))
-    return ExpiredHistory(until_ms, planned, manual, skips, more=room == len(skips))
+    until_ms = max(cutoff_ms, planned[-1].at_ms) if planned else cutoff_ms
+    skips = tuple(first_ms for (first_ms,) in db.execute(_SKIPS, (schedule.schedule_id, until_ms, budget)))
+    return ExpiredHistory(until_ms, planned, manual, skips, more=budget == len(skips))
 
 
 def is_tombstone_expired(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> bool:
@@ -129,7 +129,7 @@ def is_tombstone_expired(db: sqlite3.Connection, schedule: Schedule, now_ms: int
     return not found[0]
 
 
-def _take_within_budget(runs: Generator[ExpiredRun, None, None], room: int) -> tuple[tuple[ExpiredRun, ...], int]:
+def _take_within_budget(runs: Generator[ExpiredRun, None, None], budget: int) -> tuple[tuple[ExpiredRun, ...], int]:
     """Return the runs that fit in a budget of rows, and the remaining budget; 0 if a run did not fit.
 
     The first run may exceed a nonzero budget. `runs` is closed afterwards.
@@ -137,28 +137,28 @@ def _take_within_budget(runs: Generator[ExpiredRun, None, None], room: int) -> t
     taken: list[ExpiredRun] = []
     with closing(runs):
         for run in runs:
-            if room == 0 or (taken and run.rows > room):
+            if budget == 0 or (taken and run.rows > budget):
                 return tuple(taken), 0
             taken.append(run)
-            room = max(room - run.rows, 0)
-    return tuple(taken), room
+            budget = max(budget - run.rows, 0)
+    return tuple(taken), budget
 
 
 def _expired_scheduled(
-    db: sqlite3.Connection, schedule: Schedule, before_ms: int, aged_ms: int
+    db: sqlite3.Connection, schedule: Schedule, before_ms: int, cutoff_ms: int
 ) -> Generator[ExpiredRun, None, None]:
     """Yield expired scheduled runs: first those beyond `keep`, then those past `retention`."""
-    surplus = _surplus(db, schedule)
+    surplus = _runs_beyond_keep(db, schedule)
     found = db.execute(_PLANNED, (schedule.schedule_id, max(surplus, 0) + MAX_PASSED_OVER))
     for n, (run_id, state, digest, at_ms, ended_ms, attempts) in enumerate(found):
-        latest_ms = before_ms if n < surplus else aged_ms
+        latest_ms = before_ms if n < surplus else cutoff_ms
         if at_ms > latest_ms:
             return  # this run and all later ones finished too recently
         if attempts is not None and ended_ms <= latest_ms:
             yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
 
 
-def _surplus(db: sqlite3.Connection, schedule: Schedule) -> int:
+def _runs_beyond_keep(db: sqlite3.Connection, schedule: Schedule) -> int:
     """Return the number of finished scheduled runs beyond `keep`: negative if below it, 0 if it is unset."""
     if schedule.spec.keep is None:
         return 0
@@ -167,23 +167,23 @@ def _surplus(db: sqlite3.Connection, schedule: Schedule) -> int:
 
 
 def _expired_manual(
-    db: sqlite3.Connection, schedule: Schedule, aged_ms: int, now_ms: int
+    db: sqlite3.Connection, schedule: Schedule, cutoff_ms: int, now_ms: int
 ) -> Generator[ExpiredRun, None, None]:
     """Yield manual runs that are past retention and whose idempotency keys have expired."""
-    too_old_ms = min(now_ms - KEPT_MS, aged_ms)
+    too_old_ms = min(now_ms - RESULT_RETENTION_MS, cutoff_ms)
     stamp = f"{max(too_old_ms, 0):012x}"
     values = (schedule.schedule_id, f"{stamp[:8]}-{stamp[8:]}", MAX_PASSED_OVER)
     for run_id, state, digest, at_ms, ended_ms, attempts, key in db.execute(_MANUAL, values):
-        old = ended_ms <= aged_ms and key_time_ms(key, otherwise_ms=now_ms) < too_old_ms
+        old = ended_ms <= cutoff_ms and key_time_ms(key, default_ms=now_ms) < too_old_ms
         if attempts is not None and old:
             yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
 
 
-def _expired_notifications(db: sqlite3.Connection, rule: Schedule, aged_ms: int) -> Generator[ExpiredRun, None, None]:
-    """Yield a rule's notification runs that finished or were released by `aged_ms`."""
-    before = RunCursor(max(aged_ms + 1, 0), 0, "").first_run_id
+def _expired_notifications(db: sqlite3.Connection, rule: Schedule, cutoff_ms: int) -> Generator[ExpiredRun, None, None]:
+    """Yield a rule's notification runs that finished or were released by `cutoff_ms`."""
+    before = RunCursor(max(cutoff_ms + 1, 0), 0, "").first_run_id
     for wanted in sorted(state.value for state in (*FINISHED, RunState.UNKNOWN)):
         found = db.execute(_NOTIFICATIONS, (rule.schedule_id, wanted, before, MAX_PASSED_OVER))
         for run_id, state, digest, at_ms, ended_ms, attempts in found:
-            if attempts is not None and ended_ms <= aged_ms:
+            if attempts is not None and ended_ms <= cutoff_ms:
                 yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)

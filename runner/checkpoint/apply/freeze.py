@@ -46,8 +46,8 @@ def set_frozen(commit: Commit, op: SetFrozen) -> OpResult:
     if not unchanged:
         commit.head = replace(commit.head, frozen=op.frozen)
         commit.mark_changed("head")
-        word = "freeze" if op.frozen else "unfreeze"
-        commit.event(Cause(op.operation.principal, word), to_state=FROZEN if op.frozen else "not frozen")
+        action = "freeze" if op.frozen else "unfreeze"
+        commit.event(Cause(op.operation.principal, action), to_state=FROZEN if op.frozen else "not frozen")
     return OpResult("done", detail={"frozen": op.frozen, "unchanged": unchanged, "open_attempts": open_attempts})
 
 

@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
-KEPT_MS: Final = 7 * 24 * 3_600_000
+RESULT_RETENTION_MS: Final = 7 * 24 * 3_600_000
 """Minimum retention of a result. Once it is pruned, its key and all older keys are refused."""
 MAX_KEY_CHARS: Final = 64
 
@@ -27,15 +27,15 @@ def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResu
 
     A key is refused if it is too long, was used for another request, or predates a restore or pruning.
     """
-    kept = queries.stored_result(commit.cache.db, operation.key)  # results are not cached, so nothing is flushed
-    if kept is not None:
-        digest, result = kept
+    stored = queries.stored_result(commit.cache.db, operation.key)  # results are not cached, so nothing is flushed
+    if stored is not None:
+        digest, result = stored
         if digest != operation.digest:
             return OpResult("refused", "key_reused")
         return replace(result, again=True, changed=())
     if len(operation.key) > MAX_KEY_CHARS:
         return OpResult("refused", "bad_key")
-    minted_ms = key_time_ms(operation.key, otherwise_ms=commit.now_ms)
+    minted_ms = key_time_ms(operation.key, default_ms=commit.now_ms)
     # The backup lacks later results, so this may be a retry.
     if minted_ms < (commit.head.restored_ms or 0):
         return OpResult("refused", "key_before_restore")
@@ -49,22 +49,22 @@ def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResu
     return result
 
 
-def key_time_ms(key: str, *, otherwise_ms: int) -> int:
-    """Return the timestamp of a UUIDv7 key, or `otherwise_ms` for any other string."""
+def key_time_ms(key: str, *, default_ms: int) -> int:
+    """Return the timestamp of a UUIDv7 key, or `default_ms` for any other string."""
     if len(key) != _UUID_CHARS or key[_UUID_VERSION_AT] != "7":
-        return otherwise_ms
+        return default_ms
     stamp = key[:8] + key[9:13]
-    return int(stamp, 16) if set(stamp) <= _HEX else otherwise_ms
+    return int(stamp, 16) if set(stamp) <= _HEX else default_ms
 
 
 def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
     """Prune expired results, oldest first. Their keys are refused from then on."""
-    before_ms = min(op.before_ms, commit.now_ms - KEPT_MS)
+    before_ms = min(op.before_ms, commit.now_ms - RESULT_RETENTION_MS)
     oldest = "SELECT key FROM operations WHERE kept_from_ms < ? ORDER BY kept_from_ms, key LIMIT ?"
     rows = commit.tables.execute(oldest, (before_ms, max(op.limit, 0))).fetchall()
     commit.tables.executemany("DELETE FROM operations WHERE key = ?", rows)
     for (key,) in rows:
         commit.mark_changed(f"operation:{key}")
-    after_ms = max((key_time_ms(key, otherwise_ms=-1) + 1 for (key,) in rows), default=0)
+    after_ms = max((key_time_ms(key, default_ms=-1) + 1 for (key,) in rows), default=0)
     commit.head = replace(commit.head, forgotten_ms=max(commit.head.forgotten_ms, after_ms))
     return OpResult("done", detail={"forgotten": len(rows)})

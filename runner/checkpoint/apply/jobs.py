@@ -71,7 +71,7 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
     spec = op.spec if op.delay_ms is None else replace(op.spec, trigger=At((commit.now_ms + op.delay_ms,)))
     target, db = target_bytes(spec.target), commit.cache.db
     job = Job(spec, digest_of(target), commit.now_ms, is_scheduled=True, cancelled_ms=None, size=len(target))
-    if (reason := _refusal(commit, job, bounded=op.bounded)) is not None:
+    if (reason := _refusal_reason(commit, job, bounded=op.bounded)) is not None:
         return OpResult("refused", reason, detail={"pool": spec.pool} if reason == "unknown_pool" else {})
     defined = (spec.schedule_id, spec.namespace, spec.name, _encode_compactly(spec), job.digest, job.size)
     db.execute(_INSERT, (*defined, job.at_ms, commit.now_ms, commit.revision))
@@ -81,7 +81,7 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
     # Only the owner knows whether the clocks can be trusted, so it starts all other jobs.
     if op.delay_ms == 0 and not commit.head.frozen and create_run_if_due(commit, spec.schedule_id):
         job = replace(job, is_scheduled=False)
-    return _result(commit, job, created=True)
+    return _job_result(commit, job, created=True)
 
 
 def answer_stale_submission(commit: Commit, op: SubmitJob) -> OpResult:
@@ -116,7 +116,7 @@ def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
 
 def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
     """Cancel a Scheduled job or its run. The ID stays in use, and cancelling it again succeeds."""
-    job = jobs.named(commit.cache.db, op.namespace, op.name)
+    job = jobs.by_name(commit.cache.db, op.namespace, op.name)
     if job is None:
         return OpResult("refused", NO_SUCH_JOB)
     run = commit.cache.run(job.run_id(commit.head.cluster_id))
@@ -128,7 +128,7 @@ def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
         result = cancel.cancel(commit, CancelOp(op.operation, run.run_id))
         if result.kind != "done":
             return result
-    return _result(commit, replace(job, is_scheduled=False))
+    return _job_result(commit, replace(job, is_scheduled=False))
 
 
 def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
@@ -142,7 +142,7 @@ def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
         ended_ms = job.cancelled_ms if run is None else run.ended_ms if run.state in TERMINAL else None
         check_ms = commit.now_ms + max(retention_ms, RECHECK_MS) if ended_ms is None else ended_ms + retention_ms
         if check_ms <= before_ms:
-            _delete(commit, job)
+            _delete_job(commit, job)
             deleted += 1
         else:
             commit.cache.db.execute(_POSTPONE, (check_ms, job.spec.schedule_id))
@@ -150,7 +150,7 @@ def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
     return OpResult("done", detail={"jobs": deleted})
 
 
-def _delete(commit: Commit, job: Job) -> None:
+def _delete_job(commit: Commit, job: Job) -> None:
     """Delete a finished job with its run, events and unused target, and refund its quota."""
     schedule_id, run_id = job.spec.schedule_id, job.run_id(commit.head.cluster_id)
     run, schedule = commit.cache.run(run_id), commit.cache.schedule(schedule_id)
@@ -166,29 +166,29 @@ def _delete(commit: Commit, job: Job) -> None:
 
 def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
     """Return the result for a submission whose ID is in use: that job, or a conflict. None if the ID is free."""
-    job = jobs.named(commit.cache.db, spec.namespace, spec.name)
+    job = jobs.by_name(commit.cache.db, spec.namespace, spec.name)
     if job is None:
         return None
     if job.digest != digest_of(target_bytes(spec.target)):
         return OpResult("refused", "job_conflict")
-    return _result(commit, job)
+    return _job_result(commit, job)
 
 
-def _refusal(commit: Commit, job: Job, *, bounded: bool) -> str | None:
+def _refusal_reason(commit: Commit, job: Job, *, bounded: bool) -> str | None:
     """Return the reason code if a new job is invalid or, if `bounded`, exceeds the quota; otherwise None."""
     spec = job.spec
     count, size = jobs.usage(commit.cache.db, spec.namespace) if bounded else (0, 0)
-    against = {
+    violations = {
         "bad_name": NAME.fullmatch(spec.namespace) is None or not is_job(spec.name),
         "malformed_plan": not isinstance(spec.target, TaskTarget | WebhookTarget),
         "out_of_range": not isinstance(spec.trigger, At) or not 0 <= job.at_ms <= LATEST_INSTANT_MS,
         "target_too_large": job.size > payloads.MAX_TARGET_BYTES,
         "unknown_pool": commit.cache.pool(spec.pool) is None,
-        endpoints.UNKNOWN_ENDPOINT: endpoints.is_unknown(commit, spec, ()),
+        endpoints.UNKNOWN_ENDPOINT: endpoints.names_unknown_endpoint(commit, spec, ()),
         "schedule_id_taken": queries.has_schedule(commit.cache.db, spec.schedule_id),
         "too_many_jobs": count >= MAX_JOBS or size + job.size > MAX_JOB_BYTES,
     }
-    return next((reason for reason, holds in against.items() if holds), None)
+    return next((reason for reason, applies in violations.items() if applies), None)
 
 
 def _encode_compactly(spec: ScheduleSpec) -> bytes:
@@ -210,12 +210,12 @@ def _audit(commit: Commit, job: Job, cause: Cause, state: str) -> None:
     commit.mark_changed(f"schedule:{job.spec.schedule_id}")
 
 
-def _result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
+def _job_result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
     """Return a success with the fields of `JobChanged`."""
     run = None if job.is_scheduled else commit.cache.run(job.run_id(commit.head.cluster_id))
-    named = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": instant_text(job.at_ms)}
+    identity = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": instant_text(job.at_ms)}
     progress = {"state": job.state(run), "run_id": None if run is None else run.run_id, "created": created}
-    return OpResult("done", detail={**named, **progress})
+    return OpResult("done", detail={**identity, **progress})
 
 
 CHANGES: Final[Handlers] = {SubmitJob: submit, CancelJob: cancel_job}

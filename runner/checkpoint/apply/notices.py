@@ -16,21 +16,21 @@ from fencepost.models.common import NewsKind
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notice_run
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notification_run
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.results import News, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Overdue
 from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS, STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleMoves
-from fencepost.runner.checkpoint.states import run as runs_of
-from fencepost.runner.checkpoint.states.endpoint import state_of
+from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables import payloads, queries
 from fencepost.runner.checkpoint.tables.notifications import (
     TEST_SUFFIX,
     Draft,
     alert_id,
     batch_of,
-    decode_news,
+    decode_events,
     draft_of,
     is_alert,
 )
@@ -51,8 +51,8 @@ _KINDS: Final[dict[RunState, tuple[NewsKind, str | None]]] = {
     RunState.SUCCEEDED: ("succeeded", None),
     RunState.FAILED: ("failed", None),
     RunState.UNKNOWN: ("unknown", None),
-    RunState.CANCELLING: ("unknown", runs_of.UNRESOLVED),
-    RunState.SKIPPED: ("missed", runs_of.MISSED_WINDOW),
+    RunState.CANCELLING: ("unknown", run_states.UNRESOLVED),
+    RunState.SKIPPED: ("missed", run_states.MISSED_WINDOW),
 }
 """The event kind of each run state, and the reason that it requires, if any."""
 
@@ -63,7 +63,7 @@ _WRITE: Final = (
 _encoder = msgspec.msgpack.Encoder()
 
 
-class Expected(TypedDict):
+class ExpectColumns(TypedDict):
     """The columns that track a schedule's `expect` deadline."""
 
     well_ms: int | None
@@ -76,7 +76,7 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> Non
     A success also restarts the `expect` deadline.
     A failure is notified once until the next success. Unknown and missed runs are notified every time.
     """
-    kind = _kind_of(run)
+    kind = _event_kind(run)
     if kind is None:
         return
     schedule = commit.cache.schedule(run.schedule_id)
@@ -85,8 +85,8 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> Non
         _mark_unhealthy(commit, schedule, _run_event(commit, run, attempts, kind))
         return
     if schedule.overdue_ms is not None or schedule.spec.expect_s is not None:
-        moves = expect_deadline(schedule.spec, commit.now_ms, enabled=schedule.enabled)
-        _update_schedule(commit, schedule, **moves)
+        updates = expect_deadline(schedule.spec, commit.now_ms, enabled=schedule.enabled)
+        _update_schedule(commit, schedule, **updates)
     if schedule.troubled_by is not None:
         _update_schedule(commit, schedule, troubled_by=None)
         _emit_and_notify(commit, schedule, _run_event(commit, run, attempts, "recovered"))
@@ -94,22 +94,25 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> Non
         _notify(commit, schedule, _run_event(commit, run, attempts, kind))
 
 
-def expect_deadline(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expected:
-    """Return a schedule's `well_ms` and `overdue_ms` fields: the start and the deadline of its `expect` period.
+def expect_deadline(spec: ScheduleSpec, healthy_ms: int, *, enabled: bool) -> ExpectColumns:
+    """Return a schedule's `healthy_ms` and `overdue_ms` fields: the start and the deadline of its `expect` period.
 
     Both are None without `expect`. Disabled and shadow schedules have no deadline.
     """
     if spec.expect_s is None:
         return {"well_ms": None, "overdue_ms": None}
-    return {"well_ms": well_ms, "overdue_ms": well_ms + spec.expect_s * 1_000 if enabled and not spec.shadow else None}
+    return {
+        "well_ms": healthy_ms,
+        "overdue_ms": healthy_ms + spec.expect_s * 1_000 if enabled and not spec.shadow else None,
+    }
 
 
 def on_missed(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int, count: int) -> None:
     """Mark the schedule unhealthy and notify rules of occurrences that were skipped for being too late."""
-    whose, until_ms = (schedule.spec.namespace, schedule.spec.name), None if count == 1 else last_ms
+    subject, until_ms = (schedule.spec.namespace, schedule.spec.name), None if count == 1 else last_ms
     has_rules = bool(commit.cache.rules(schedule.spec.namespace))  # reading the audit log forces a flush
     reason = FROZEN if has_rules and overlaps_last_freeze(commit.tables, first_ms, last_ms) else None
-    _mark_unhealthy(commit, schedule, News("missed", *whose, commit.now_ms, None, first_ms, until_ms, count, reason))
+    _mark_unhealthy(commit, schedule, News("missed", *subject, commit.now_ms, None, first_ms, until_ms, count, reason))
 
 
 def overdue(commit: Commit, op: Overdue) -> OpResult:
@@ -120,50 +123,50 @@ def overdue(commit: Commit, op: Overdue) -> OpResult:
     if schedule.overdue_ms is None or commit.now_ms < schedule.overdue_ms:
         return OpResult("refused", "not_yet")
     _update_schedule(commit, schedule, overdue_ms=None)
-    news = News("overdue", schedule.spec.namespace, schedule.spec.name, commit.now_ms, planned_ms=schedule.well_ms)
-    _mark_unhealthy(commit, schedule, news)
+    event = News("overdue", schedule.spec.namespace, schedule.spec.name, commit.now_ms, planned_ms=schedule.well_ms)
+    _mark_unhealthy(commit, schedule, event)
     return OpResult("done")
 
 
 def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
     """Record and notify the start or end of a cluster problem, once even across failovers."""
-    whose = (op.kind, op.of)
-    if (whose in queries.problems(commit.tables)) is not op.is_over:
+    subject = (op.kind, op.of)
+    if (subject in queries.problems(commit.tables)) is not op.is_over:
         return OpResult("done", detail={"unchanged": True})
     if op.is_over:
-        commit.tables.execute("DELETE FROM troubles WHERE kind = ? AND of = ?", whose)
+        commit.tables.execute("DELETE FROM troubles WHERE kind = ? AND of = ?", subject)
     else:
-        commit.tables.execute("INSERT INTO troubles (kind, of, since_ms) VALUES (?, ?, ?)", (*whose, commit.now_ms))
-    news = News(op.kind, "", op.of, commit.now_ms, is_over=op.is_over)
-    commit.emit(news)
+        commit.tables.execute("INSERT INTO troubles (kind, of, since_ms) VALUES (?, ?, ?)", (*subject, commit.now_ms))
+    event = News(op.kind, "", op.of, commit.now_ms, is_over=op.is_over)
+    commit.emit(event)
     for rule in commit.cache.rules(None):
         if isinstance(rule.spec.trigger, OnNews) and op.kind in rule.spec.trigger.kinds:
-            _add_to_batch(commit, rule, news)
+            _add_to_batch(commit, rule, event)
     return OpResult("done")
 
 
-def on_endpoint_disabled(commit: Commit, endpoint: Endpoint) -> None:
+def on_endpoint_state_changed(commit: Commit, endpoint: Endpoint) -> None:
     """Emit an event and notify rules that an endpoint is off or, from cluster version 2, failing or recovered."""
-    news = News("endpoint_off", endpoint.namespace, endpoint.name, commit.now_ms)
+    event = News("endpoint_off", endpoint.namespace, endpoint.name, commit.now_ms)
     if not endpoint.off:
         if commit.version < ENDPOINT_ALERTS:
             return
-        kind = "endpoint_recovered" if state_of(endpoint) == "well" else "endpoint_failing"
-        news = replace(news, kind=kind, run_id=endpoint.failed_run, http_status=endpoint.http_status)
-    commit.emit(news)
-    _notify_rules(commit, endpoint.namespace, news)
+        kind = "endpoint_recovered" if health_of(endpoint) == "well" else "endpoint_failing"
+        event = replace(event, kind=kind, run_id=endpoint.failed_run, http_status=endpoint.http_status)
+    commit.emit(event)
+    _notify_rules(commit, endpoint.namespace, event)
 
 
-def send_test(commit: Commit, rule: Schedule) -> str:
+def queue_test_notification(commit: Commit, rule: Schedule) -> str:
     """Queue a test notification and return its run id. Real events never join it, because readers would ignore them."""
-    news = News("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
+    event = News("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
     if commit.version >= STORED_FACTS:
-        run = _new_notification(commit, rule, news, commit.now_ms, TEST_SUFFIX)
+        run = _new_notification(commit, rule, event, commit.now_ms, TEST_SUFFIX)
     else:
         assert isinstance(rule.spec.trigger, OnNews)
-        run = _new_notification(commit, rule, news, commit.now_ms)
-        draft = Draft(news.subject, rule.spec.trigger, run.endpoint is not None, [news], 1)
-        run = _store_target(commit, run, _with_text(commit, run, _render_v1(draft)))
+        run = _new_notification(commit, rule, event, commit.now_ms)
+        draft = Draft(event.subject, rule.spec.trigger, run.endpoint is not None, [event], 1)
+        run = _store_target(commit, run, _target_with_text(commit, run, _render_v1(draft)))
     commit.cache.insert_run(run)
     return run.run_id
 
@@ -179,7 +182,7 @@ def target_for_claim(commit: Commit, run: Run, op: ClaimOp) -> Target | OpResult
     rendered = op.notification if commit.version >= STORED_FACTS else _render_v1(draft)
     if rendered is UNSET or rendered.count != draft.count:
         return OpResult("denied", "stale_plan")
-    return _with_text(commit, run, rendered)
+    return _target_with_text(commit, run, rendered)
 
 
 def _render_v1(draft: Draft) -> RenderedNotification:
@@ -188,7 +191,7 @@ def _render_v1(draft: Draft) -> RenderedNotification:
     return RenderedNotification(draft.count, body, legacy_text.notification_env(draft.news, draft.count))
 
 
-def _with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Target:
+def _target_with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Target:
     """Return the run's target with the notification as its webhook body or added to its environment."""
     target = queries.target(commit.tables, run.digest)
     if isinstance(target, WebhookTarget):
@@ -197,7 +200,7 @@ def _with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Targ
     return replace(target, env={**target.env, **rendered.env})
 
 
-def freeze(commit: Commit, run: Run, target: Target) -> Run:
+def finalize_target(commit: Commit, run: Run, target: Target) -> Run:
     """Store a notification's final target, close its batch to later events, and return the updated, unsaved run.
 
     Closing a batch delays the rule's next one by `QUIET_MS`. An unbatched alert's draft payload is deleted.
@@ -217,62 +220,62 @@ def _store_target(commit: Commit, run: Run, target: Target) -> Run:
     return replace(run, digest=digest)
 
 
-def _update_schedule(commit: Commit, schedule: Schedule, **moves: Unpack[ScheduleMoves]) -> None:
+def _update_schedule(commit: Commit, schedule: Schedule, **updates: Unpack[ScheduleMoves]) -> None:
     """Set fields of a schedule at the commit's revision, and mark it as changed."""
-    commit.cache.move_schedule(schedule.schedule_id, revision=commit.revision, **moves)
+    commit.cache.move_schedule(schedule.schedule_id, revision=commit.revision, **updates)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
-def _kind_of(run: Run) -> NewsKind | None:
+def _event_kind(run: Run) -> NewsKind | None:
     """Return the event kind of a run's state, if it has one."""
-    kind, only_for = _KINDS.get(run.state, (None, None))
-    return kind if only_for in {None, run.reason} else None
+    kind, required_reason = _KINDS.get(run.state, (None, None))
+    return kind if required_reason in {None, run.reason} else None
 
 
 def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -> News:
     """Build a notification event for the run; a failure includes the last attempt's status and output."""
     last = attempts[-1] if attempts else None
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
-    how = (None, None, "") if last is None or kind != "failed" else (last.exit_code, last.http_status, last.tail)
+    outcome = (None, None, "") if last is None or kind != "failed" else (last.exit_code, last.http_status, last.tail)
     reason = FROZEN if kind == "missed" and commit.head.frozen else run.reason
-    return News(kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *how)
+    return News(kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *outcome)
 
 
-def _mark_unhealthy(commit: Commit, schedule: Schedule, news: News) -> None:
+def _mark_unhealthy(commit: Commit, schedule: Schedule, event: News) -> None:
     """Mark a schedule unhealthy and notify rules, except about a repeated failure. One-off jobs have no health.
 
     The event is always emitted. An earlier problem stays recorded, unless the new one is a failure.
     """
     before = schedule.troubled_by
-    is_news = before is None or (news.kind == FAILED and before != FAILED)
-    if is_news and not is_job(schedule.spec.name):
-        _update_schedule(commit, schedule, troubled_by=news.kind)
-    if news.kind == before == FAILED:
-        commit.emit(news)
+    is_new_problem = before is None or (event.kind == FAILED and before != FAILED)
+    if is_new_problem and not is_job(schedule.spec.name):
+        _update_schedule(commit, schedule, troubled_by=event.kind)
+    if event.kind == before == FAILED:
+        commit.emit(event)
     else:
-        _emit_and_notify(commit, schedule, news)
+        _emit_and_notify(commit, schedule, event)
 
 
-def _emit_and_notify(commit: Commit, schedule: Schedule, news: News) -> None:
+def _emit_and_notify(commit: Commit, schedule: Schedule, event: News) -> None:
     """Add the event to the operation's result, and queue notifications for the rules that match it."""
-    commit.emit(news)
-    _notify(commit, schedule, news)
+    commit.emit(event)
+    _notify(commit, schedule, event)
 
 
-def _notify(commit: Commit, schedule: Schedule, news: News) -> None:
+def _notify(commit: Commit, schedule: Schedule, event: News) -> None:
     """Pass a schedule's event to the matching rules, unless the schedule is itself a notification rule."""
     if not isinstance(schedule.spec.trigger, OnNews):  # failed notifications cause no notifications
-        _notify_rules(commit, schedule.spec.namespace, news)
+        _notify_rules(commit, schedule.spec.namespace, event)
 
 
-def _notify_rules(commit: Commit, namespace: str, news: News) -> None:
+def _notify_rules(commit: Commit, namespace: str, event: News) -> None:
     """Add the event to the notification batch of each rule in `namespace` that subscribes to it."""
     for rule in commit.cache.rules(namespace):
-        if _subscribes(rule.spec, news):
-            _add_to_batch(commit, rule, news)
+        if _subscribes(rule.spec, event):
+            _add_to_batch(commit, rule, event)
 
 
-def _subscribes(rule: ScheduleSpec, news: News) -> bool:
+def _subscribes(rule: ScheduleSpec, event: News) -> bool:
     """Return whether a notification rule matches an event by kind and schedule pattern.
 
     Endpoint failure and recovery events skip rules that send to that endpoint or have `body = "events"`.
@@ -280,60 +283,60 @@ def _subscribes(rule: ScheduleSpec, news: News) -> bool:
     trigger = rule.trigger
     assert isinstance(trigger, OnNews)
     kinds = {*trigger.kinds, "recovered"} if trigger.service == "pagerduty" else {*trigger.kinds}
-    if news.kind not in {"endpoint_failing", "endpoint_recovered"}:
-        return news.kind in kinds and (news.kind == "endpoint_off" or fnmatchcase(news.of, trigger.schedules))
-    if isinstance(rule.target, WebhookTarget) and (rule.namespace, rule.target.endpoint) == (news.namespace, news.of):
+    if event.kind not in {"endpoint_failing", "endpoint_recovered"}:
+        return event.kind in kinds and (event.kind == "endpoint_off" or fnmatchcase(event.of, trigger.schedules))
+    if isinstance(rule.target, WebhookTarget) and (rule.namespace, rule.target.endpoint) == (event.namespace, event.of):
         return False  # it could arrive only once it is no longer true
     if trigger.body == "events":
         return False  # its event types are frozen in contracts/openapi/scheduler.yaml
     watches_endpoints = "endpoint_off" in kinds or (FAILED in kinds and trigger.schedules == "*")
-    return watches_endpoints and (news.kind == "endpoint_failing" or "recovered" in kinds)
+    return watches_endpoints and (event.kind == "endpoint_failing" or "recovered" in kinds)
 
 
-def _queue_alert(commit: Commit, rule: Schedule, news: News) -> str:
+def _queue_alert(commit: Commit, rule: Schedule, event: News) -> str:
     """Insert and audit a notification run for this event alone, and return its ID.
 
     Until its first claim, the run's body holds the event without job output, made unique by the run ID.
     """
     assert isinstance(rule.spec.target, WebhookTarget)
-    run = _new_notification(commit, rule, news, commit.now_ms, as_alert=True)
-    body = msgspec.json.encode({run.run_id: replace(news, output="")}).decode()
+    run = _new_notification(commit, rule, event, commit.now_ms, as_alert=True)
+    body = msgspec.json.encode({run.run_id: replace(event, output="")}).decode()
     commit.cache.insert_run(_store_target(commit, run, replace(rule.spec.target, body=body)))
     return run.run_id
 
 
-def _add_to_batch(commit: Commit, rule: Schedule, news: News) -> str:
+def _add_to_batch(commit: Commit, rule: Schedule, event: News) -> str:
     """Add an event to a rule's Pending notification, creating one if needed; return its run id.
 
     A PagerDuty rule gets a separate run for each event instead.
     """
     if isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "pagerduty":
-        return _queue_alert(commit, rule, news)
-    found = batch_of(commit.tables, rule.schedule_id)
-    waiting = None if found is None or found.run_id is None else commit.cache.run(found.run_id)
-    if found is not None and waiting is not None and waiting.ended_ms is None:
-        kept = found.news if found.count >= MAX_LISTED else _encoder.encode([*decode_news(found.news), news])
-        row = (rule.schedule_id, waiting.run_id, found.count + 1, kept, found.quiet_until_ms)
+        return _queue_alert(commit, rule, event)
+    batch = batch_of(commit.tables, rule.schedule_id)
+    waiting = None if batch is None or batch.run_id is None else commit.cache.run(batch.run_id)
+    if batch is not None and waiting is not None and waiting.ended_ms is None:
+        encoded = batch.news if batch.count >= MAX_LISTED else _encoder.encode([*decode_events(batch.news), event])
+        row = (rule.schedule_id, waiting.run_id, batch.count + 1, encoded, batch.quiet_until_ms)
         commit.tables.execute(_WRITE, row)
         return waiting.run_id
-    start_ms = commit.now_ms if found is None else max(commit.now_ms, found.quiet_until_ms)
-    run = _new_notification(commit, rule, news, start_ms)
+    start_ms = commit.now_ms if batch is None else max(commit.now_ms, batch.quiet_until_ms)
+    run = _new_notification(commit, rule, event, start_ms)
     commit.cache.insert_run(run)
-    commit.tables.execute(_WRITE, (rule.schedule_id, run.run_id, 1, _encoder.encode([news]), start_ms))
+    commit.tables.execute(_WRITE, (rule.schedule_id, run.run_id, 1, _encoder.encode([event]), start_ms))
     return run.run_id
 
 
 def _new_notification(
-    commit: Commit, rule: Schedule, news: News, start_ms: int, suffix: str = "", *, as_alert: bool = False
+    commit: Commit, rule: Schedule, event: News, start_ms: int, suffix: str = "", *, as_alert: bool = False
 ) -> Run:
     """Build a notification run and write its audit event. The caller inserts the run."""
-    fact = Fact("notification", news.kind, news.namespace or None, news.of)
-    line = commit.event(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
+    fact = Fact("notification", event.kind, event.namespace or None, event.of)
+    ordinal = commit.event(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
     # The generation keeps the id, and so the idempotency key, unique after a restore.
-    notice_id = f"{commit.head.generation}.{commit.revision}.{line}{suffix}"
+    notification_id = f"{commit.head.generation}.{commit.revision}.{ordinal}{suffix}"
     if as_alert:
-        notice_id = alert_id(news, commit.head.generation, commit.revision, line)
+        notification_id = alert_id(event, commit.head.generation, commit.revision, ordinal)
     placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, start_ms=start_ms)
-    run = notice_run(commit, rule, notice_id, placement)
+    run = notification_run(commit, rule, notification_id, placement)
     commit.mark_changed(f"run:{run.run_id}")
     return run

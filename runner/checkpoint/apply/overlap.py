@@ -10,7 +10,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, RunState, Schedule
-from fencepost.runner.checkpoint.states import run as runs_of
+from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -46,7 +46,7 @@ class SlotState:
         held: unfinished runs of an earlier batch block this one; never under `allow`.
         waiting: the number of queued runs.
         beside: the number of concurrent runs without the slot.
-        delivers: the runs are webhook deliveries, which are exempt from overlap.
+        is_webhook: the runs are webhook deliveries, which are exempt from overlap.
         backlog: how a run that joins the line is marked.
         delayed: how many runs wait because of a backfill, while that overrides the policy; otherwise None.
     """
@@ -58,7 +58,7 @@ class SlotState:
     held: bool
     waiting: int
     beside: int
-    delivers: bool = False
+    is_webhook: bool = False
     backlog: Backlog | None = None
     delayed: int | None = None
 
@@ -77,7 +77,7 @@ class SlotState:
         Args:
             caught_up: catch-up runs queue behind each other under every policy.
         """
-        if self.delivers:
+        if self.is_webhook:
             return Placement(beside=True, apart=True)
         if self.policy == ALLOW and not caught_up:
             if self.beside + self.taken < self.most:
@@ -105,14 +105,16 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
     """
     spec, slot_run_id = schedule.spec, schedule.slot_run_id
     if isinstance(spec.target, WebhookTarget):
-        return SlotState(ALLOW, 0, 0, taken=False, held=False, waiting=0, beside=0, delivers=True)
+        return SlotState(ALLOW, 0, 0, taken=False, held=False, waiting=0, beside=0, is_webhook=True)
     line = commit.cache.line(schedule.schedule_id)
     taken = slot_run_id is not None
     held = spec.overlap != ALLOW and (taken or line.beside > 0)
-    room = {QUEUE_ONE: 1, QUEUE_ALL: spec.queue_limit}.get(spec.overlap, 0)
+    queue_limit = {QUEUE_ONE: 1, QUEUE_ALL: spec.queue_limit}.get(spec.overlap, 0)
     # A Pending slot holder counts as queued only while concurrent runs block it.
     is_next = slot_run_id is not None and not line.beside and _is_pending(commit, slot_run_id)
-    slot = SlotState(spec.overlap, room, concurrency_limit(spec), taken, held, line.pending - is_next, line.beside)
+    slot = SlotState(
+        spec.overlap, queue_limit, concurrency_limit(spec), taken, held, line.pending - is_next, line.beside
+    )
     if delayed or ((line.backfilled or line.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
         slot.backlog, slot.delayed = "delayed", line.delayed
     elif line.backfilled:
@@ -190,40 +192,40 @@ def cancel_previous(commit: Commit, schedule: Schedule, actor: str, fact: Fact) 
     holder = schedule.slot_run_id
     # Queue first; otherwise the slot would pass to a run that is about to be skipped.
     line = [run_id for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id) if run_id != holder]
-    instants = 1 + len(commit.cache.dependants(schedule.spec.namespace, schedule.spec.name))
-    most = max(0, commit.displaceable) // instants
-    line = line[:most]
-    displaced = [run_id for run_id in line if _displace(commit, run_id, Cause(actor, "displace", fact=fact))]
+    cost_per_run = 1 + len(commit.cache.dependants(schedule.spec.namespace, schedule.spec.name))
+    limit = max(0, commit.displace_budget) // cost_per_run
+    line = line[:limit]
+    displaced = [run_id for run_id in line if _skip_if_pending(commit, run_id, Cause(actor, "displace", fact=fact))]
     cancelled: list[str] = []
-    beside = slot_queue.cancellable_concurrent_runs(commit.tables, schedule.schedule_id)[: most - len(line)]
-    for open_run in (*beside, *(() if holder is None else (holder,))):
-        if _displace(commit, open_run, Cause(actor, "displace", fact=fact)):
+    concurrent = slot_queue.cancellable_concurrent_runs(commit.tables, schedule.schedule_id)[: limit - len(line)]
+    for open_run in (*concurrent, *(() if holder is None else (holder,))):
+        if _skip_if_pending(commit, open_run, Cause(actor, "displace", fact=fact)):
             displaced.append(open_run)
-        elif _cancel(commit, open_run, Cause(actor, "cancel", fact=fact)):
+        elif _cancel_if_open(commit, open_run, Cause(actor, "cancel", fact=fact)):
             cancelled.append(open_run)
-    commit.displaceable -= instants * (len(displaced) + len(cancelled))
-    slot_run_id = queries.slot_of(commit.tables, schedule.schedule_id)
+    commit.displace_budget -= cost_per_run * (len(displaced) + len(cancelled))
+    slot_run_id = queries.slot_holder_id(commit.tables, schedule.schedule_id)
     return Displaced(slot_run_id, tuple(cancelled), tuple(displaced))
 
 
-def _displace(commit: Commit, run_id: str, cause: Cause) -> bool:
+def _skip_if_pending(commit: Commit, run_id: str, cause: Cause) -> bool:
     """Skip a Pending run. Return False if it is not Pending or has an unconfirmed attempt."""
     found = run_with_history(commit, run_id)
     assert found is not None, "a queued run has a row"
     run, history = found
-    after, status = runs_of.step(history, runs_of.Displace(), now_ms=commit.now_ms)
-    if run.state is not RunState.PENDING or status is None or status.state not in runs_of.TERMINAL:
+    after, status = run_states.step(history, run_states.Displace(), now_ms=commit.now_ms)
+    if run.state is not RunState.PENDING or status is None or status.state not in run_states.TERMINAL:
         return False
     write_transition(commit, run, history, after, cause)
     return True
 
 
-def _cancel(commit: Commit, run_id: str, cause: Cause) -> bool:
+def _cancel_if_open(commit: Commit, run_id: str, cause: Cause) -> bool:
     """Cancel a run; return False if it is already Cancelling or finished."""
     found = run_with_history(commit, run_id)
     assert found is not None, "the slot holder has a row"
     run, history = found
-    after, status = runs_of.step(history, runs_of.Cancel(), now_ms=commit.now_ms)
+    after, status = run_states.step(history, run_states.Cancel(), now_ms=commit.now_ms)
     if status is None:
         return False
     write_transition(commit, run, history, after, cause)

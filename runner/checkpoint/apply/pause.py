@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handle
 from fencepost.runner.ids import instant_text
 from fencepost.runner.schedule_spec import After
 
-_SWITCH: Final = (
+_SET_ENABLED: Final = (
     "UPDATE schedules SET enabled = ?, watermark_ms = ?, tail_skip_ms = NULL, well_ms = ?, overdue_ms = ?,"
     " paused_ms = ?, resume_ms = ?, revision = ? WHERE schedule_id = ?"
 )
@@ -37,7 +37,7 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     resume_ms = None if op.until_ms is UNSET or op.enabled else op.until_ms
     if resume_ms is not None and resume_ms <= commit.now_ms:
         return OpResult("refused", "until_has_passed")
-    open_runs = queries.open_runs(commit.tables, schedule.schedule_id)
+    open_runs = queries.count_open_runs(commit.tables, schedule.schedule_id)
     detail: dict[str, Any] = {"schedule_id": schedule.schedule_id, "enabled": op.enabled, "open_runs": open_runs}
     if resume_ms is not None:
         detail["until"] = instant_text(resume_ms)
@@ -46,10 +46,10 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     # Occurrences that fell due while it was disabled are planned only on request.
     from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
     _store_enabled(commit, schedule, from_ms, resume_ms, enabled=op.enabled)
-    done = "enable" if op.enabled else "disable"
+    action = "enable" if op.enabled else "disable"
     reason = "catch_up" if op.enabled and op.catch_up else None
     fact = Fact("schedule", reason, op.namespace, op.name, until=detail.get("until"))
-    commit.event(Cause(op.operation.principal, done, fact=fact), to_state=f"{done}d")
+    commit.event(Cause(op.operation.principal, action, fact=fact), to_state=f"{action}d")
     return OpResult("done", detail={**detail, "unchanged": False})
 
 
@@ -74,7 +74,7 @@ def _store_enabled(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: 
         paused_ms = commit.now_ms if schedule.enabled else schedule.paused_ms
     expected = notices.expect_deadline(schedule.spec, commit.now_ms, enabled=enabled)
     planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms)
-    commit.db.execute(_SWITCH, (*planning, commit.revision, schedule.schedule_id))
+    commit.db.execute(_SET_ENABLED, (*planning, commit.revision, schedule.schedule_id))
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 

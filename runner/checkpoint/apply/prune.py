@@ -38,17 +38,17 @@ def prune(commit: Commit, op: Prune) -> OpResult:
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
-    past = expired_history(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit, version=commit.version)
-    runs = past.planned + past.manual
+    expired = expired_history(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit, version=commit.version)
+    runs = expired.planned + expired.manual
     if runs:
         delete_runs(commit, schedule, runs)
-    if past.skips:
-        _delete_skips(commit, schedule, past.skips)
-    pruned_before_ms = _advance_prune_mark(commit, schedule, past)
+    if expired.skips:
+        _delete_skips(commit, schedule, expired.skips)
+    pruned_before_ms = _advance_pruned_before(commit, schedule, expired)
     if is_tombstone_expired(commit.tables, schedule, commit.now_ms):
         for statement in _DELETE_SCHEDULE:
             commit.db.execute(statement, (schedule.schedule_id,))
-    detail = {"runs": len(runs), "skips": len(past.skips), "more": past.more}
+    detail = {"runs": len(runs), "skips": len(expired.skips), "more": expired.more}
     return OpResult("done", detail={**detail, "pruned_before_ms": pruned_before_ms})
 
 
@@ -60,10 +60,10 @@ def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) 
     released = [commit.cache.run(run.run_id) for run in runs if run.state == RunState.UNKNOWN.value]
     # Dependent schedules stop waiting for these runs.
     commit.ended += [run for run in released if run is not None and run.scheduled_for_ms is not None]
-    db, named = commit.tables, _json_list([run.run_id for run in runs])
+    db, ids_json = commit.tables, _json_list([run.run_id for run in runs])
     events.delete_of_runs(db, [run.run_id for run in runs])
     for statement in _DELETE_RUNS:
-        db.execute(statement, (named,))
+        db.execute(statement, (ids_json,))
     rows.count_runs(db, [(RunState(state), -n) for state, n in sorted(Counter(run.state for run in runs).items())])
     for digest in sorted({run.digest for run in runs} - {schedule.digest}):
         payloads.delete_unused(db, digest)
@@ -83,7 +83,7 @@ def _json_list(keys: Sequence[str | int]) -> str:
     return msgspec.json.encode(keys).decode()
 
 
-def _advance_prune_mark(commit: Commit, schedule: Schedule, past: ExpiredHistory) -> int:
+def _advance_pruned_before(commit: Commit, schedule: Schedule, expired: ExpiredHistory) -> int:
     """Advance and return the time up to which the schedule's history is pruned.
 
     The mark never passes the watermark, or occurrences that were never planned would count as pruned. (Under cluster
@@ -92,18 +92,18 @@ def _advance_prune_mark(commit: Commit, schedule: Schedule, past: ExpiredHistory
     """
     runs_after = isinstance(schedule.spec.trigger, After)
     is_planned = (schedule.enabled or commit.version >= OCCURRENCE_RULES) and not runs_after
-    reached_ms = min(past.until_ms, schedule.watermark_ms) if is_planned else past.until_ms
+    reached_ms = min(expired.until_ms, schedule.watermark_ms) if is_planned else expired.until_ms
     before = schedule.pruned_before_ms
-    mark_ms = reached_ms if before is None else max(before, reached_ms)
-    tail_ms = None if schedule.tail_skip_ms in past.skips else schedule.tail_skip_ms
-    if past.planned or (mark_ms, tail_ms) != (before, schedule.tail_skip_ms):
+    pruned_before_ms = reached_ms if before is None else max(before, reached_ms)
+    tail_ms = None if schedule.tail_skip_ms in expired.skips else schedule.tail_skip_ms
+    if expired.planned or (pruned_before_ms, tail_ms) != (before, schedule.tail_skip_ms):
         commit.cache.move_schedule(
             schedule.schedule_id,
-            pruned_before_ms=mark_ms,
-            watermark_ms=schedule.watermark_ms if runs_after else max(schedule.watermark_ms, mark_ms),
+            pruned_before_ms=pruned_before_ms,
+            watermark_ms=schedule.watermark_ms if runs_after else max(schedule.watermark_ms, pruned_before_ms),
             tail_skip_ms=tail_ms,
-            kept_runs=schedule.kept_runs - len(past.planned),
+            kept_runs=schedule.kept_runs - len(expired.planned),
             revision=commit.revision,
         )
         commit.mark_changed(f"schedule:{schedule.schedule_id}")
-    return mark_ms
+    return pruned_before_ms

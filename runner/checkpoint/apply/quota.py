@@ -24,7 +24,7 @@ NAMESPACE_FULL: Final = "namespace_full"
 _encoder = msgspec.json.Encoder()
 
 
-class Growth(Struct, frozen=True, gc=False):
+class UsageDelta(Struct, frozen=True, gc=False):
     """The change in a namespace's usage from one definition; may be negative."""
 
     namespace: str
@@ -32,34 +32,36 @@ class Growth(Struct, frozen=True, gc=False):
     size: int
 
 
-def schedule_growth(spec: ScheduleSpec, stored: Schedule | None) -> Growth:
+def schedule_usage_delta(spec: ScheduleSpec, stored: Schedule | None) -> UsageDelta:
     """Return the usage that a schedule or rule adds. Reviving one counts as a new definition."""
     is_new = stored is None or stored.deleted_ms is not None
-    return Growth(spec.namespace, int(is_new), _size(spec) - (0 if stored is None else _size(stored.spec)))
+    return UsageDelta(
+        spec.namespace, int(is_new), _encoded_size(spec) - (0 if stored is None else _encoded_size(stored.spec))
+    )
 
 
-def endpoint_growth(spec: EndpointSpec, stored: Endpoint | None) -> Growth:
+def endpoint_usage_delta(spec: EndpointSpec, stored: Endpoint | None) -> UsageDelta:
     """Return the usage that an endpoint adds."""
-    before = 0 if stored is None else _size(stored.spec)
-    return Growth(spec.namespace, int(stored is None), _size(spec.spec) - before)
+    before = 0 if stored is None else _encoded_size(stored.spec)
+    return UsageDelta(spec.namespace, int(stored is None), _encoded_size(spec.spec) - before)
 
 
-def refusal(db: sqlite3.Connection, growths: Iterable[Growth], version: int = STORED_FACTS) -> OpResult | None:
+def check_quota(db: sqlite3.Connection, deltas: Iterable[UsageDelta], version: int = STORED_FACTS) -> OpResult | None:
     """Return the refusal if an apply exceeds a quota. A change that adds no usage always passes."""
     added: dict[str, tuple[int, int]] = {}
-    for each in growths:
+    for each in deltas:
         definitions, size = added.get(each.namespace, (0, 0))
         added[each.namespace] = definitions + each.definitions, size + each.size
     for namespace, (definitions, size) in added.items():
-        held, held_bytes = queries.stored(db, namespace)
-        if definitions > 0 and held + definitions > MAX_DEFINITIONS:
-            return _quota_exceeded(version, namespace, "definitions", held, MAX_DEFINITIONS, definitions)
-        if size > 0 and held_bytes + size > MAX_DEFINITION_BYTES:
-            return _quota_exceeded(version, namespace, "bytes", held_bytes, MAX_DEFINITION_BYTES, size)
+        used, used_bytes = queries.quota_usage(db, namespace)
+        if definitions > 0 and used + definitions > MAX_DEFINITIONS:
+            return _quota_exceeded(version, namespace, "definitions", used, MAX_DEFINITIONS, definitions)
+        if size > 0 and used_bytes + size > MAX_DEFINITION_BYTES:
+            return _quota_exceeded(version, namespace, "bytes", used_bytes, MAX_DEFINITION_BYTES, size)
     return None
 
 
-def _size(spec: Struct) -> int:
+def _encoded_size(spec: Struct) -> int:
     """Return how many bytes a definition takes in its row."""
     return len(_encoder.encode(spec))
 
@@ -67,7 +69,7 @@ def _size(spec: Struct) -> int:
 def _quota_exceeded(version: int, namespace: str, unit: str, used: int, limit: int, added: int) -> OpResult:
     """Build the NAMESPACE_FULL refusal, with the usage as fields, or as text before version STORED_FACTS."""
     if version < STORED_FACTS:
-        holds = legacy_text.quota_usage(namespace, unit, used, limit, added)
-        return OpResult("refused", NAMESPACE_FULL, detail={"holds": holds})
+        usage_text = legacy_text.quota_usage(namespace, unit, used, limit, added)
+        return OpResult("refused", NAMESPACE_FULL, detail={"holds": usage_text})
     usage = {"namespace": namespace, "unit": unit, "used": used, "limit": limit, "added": added}
     return OpResult("refused", NAMESPACE_FULL, detail={"quota": usage})

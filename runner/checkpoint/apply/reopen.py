@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState
-from fencepost.runner.checkpoint.states import run as runs_of
+from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -34,9 +34,9 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     attempts = history.attempts
     alive = [attempt for attempt in attempts if attempt.last_word == ALIVE]
     succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
-    has_rules = commit.version >= OCCURRENCE_RULES
-    is_stale = has_rules and predates_restore(commit.head, run)
-    against = {
+    has_occurrence_rules = commit.version >= OCCURRENCE_RULES
+    is_stale = has_occurrence_rules and predates_restore(commit.head, run)
+    violations = {
         "is_delivery": run.endpoint is not None,
         "uncertain": run.state in {RunState.UNKNOWN, RunState.CANCELLING},
         "not_ended": run.state in {RunState.PENDING, RunState.ACTIVE},
@@ -45,35 +45,37 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         "still_alive": (bool(alive) or op.heard is not None) and op.despite is None,
         Launch.POSSIBLE.value: is_stale and not (op.force or op.succeeded),
     }
-    reason = next((reason for reason, holds in against.items() if holds), None)
+    reason = next((reason for reason, applies in violations.items() if applies), None)
     if reason is not None:
         detail = {"run_id": op.run_id, "state": run.state.value}
-        heard = liveness_detail(commit.version, op.heard, alive) if reason == "still_alive" else {}
-        return OpResult("refused", reason, detail=detail | heard)
+        liveness = liveness_detail(commit.version, op.heard, alive) if reason == "still_alive" else {}
+        return OpResult("refused", reason, detail=detail | liveness)
     fact = Fact("rerun", "restored" if is_stale else None, despite=op.despite)
     closes_ms = commit.now_ms + window_ms(schedule.spec) + 1 if run.backlog is None else LATEST_INSTANT_MS
-    reopen = runs_of.Reopen(closes_ms, skipped=has_rules)
+    reopen = run_states.Reopen(closes_ms, skipped=has_occurrence_rules)
     return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
 
 
-def reopen_run(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs_of.Reopen, cause: Cause) -> OpResult:
+def reopen_run(
+    commit: Commit, run: Run, history: run_states.RunHistory, reopen: run_states.Reopen, cause: Cause
+) -> OpResult:
     """Make a finished run Pending again and audit that, or refuse with `illegal_move`.
 
     A delivery runs concurrently. Any other run takes the overlap slot or queues by run id, ahead of newer runs, even if
     it originally ran concurrently.
     """
-    after, status = runs_of.step(history, reopen, now_ms=commit.now_ms)
+    after, status = run_states.step(history, reopen, now_ms=commit.now_ms)
     if status is None:
         return OpResult("refused", "illegal_move", detail={"run_id": run.run_id, "state": run.state.value})
-    delivers = run.endpoint is not None
-    reopened = replace(run, reopened_after=after.reopened_after, beside=delivers, apart=delivers)
+    is_webhook = run.endpoint is not None
+    reopened = replace(run, reopened_after=after.reopened_after, beside=is_webhook, apart=is_webhook)
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
-    if schedule.slot_run_id is None and not delivers:
+    if schedule.slot_run_id is None and not is_webhook:
         commit.take_slot(run.schedule_id, run.run_id)
         reopened = replace(reopened, holds_slot=True)
-    stands = write_transition(commit, reopened, history, after, cause)
-    return OpResult("done", detail={"run_id": run.run_id, "state": stands.state.value})
+    stored = write_transition(commit, reopened, history, after, cause)
+    return OpResult("done", detail={"run_id": run.run_id, "state": stored.state.value})
 
 
 CHANGES: Final[Handlers] = {Rerun: rerun}

@@ -11,9 +11,9 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp, Resume
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import FIRST
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
-from fencepost.runner.checkpoint.states import attempt as attempts_of
-from fencepost.runner.checkpoint.states import run as runs_of
-from fencepost.runner.checkpoint.states.attempt import PROVED
+from fencepost.runner.checkpoint.states import attempt as attempt_states
+from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.attempt_commands import (
     NOT_CONSUMED,
     Denied,
@@ -33,7 +33,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.worker.protocol import RESOLVED, Accept, AnyReport, CannotTell, ConfirmStopped, Finish, Forfeit, Quiet
 
 AttemptReport = AnyReport | Lose | Resume
-_REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED}
+_REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED_STOPPED}
 _ENDS: Final = (Finish, ConfirmStopped)
 
 
@@ -86,26 +86,26 @@ def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *rep
     facts = Facts(
         generation=commit.head.generation,
         worker=worker,
-        proof_counts=proof_counts,
+        accepts_host_proof=proof_counts,
         awaited=awaited,
         version=commit.version,
     )
-    moved_by: AttemptReport | None = None
+    changed_by: AttemptReport | None = None
     for each in reports:
         before = attempt
-        reported, decision = attempts_of.step(before, each, facts, now_ms=commit.now_ms)
+        reported, decision = attempt_states.step(before, each, facts, now_ms=commit.now_ms)
         assert reported is not None, "a report makes no attempt disappear"
         attempt = reported
         if attempt != before:
-            moved_by = each
-    if moved_by is not None:
-        _store_reported(commit, run, history, attempt, moved_by, _cause(commit, worker, moved_by))
+            changed_by = each
+    if changed_by is not None:
+        _store_reported(commit, run, history, attempt, changed_by, _audit_cause(commit, worker, changed_by))
     match decision:
         case Moved() | Granted() | PermitExists():
             return OpResult("recorded", again=attempt == before)
         case Denied(reason, _):
             return OpResult("denied", reason.value, detail={"state": before.state.value})
-        case Kept() if attempt.kind == "pod" and attempt.state in attempts_of.TERMINAL:
+        case Kept() if attempt.kind == "pod" and attempt.state in attempt_states.TERMINAL:
             return OpResult("evidence", RESOLVED)
         case Kept(why):
             return OpResult("evidence", None if why is None else why.value)
@@ -120,17 +120,17 @@ def _store_reported(
     if (reported.state, reported.unresolved) == (attempt.state, attempt.unresolved):
         put_attempt(commit, attempt, reported, cause)  # the run's state is unaffected
         return
-    after, status = runs_of.step(history, runs_of.Settle(reported), now_ms=commit.now_ms)
+    after, status = run_states.step(history, run_states.Settle(reported), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
     is_delivery = run.endpoint is not None
     honours_retry_after = is_delivery or commit.version > FIRST  # version 1 ignores it for remote jobs
     retry_after_ms = report.retry_after_ms if isinstance(report, Finish) and honours_retry_after else None
-    write_transition(commit, run, history, after, cause, least_pause_ms=retry_after_ms or 0)
+    write_transition(commit, run, history, after, cause, min_retry_delay_ms=retry_after_ms or 0)
     if is_delivery and isinstance(report, Finish):
-        endpoints.record_end(commit, run, reported)
+        endpoints.record_delivery_result(commit, run, reported)
 
 
-def _cause(commit: Commit, worker: str | None, report: AttemptReport) -> Cause:
+def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> Cause:
     """Return the audit event of a report. The details of a success are stored only on the attempt."""
     actor, op = worker or commit.voter, str(report.__struct_config__.tag)
     match report:

@@ -17,8 +17,8 @@ from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.states import run as runs_of
-from fencepost.runner.checkpoint.states.attempt_numbers import next_number
+from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
 from fencepost.runner.checkpoint.tables import jobs
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
@@ -80,15 +80,15 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
             count_for_dependants(commit, schedule, 1)
         if is_job(run.schedule) and run.state is RunState.PENDING:
             history = replace(history, releases=True)
-        command = runs_of.Restore(
+        command = run_states.Restore(
             run_id=run_id,
-            n=next_number(before, run, history.attempts),
+            n=next_attempt_number(before, run, history.attempts),
             pool=run.pool,
             digest=run.digest,
             generation=before.generation,
             closes_ms=now_ms + schedule.spec.deadline_s * 1_000 + 1,
         )
-        after, status = runs_of.step(history, command, now_ms=now_ms)
+        after, status = run_states.step(history, command, now_ms=now_ms)
         assert status is not None, "every run that has not ended can be restored"
         states[write_transition(commit, run, history, after, cause).state.value] += 1
     cache.put_head(commit.head)

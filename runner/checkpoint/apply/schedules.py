@@ -10,11 +10,11 @@ import msgspec
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
-from fencepost.runner.checkpoint.apply import after, endpoints, notices, overlap, quota
+from fencepost.runner.checkpoint.apply import dependencies, endpoints, notices, overlap, quota
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
-from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_awaited
+from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_waiting_occurrences
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
@@ -83,10 +83,10 @@ def delete(commit: Commit, op: Delete) -> OpResult:
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     if schedule is None:
         return OpResult("refused", NO_SUCH_SCHEDULE)
-    schedule_id, gone = schedule.schedule_id, schedule.deleted_ms is not None
-    if not gone and (dependants := queries.dependants(commit.tables, op.namespace).get(op.name)):
+    schedule_id, is_deleted = schedule.schedule_id, schedule.deleted_ms is not None
+    if not is_deleted and (dependants := queries.dependants(commit.tables, op.namespace).get(op.name)):
         return _refused(HAS_DEPENDANTS, schedule=", ".join(f"{op.namespace}/{each}" for each in dependants))
-    if not gone:
+    if not is_deleted:
         bare = msgspec.structs.replace(schedule.spec, target=NO_TARGET, exclude=(), calendars=(), params=msgspec.UNSET)
         spec = _encoder.encode(bare)
         written = (spec, NO_DIGEST, commit.now_ms, commit.revision, commit.revision, schedule_id)
@@ -100,8 +100,8 @@ def delete(commit: Commit, op: Delete) -> OpResult:
         commit.event(
             Cause(op.operation.principal, "delete", f"{op.namespace}/{op.name}", fact=fact), to_state="deleted"
         )
-    open_runs = queries.open_runs(commit.tables, schedule_id)
-    return OpResult("done", detail={"schedule_id": schedule_id, "open_runs": open_runs, "unchanged": gone})
+    open_runs = queries.count_open_runs(commit.tables, schedule_id)
+    return OpResult("done", detail={"schedule_id": schedule_id, "open_runs": open_runs, "unchanged": is_deleted})
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,28 +117,28 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     """Create or change the named schedules, pools and endpoints, all or none."""
     if len(op.pools) > MAX_POOLS or len(op.schedules) > MAX_SCHEDULES or len(op.endpoints) > MAX_ENDPOINTS:
         return _refused("too_many")
-    fault = _check_pool_names(op.pools) or endpoints.check_names(op.endpoints)
-    if fault is not None:
-        return fault
+    error = _check_pool_names(op.pools) or endpoints.check_names(op.endpoints)
+    if error is not None:
+        return error
     limits = queries.pool_limits(commit.tables)
     edits = _validate_edits(commit, op, limits.keys() | {pool.name for pool in op.pools})
     if isinstance(edits, OpResult):
         return edits
     if op.bounded:
-        growths = [quota.schedule_growth(edit.spec, edit.stored) for edit in edits]
-        full = quota.refusal(commit.tables, (*growths, *endpoints.growths(commit, op)), commit.version)
-        if full is not None:
-            return full
-    fault_in_order = after.find_invalid_dependency(commit.tables, [(edit.spec, edit.stored) for edit in edits])
-    if fault_in_order is not None:
-        return _refused(fault_in_order[0], schedule=fault_in_order[1])
+        deltas = [quota.schedule_usage_delta(edit.spec, edit.stored) for edit in edits]
+        over_quota = quota.check_quota(commit.tables, (*deltas, *endpoints.usage_deltas(commit, op)), commit.version)
+        if over_quota is not None:
+            return over_quota
+    dependency_error = dependencies.find_invalid_dependency(commit.tables, [(edit.spec, edit.stored) for edit in edits])
+    if dependency_error is not None:
+        return _refused(dependency_error[0], schedule=dependency_error[1])
     pools = [name for name in (_put_pool(commit, pool, limits) for pool in op.pools) if name is not None]
     if pools:
         fact = Fact("pools", limits={pool.name: pool.limit for pool in op.pools if pool.name in pools})
         commit.event(Cause(op.operation.principal, "apply", fact=fact), to_state="changed")
-    sent_to = endpoints.put(commit, op)
+    endpoint_names = endpoints.store_changed(commit, op)
     outcomes = [_put_schedule(commit, edit, op.operation.principal) for edit in edits]
-    return OpResult("done", detail={"pools": pools, "endpoints": sent_to, "schedules": outcomes})
+    return OpResult("done", detail={"pools": pools, "endpoints": endpoint_names, "schedules": outcomes})
 
 
 def trigger(commit: Commit, op: Trigger) -> OpResult:
@@ -155,7 +155,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     if isinstance(values, ParamError):
         return OpResult("refused", INVALID_PARAM, detail={"param": msgspec.to_builtins(values)})
     if _is_rule(schedule.spec):
-        return OpResult("done", detail={"run_id": notices.send_test(commit, schedule)})
+        return OpResult("done", detail={"run_id": notices.queue_test_notification(commit, schedule)})
     if commit.head.frozen:
         return OpResult("refused", FROZEN)
     return _create_manual_run(commit, schedule, op, values)
@@ -173,16 +173,18 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     target = target_bytes(bind_values(schedule.spec.target, values)) if values else b""
     if len(target) > MAX_TARGET_BYTES:
         return OpResult("refused", "target_too_large")
-    place, affected = (Placement(beside=True, apart=True), {}) if op.beside else _place(commit, schedule, op)
+    decision, affected = (
+        (Placement(beside=True, apart=True), {}) if op.beside else _place_manual_run(commit, schedule, op)
+    )
     placement = NewRunPlacement(
-        skipped=place.skipped,
-        holds_slot=place.holds_slot,
-        beside=place.beside,
-        apart=place.apart,
-        backlog=place.backlog,
+        skipped=decision.skipped,
+        holds_slot=decision.holds_slot,
+        beside=decision.beside,
+        apart=decision.apart,
+        backlog=decision.backlog,
     )
     run = manual_run(commit, schedule, key, placement)
-    holder = blocking_run(commit, schedule.schedule_id) if place.skipped else None
+    holder = blocking_run(commit, schedule.schedule_id) if decision.skipped else None
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
     if values:
         run = msgspec.structs.replace(run, digest=digest_of(target))
@@ -193,7 +195,7 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     return OpResult("done", detail=detail | affected | ({} if holder is None else {"blocked_by": holder}))
 
 
-def _place(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, dict[str, list[str]]]:
+def _place_manual_run(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, dict[str, list[str]]]:
     """Apply the overlap policy to a manual run, which may cancel earlier runs; return its placement and those runs."""
     slot, affected = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
     if slot.stops_others:
@@ -219,18 +221,18 @@ def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResul
     edits: list[_Edit] = []
     names: set[tuple[str, str]] = set()
     ids: set[str] = set()
-    sent_to = {(each.namespace, each.name) for each in op.endpoints}
+    endpoint_names = {(each.namespace, each.name) for each in op.endpoints}
     for spec in op.schedules:
         name = (spec.namespace, spec.name)
         edit = _Edit(spec, queries.schedule_named(commit.tables, *name), target_bytes(default_target(spec)))
         reason = _check_names(spec, name in names, pools) or _check_edit(commit, edit, ids)
         if reason is not None:
-            named = {"pool": spec.pool} if reason == UNKNOWN_POOL else {}
-            return _refused(reason, schedule="/".join(name), **named)
-        if endpoints.is_unknown(commit, spec, sent_to):
+            identity = {"pool": spec.pool} if reason == UNKNOWN_POOL else {}
+            return _refused(reason, schedule="/".join(name), **identity)
+        if endpoints.names_unknown_endpoint(commit, spec, endpoint_names):
             return _refused(endpoints.UNKNOWN_ENDPOINT, schedule="/".join(name))
         if commit.version >= OCCURRENCE_RULES and not op.force:
-            repeated = repeated_one_shot(commit.tables, commit.head, spec, edit.stored, bounded=op.bounded)
+            repeated = check_repeated_one_shot(commit.tables, commit.head, spec, edit.stored, bounded=op.bounded)
             if repeated is not None:
                 return repeated
         names.add(name)
@@ -239,7 +241,7 @@ def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResul
     return edits
 
 
-def repeated_one_shot(
+def check_repeated_one_shot(
     db: sqlite3.Connection, head: Head, spec: ScheduleSpec, stored: Schedule | None, *, bounded: bool
 ) -> OpResult | None:
     """Return the refusal of a past `at` for which another schedule ran, may have run or will run the same target.
@@ -247,19 +249,19 @@ def repeated_one_shot(
     Args:
         bounded: the caller must not learn about other namespaces.
     """
-    for at_ms in first_watermark.past_instants(spec, stored, head):
-        twin = coverage.twin_of(db, head, spec, at_ms, same_namespace=bounded)
+    for at_ms in first_watermark.new_past_times(spec, stored, head):
+        twin = coverage.schedule_that_ran_target(db, head, spec, at_ms, same_namespace=bounded)
         if twin is not None:
             name = f"{spec.namespace}/{spec.name}"
             return _refused(ALREADY_RAN, schedule=name, scheduled_for=instant_text(at_ms), ran_as=twin)
     return None
 
 
-def _check_names(spec: ScheduleSpec, twice: bool, pools: Container[str]) -> str | None:  # noqa: FBT001 -- two calls
+def _check_names(spec: ScheduleSpec, is_duplicate: bool, pools: Container[str]) -> str | None:  # noqa: FBT001 -- two calls
     """Return a reason code for an invalid or duplicate schedule name or an unknown pool, or None."""
     if NAME.fullmatch(spec.namespace) is None or NAME.fullmatch(spec.name) is None:
         return "bad_name"
-    if twice:
+    if is_duplicate:
         return "named_twice"
     return None if spec.pool in pools else UNKNOWN_POOL
 
@@ -268,7 +270,7 @@ def _check_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | None:
     """Return a reason code if the edit exceeds a limit, changes kind, reuses an id or has only past times."""
     if len(edit.target) > MAX_TARGET_BYTES:
         return "target_too_large"
-    if first_watermark.names_too_many(edit.spec):
+    if first_watermark.has_too_many_times(edit.spec):
         return first_watermark.TOO_MANY_INSTANTS
     if not _is_within_limits(edit.spec):
         return "out_of_range"
@@ -289,11 +291,11 @@ def _is_rule(spec: ScheduleSpec) -> bool:
     return isinstance(spec.trigger, OnNews)
 
 
-def _listens(spec: ScheduleSpec) -> int:
+def _listens_column(spec: ScheduleSpec) -> int:
     """Return the `listens` column: 0 for a schedule; for a rule, 1 (its namespace), 2 (the cluster) or 3 (everything)."""
     if is_global_rule(spec):
         return 3
-    return 0 if not isinstance(spec.trigger, OnNews) else 2 if spec.trigger.is_of_cluster else 1
+    return 0 if not isinstance(spec.trigger, OnNews) else 2 if spec.trigger.is_cluster_rule else 1
 
 
 def _is_within_limits(spec: ScheduleSpec) -> bool:
@@ -329,19 +331,19 @@ def _put_schedule(commit: Commit, edit: _Edit, principal: str) -> dict[str, Any]
     spec, stored = edit.spec, edit.stored
     if stored is not None:
         spec = msgspec.structs.replace(spec, schedule_id=stored.schedule_id)
-    outcome = _outcome(spec, stored)
+    outcome = _apply_outcome(spec, stored)
     if outcome != "unchanged":
         if stored is not None and stored.deleted_ms is None:
-            skip_awaited(commit, stored, spec)
+            skip_waiting_occurrences(commit, stored, spec)
         _write_schedule(commit, spec, stored, edit.target)
         keys = changed_keys(stored.spec, spec) if stored is not None and outcome == "changed" else []
         fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=tuple(keys) or None)
         commit.event(Cause(principal, "apply", fact=fact), to_state=outcome)
-    named = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id}
-    return {**named, "outcome": outcome}
+    identity = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id}
+    return {**identity, "outcome": outcome}
 
 
-def _outcome(spec: ScheduleSpec, stored: Schedule | None) -> str:
+def _apply_outcome(spec: ScheduleSpec, stored: Schedule | None) -> str:
     """Classify applying `spec` as "created", "revived", "changed" or "unchanged"."""
     if stored is None:
         return "created"
@@ -356,19 +358,25 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
     A replaced payload is deleted if nothing else uses it.
     """
     digest, now_ms = digest_of(target), commit.now_ms
-    living = None if stored is None or stored.deleted_ms is not None else stored
-    well_ms = now_ms if living is None or living.well_ms is None or living.spec.shadow else living.well_ms
-    expected = notices.expect_deadline(spec, well_ms, enabled=living is None or living.enabled)
-    defined = (_encoder.encode(spec), digest, overlap.concurrency_limit(spec), _listens(spec), *expected.values())
+    current = None if stored is None or stored.deleted_ms is not None else stored
+    healthy_ms = now_ms if current is None or current.well_ms is None or current.spec.shadow else current.well_ms
+    expected = notices.expect_deadline(spec, healthy_ms, enabled=current is None or current.enabled)
+    defined = (
+        _encoder.encode(spec),
+        digest,
+        overlap.concurrency_limit(spec),
+        _listens_column(spec),
+        *expected.values(),
+    )
     planned = (
         commit.revision,
-        *first_watermark.planning_of(spec, stored, commit.head, commit.version),
+        *first_watermark.planning_start(spec, stored, commit.head, commit.version),
         commit.revision,
     )
     db = commit.db
     if stored is None:
-        named = (spec.schedule_id, spec.namespace, spec.name)
-        db.execute(_INSERT_SCHEDULE, (*named, *defined, *planned))
+        identity = (spec.schedule_id, spec.namespace, spec.name)
+        db.execute(_INSERT_SCHEDULE, (*identity, *defined, *planned))
     else:
         db.execute(_UPDATE_SCHEDULE, (*defined, *planned, spec.schedule_id))
     if commit.version >= OCCURRENCE_RULES:

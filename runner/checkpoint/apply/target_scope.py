@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import jobs, queries
-from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec, kind_needed, needs_of
+from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec, kind_from_capability, needs_of
 from fencepost.worker.protocol.targets import PodTarget, SecretName, WebhookTarget, kind_of
 
 OUT_OF_SCOPE: Final = "out_of_scope"
@@ -35,7 +35,9 @@ def allows_spec(targets: Sequence[str], spec: ScheduleSpec) -> bool:
 
 def allows_run(targets: Sequence[str], run: Run) -> bool:
     """Return whether the patterns allow the target that a run was created with. They never allow a notification."""
-    return not run.is_notice and matches(targets, kind_needed(run.needs, run.endpoint), run.endpoint or run.needs)
+    return not run.is_notice and matches(
+        targets, kind_from_capability(run.needs, run.endpoint), run.endpoint or run.needs
+    )
 
 
 class ScopeCheck:
@@ -59,15 +61,19 @@ class ScopeCheck:
             case SubmitJob():
                 return self.check_definitions([op.spec])
             case CancelJob():
-                job = jobs.named(self._db, op.namespace, op.name)
-                return None if job is None or allows_spec(self._targets, job.spec) else _refuse("target", job.spec)
+                job = jobs.by_name(self._db, op.namespace, op.name)
+                return (
+                    None if job is None or allows_spec(self._targets, job.spec) else _scope_refusal("target", job.spec)
+                )
             case CancelOp() | Rerun():
                 return self._check_run(op.run_id)
             case Redeliver():
                 missed = (queries.schedule(self._db, each.schedule_id) for each in op.missed)
-                return _first(map(self._check_run, op.run_ids)) or _first(map(self._check_schedule, missed))
+                return _first_refusal(map(self._check_run, op.run_ids)) or _first_refusal(
+                    map(self._check_schedule, missed)
+                )
             case _:
-                return _refuse("operation")
+                return _scope_refusal("operation")
 
     def check_definitions(self, specs: Iterable[ScheduleSpec]) -> OpResult | None:
         """Check new definitions, the schedules that they replace and those that they depend on.
@@ -76,13 +82,13 @@ class ScopeCheck:
         """
         for spec in specs:
             if not allows_spec(self._targets, spec):
-                return _refuse("target", spec)
+                return _scope_refusal("target", spec)
             if _names_secret(spec.target):
-                return _refuse("secret", spec)
+                return _scope_refusal("secret", spec)
             if isinstance(spec.trigger, After):  # a dependant prevents the deletion of its upstream schedule
                 upstream = queries.schedule_named(self._db, spec.namespace, spec.trigger.schedule)
                 if upstream is not None and self._is_forbidden(upstream):
-                    return _refuse("dependency", upstream.spec)
+                    return _scope_refusal("dependency", upstream.spec)
             if refusal := self._check_schedule(queries.schedule_named(self._db, spec.namespace, spec.name)):
                 return refusal
         return None
@@ -102,15 +108,15 @@ class ScopeCheck:
             return None
         self._checked.add(row.schedule_id)
         if self._is_forbidden(row):
-            return _refuse(violation, row.spec)
+            return _scope_refusal(violation, row.spec)
         for needs, endpoint in self._db.execute(_OPEN_TARGETS, (row.schedule_id,)).fetchall():
-            if not matches(self._targets, kind_needed(needs, endpoint), endpoint or needs):
-                return _refuse("unfinished_run", row.spec)
+            if not matches(self._targets, kind_from_capability(needs, endpoint), endpoint or needs):
+                return _scope_refusal("unfinished_run", row.spec)
         namespace = row.spec.namespace
         if namespace not in self._dependants:
             self._dependants[namespace] = queries.dependants(self._db, namespace)
         ids = self._dependants[namespace].get(row.spec.name, {}).values()
-        return _first(self._check_schedule(queries.schedule(self._db, each), "dependency") for each in ids)
+        return _first_refusal(self._check_schedule(queries.schedule(self._db, each), "dependency") for each in ids)
 
     def _is_forbidden(self, row: Schedule) -> bool:
         """Return whether a stored definition is out of scope. A deleted one is only if it was a notification rule."""
@@ -137,12 +143,12 @@ def _names_secret(value: object) -> bool:
     return False
 
 
-def _first(refusals: Iterable[OpResult | None]) -> OpResult | None:
+def _first_refusal(refusals: Iterable[OpResult | None]) -> OpResult | None:
     """Return the first refusal without evaluating the rest, or None."""
     return next(filter(None, refusals), None)
 
 
-def _refuse(violation: str, spec: ScheduleSpec | None = None) -> OpResult:
+def _scope_refusal(violation: str, spec: ScheduleSpec | None = None) -> OpResult:
     """Build an `out_of_scope` refusal that names the broken rule and the schedule, if any."""
     subject = {} if spec is None else {"schedule": f"{spec.namespace}/{spec.name}"}
     return OpResult("refused", OUT_OF_SCOPE, detail={"violation": violation, **subject})

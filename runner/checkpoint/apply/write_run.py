@@ -6,11 +6,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply import notices
-from fencepost.runner.checkpoint.apply.new_runs.new_run import exit_codes
+from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.versions import FIRST
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
-from fencepost.runner.checkpoint.states import run as runs_of
+from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.retry_backoff import retry_delay_ms
 from fencepost.runner.checkpoint.states.run import RunHistory, RunStatus
@@ -31,8 +31,8 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
         releases=run.on_unknown == "release",
         reopened_after=run.reopened_after,
         cancelled=run.cancelled,
-        given_up=run.reason if run.state is _SKIPPED else runs_of.MISSED_WINDOW if run.closed else None,
-        retried_codes=exit_codes(run),
+        given_up=run.reason if run.state is _SKIPPED else run_states.MISSED_WINDOW if run.closed else None,
+        retried_codes=retried_exit_codes(run),
         strict_cancel=version > FIRST and run.state is not RunState.CANCELLED,  # an upgrade changes no result
     )
 
@@ -47,26 +47,26 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
 
 
 def write_transition(
-    commit: Commit, run: Run, before: RunHistory, after: RunHistory, cause: Cause, *, least_pause_ms: int = 0
+    commit: Commit, run: Run, before: RunHistory, after: RunHistory, cause: Cause, *, min_retry_delay_ms: int = 0
 ) -> RunStatus:
     """Store a run's attempts, row, audit events and slot holder, notify matching rules, and return its new status.
 
     This is atomic, so the slot is never free while a run is queued.
 
     Args:
-        least_pause_ms: minimum delay before a retry.
+        min_retry_delay_ms: minimum delay before a retry.
     """
-    status = runs_of.conclude(after)
-    became = None if status.state is run.state else status.state.value
+    status = run_states.derive_status(after)
+    new_state = None if status.state is run.state else status.state.value
     is_audited = False
     known = len(before.attempts)
-    for at, attempt in enumerate(after.attempts):
-        earlier = before.attempts[at] if at < known else None
+    for index, attempt in enumerate(after.attempts):
+        earlier = before.attempts[index] if index < known else None
         if attempt != earlier:
-            is_audited |= put_attempt(commit, earlier, attempt, cause, became)
-    _put_run(commit, run, after, status, least_pause_ms)
-    if became is not None and not is_audited:
-        commit.event(cause, run_id=run.run_id, from_state=run.state.value, to_state=became)
+            is_audited |= put_attempt(commit, earlier, attempt, cause, new_state)
+    _put_run(commit, run, after, status, min_retry_delay_ms)
+    if new_state is not None and not is_audited:
+        commit.event(cause, run_id=run.run_id, from_state=run.state.value, to_state=new_state)
     return status
 
 
@@ -82,46 +82,46 @@ def put_attempt(
     from_state, to_state = None if before is None else _state_label(before), _state_label(after)
     if from_state == to_state:
         return False
-    moved = {"from_state": from_state, "to_state": to_state, "run_state": run_state}
-    commit.event(cause, run_id=after.run_id, attempt=after.n, **moved)
+    states = {"from_state": from_state, "to_state": to_state, "run_state": run_state}
+    commit.event(cause, run_id=after.run_id, attempt=after.n, **states)
     return True
 
 
-def pass_slot_on(commit: Commit, schedule_id: str) -> None:
+def pass_slot_to_next_run(commit: Commit, schedule_id: str) -> None:
     """Give a schedule's overlap slot to its next queued run, or free it if none is queued."""
     commit.take_slot(schedule_id, commit.cache.next_in_line(schedule_id))
 
 
-def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, least_pause_ms: int) -> None:
+def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, min_retry_delay_ms: int) -> None:
     """Store the run's status and retry delay; as needed, notify, queue it for dependants and pass its slot on."""
     not_before_ms = run.not_before_ms
     if status.state is _PENDING and run.state is not _PENDING:
-        paused_ms = max(retry_delay_ms(run, history.attempts), least_pause_ms)
-        not_before_ms = max(not_before_ms, commit.now_ms + paused_ms)
-    ended = runs_of.is_over(history, status)
-    stands = (run.state in runs_of.TERMINAL) == (status.state in runs_of.TERMINAL)
+        delay_ms = max(retry_delay_ms(run, history.attempts), min_retry_delay_ms)
+        not_before_ms = max(not_before_ms, commit.now_ms + delay_ms)
+    ended = run_states.is_finished_or_released(history, status)
+    keeps_end_time = (run.state in run_states.TERMINAL) == (status.state in run_states.TERMINAL)
     after = replace(
         run,
         state=status.state,
         reason=status.reason,
         not_before_ms=not_before_ms,
         closes_ms=history.closes_ms,
-        closing_ms=runs_of.closing_ms(history) if status.state is _PENDING else None,
+        closing_ms=run_states.expiry_ms(history) if status.state is _PENDING else None,
         cancelled=history.cancelled,
         closed=history.given_up is not None,
-        ended_ms=(run.ended_ms if run.ended_ms is not None and stands else commit.now_ms) if ended else None,
+        ended_ms=(run.ended_ms if run.ended_ms is not None and keeps_end_time else commit.now_ms) if ended else None,
         revision=commit.revision,
     )
     commit.cache.put_run(after)
     commit.mark_changed(f"run:{run.run_id}")
     if (after.state, after.reason) != (run.state, run.reason):
         notices.on_run_changed(commit, after, history.attempts)
-        if status.state in runs_of.TERMINAL and run.scheduled_for_ms is not None:
+        if status.state in run_states.TERMINAL and run.scheduled_for_ms is not None:
             commit.ended.append(after)
     if ended and run.holds_slot:
-        pass_slot_on(commit, run.schedule_id)
-    elif _retries_after_release(run, status) and queries.slot_of(commit.tables, run.schedule_id) is None:
-        pass_slot_on(commit, run.schedule_id)  # possibly to this run
+        pass_slot_to_next_run(commit, run.schedule_id)
+    elif _retries_after_release(run, status) and queries.slot_holder_id(commit.tables, run.schedule_id) is None:
+        pass_slot_to_next_run(commit, run.schedule_id)  # possibly to this run
 
 
 def _retries_after_release(run: Run, status: RunStatus) -> bool:

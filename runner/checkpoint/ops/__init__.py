@@ -85,8 +85,8 @@ def decode(raw: bytes) -> Command:
     """
     try:
         command = _decoder.decode(raw)
-    except msgspec.MsgspecError as fault:
-        raise FailStop(f"this release cannot read a committed command: {fault}") from fault
+    except msgspec.MsgspecError as error:
+        raise FailStop(f"this release cannot read a committed command: {error}") from error
     if command.version > VERSION:
         raise FailStop(
             f"a committed command has version {command.version}, but this release supports only {VERSION}: upgrade it"

@@ -34,8 +34,8 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Resume,
 )
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, first_denial, is_from_its_ledger
-from fencepost.runner.checkpoint.states.evidence import GONE, with_evidence, with_last_word
-from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed, restored
+from fencepost.runner.checkpoint.states.evidence import GONE, with_evidence, with_reported_liveness
+from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed_attempt, restore_placeholder
 from fencepost.worker.protocol import (
     MAX_TAIL_BYTES,
     Accept,
@@ -50,7 +50,7 @@ from fencepost.worker.protocol import (
 
 CANCELLED_BEFORE_LAUNCH: Final = "cancelled"
 EXIT: Final = "exit"
-PROVED: Final = "proved_quiet"
+PROVED_STOPPED: Final = "proved_quiet"
 
 _CLAIMED = AttemptState.CLAIMED
 _ADMITTED = AttemptState.ADMITTED
@@ -85,7 +85,7 @@ class Move:
 
 
 @dataclass(frozen=True, slots=True)
-class Keep:
+class KeepAsEvidence:
     """A late report: unchanged, kept as evidence."""
 
 
@@ -103,7 +103,7 @@ class Regrant:
     unless: tuple[Reason, ...]
 
 
-Row = Move | Keep | Answer | Regrant
+Rule = Move | KeepAsEvidence | Answer | Regrant
 Pair = tuple[AttemptState | None, type[Command]]
 
 _CLAIM_GUARDS = (
@@ -145,18 +145,20 @@ _LEDGER_MATCHES = (Reason.LEDGER_DIFFERS,)
 _NOT_IN_FLIGHT = (Reason.MAY_BE_ANSWERED,)
 _RESULT = (_SUCCEEDED, _FAILED)
 
-_LATE: Final[dict[Pair, Row]] = {(state, report): Keep() for state in (_UNKNOWN, *TERMINAL) for report in REPORTS}
-_FENCE_AFTER_PERMIT: Final[dict[Pair, Row]] = {(state, Fence): Answer(PermitExists(state)) for state in _PERMITTED}
-_ADMITTED_BEFORE: Final[dict[Pair, Row]] = {
+_LATE: Final[dict[Pair, Rule]] = {
+    (state, report): KeepAsEvidence() for state in (_UNKNOWN, *TERMINAL) for report in REPORTS
+}
+_FENCE_AFTER_PERMIT: Final[dict[Pair, Rule]] = {(state, Fence): Answer(PermitExists(state)) for state in _PERMITTED}
+_ADMITTED_BEFORE: Final[dict[Pair, Rule]] = {
     (state, Admit): Answer(Denied(Reason.ALREADY_PERMITTED, state)) for state in _PERMITTED
 }
-_RESTORED: Final[dict[Pair, Row]] = {
+_RESTORED: Final[dict[Pair, Rule]] = {
     **{(state, Restore): Move((_UNKNOWN,)) for state in (None, _UNKNOWN)},
     **{(state, Restore): Move((_UNKNOWN, _ADMITTED)) for state in (_CLAIMED, _ADMITTED, _ACCEPTED)},
     (_CANCELLING, Restore): Move((_CANCELLING,)),
 }
 
-MOVES: Final = MappingProxyType[Pair, Row](
+MOVES: Final = MappingProxyType[Pair, Rule](
     {
         # Late reports are kept as evidence, unless an entry below overrides that.
         **_LATE,
@@ -173,7 +175,7 @@ MOVES: Final = MappingProxyType[Pair, Row](
         (_ACCEPTED, Cancel): Move((_CANCELLING,)),
         (_UNKNOWN, Cancel): Move((_CANCELLING,)),  # unresolved at once
         (_ADMITTED, Accept): Move((_ACCEPTED,), _SAME_LEDGER),
-        (_ACCEPTED, Accept): Keep(),  # a different execution or a pod's status; repeats never reach the table
+        (_ACCEPTED, Accept): KeepAsEvidence(),  # a different execution or a pod's status; repeats never reach the table
         (_UNKNOWN, Accept): Move((_UNKNOWN,), _SAME_LEDGER_AND_EXECUTION),  # the execution id is kept
         (_CANCELLING, Accept): Move((_CANCELLING,), _SAME_LEDGER_AND_EXECUTION),
         (_ADMITTED, Finish): Move(_RESULT, _SAME_LEDGER),
@@ -223,12 +225,12 @@ def step(attempt: Attempt | None, command: Command, facts: Facts, *, now_ms: int
         return _step_new(command, facts, now_ms)
     if _is_repeat(attempt, command, facts):
         return attempt, Moved(again=True)
-    row = MOVES.get((attempt.state, type(command)))
-    if row is None:
+    rule = MOVES.get((attempt.state, type(command)))
+    if rule is None:
         return attempt, Denied(Reason.ILLEGAL_MOVE, attempt.state)
-    if isinstance(row, Move):
-        return _apply_transition(row, attempt, command, facts, now_ms)
-    return _decide_without_transition(row, attempt, command, facts, now_ms)
+    if isinstance(rule, Move):
+        return _apply_transition(rule, attempt, command, facts, now_ms)
+    return _decide_without_transition(rule, attempt, command, facts, now_ms)
 
 
 def holds_capacity(attempt: Attempt) -> bool:
@@ -238,10 +240,10 @@ def holds_capacity(attempt: Attempt) -> bool:
 
 def was_launched(attempt: Attempt) -> bool:
     """Return whether the job may have started."""
-    return attempt.state not in {_CLAIMED, _NOT_LAUNCHED} and not was_given_back(attempt)
+    return attempt.state not in {_CLAIMED, _NOT_LAUNCHED} and not proved_not_started(attempt)
 
 
-def was_given_back(attempt: Attempt) -> bool:
+def proved_not_started(attempt: Attempt) -> bool:
     """Return whether the worker proved that the job never started, through no fault of the job. This uses no retry."""
     return attempt.state in {_FAILED, _CANCELLED} and attempt.reason in {NOT_CONSUMED, NOT_STARTED}
 
@@ -249,25 +251,25 @@ def was_given_back(attempt: Attempt) -> bool:
 def _step_new(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | None, Decision]:
     """Create an attempt for an allowed Claim or a Restore, with the decision; deny any other command."""
     if isinstance(command, Claim):
-        row, first = MOVES[None, Claim], claimed(command, now_ms)
-        assert isinstance(row, Move)
-        against = first_denial(row.unless, first, command, facts, now_ms)
-        return (first, Moved()) if against is None else (None, Denied(against, None))
+        rule, first = MOVES[None, Claim], claimed_attempt(command, now_ms)
+        assert isinstance(rule, Move)
+        denial = first_denial(rule.unless, first, command, facts, now_ms)
+        return (first, Moved()) if denial is None else (None, Denied(denial, None))
     if isinstance(command, Restore):
-        return restored(command, now_ms), Moved()
+        return restore_placeholder(command, now_ms), Moved()
     return None, Denied(Reason.ILLEGAL_MOVE, None)
 
 
 def _apply_transition(
-    row: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: int
+    rule: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> tuple[Attempt, Decision]:
     """Return the next attempt and decision. If a guard fails, keep a report as evidence and deny anything else."""
-    against = first_denial(row.unless, attempt, command, facts, now_ms)
-    if against is not None and isinstance(command, REPORTS):
-        return with_evidence(attempt, command, facts, now_ms), Kept(against)
-    if against is not None:
-        return attempt, Denied(against, attempt.state)
-    moved = _effect(attempt, _next_state(row, attempt, command, facts), command, now_ms)
+    denial = first_denial(rule.unless, attempt, command, facts, now_ms)
+    if denial is not None and isinstance(command, REPORTS):
+        return with_evidence(attempt, command, facts, now_ms), Kept(denial)
+    if denial is not None:
+        return attempt, Denied(denial, attempt.state)
+    moved = _with_effects(attempt, _next_state(rule, attempt, command, facts), command, now_ms)
     if isinstance(command, Admit):
         return moved, Granted(command.token)
     if isinstance(command, Attest) or (isinstance(command, REPORTS) and command.evidence):
@@ -275,32 +277,32 @@ def _apply_transition(
     return moved, Moved()
 
 
-def _next_state(row: Move, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
+def _next_state(rule: Move, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
     """Choose among a transition's states by result, execution id, target kind or `on_unknown`."""
-    if len(row.to) == 1:
-        return row.to[0]
+    if len(rule.to) == 1:
+        return rule.to[0]
     if isinstance(command, Finish):
-        return row.to[not command.succeeded]
+        return rule.to[not command.succeeded]
     if isinstance(command, Resume):
-        return row.to[attempt.execution_id is not None]
+        return rule.to[attempt.execution_id is not None]
     if attempt.timeout_ms is not None:
-        return row.to[-1]
-    return row.to[isinstance(command, Quiet) and facts.proof_counts]
+        return rule.to[-1]
+    return rule.to[isinstance(command, Quiet) and facts.accepts_host_proof]
 
 
 def _decide_without_transition(
-    row: Keep | Answer | Regrant, attempt: Attempt, command: Command, facts: Facts, now_ms: int
+    rule: KeepAsEvidence | Answer | Regrant, attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> tuple[Attempt, Decision]:
     """Return the attempt in the same state, with evidence added, a fixed answer, or a regrant unless denied."""
-    match row:
-        case Keep():
+    match rule:
+        case KeepAsEvidence():
             return with_evidence(attempt, command, facts, now_ms), Kept()
         case Answer(decision):
             return attempt, decision
         case Regrant(unless):
-            against = first_denial(unless, attempt, command, facts, now_ms)
-            if against is not None:
-                return attempt, Denied(against, attempt.state)
+            denial = first_denial(unless, attempt, command, facts, now_ms)
+            if denial is not None:
+                return attempt, Denied(denial, attempt.state)
             assert attempt.token is not None, "Admitted without a token"
             return attempt, Granted(attempt.token, again=True)
 
@@ -329,17 +331,17 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
         case ConfirmStopped():
             same = (state, attempt.exit_code, attempt.ended_ms) == (_CANCELLED, command.exit_code, command.ended_ms)
         case Forfeit():
-            same = was_given_back(attempt) and attempt.incarnation == command.incarnation
+            same = proved_not_started(attempt) and attempt.incarnation == command.incarnation
         case HandOver():
             same = attempt.handed_by == command.by
         case Resume():
             same = state in {_ADMITTED, _ACCEPTED, _CANCELLING} and attempt.handed_by in {None, command.incarnation}
         case CannotTell():
             # The reported liveness may have changed, for example after a worker restart.
-            unchanged = with_last_word(attempt, command).last_word == attempt.last_word
+            unchanged = with_reported_liveness(attempt, command).last_word == attempt.last_word
             return facts.worker == attempt.worker and _is_lost(attempt, CANNOT_TELL) and unchanged
         case Quiet():
-            same = attempt.reason == PROVED
+            same = attempt.reason == PROVED_STOPPED
         case Lose():
             same = _is_lost(attempt, command.why)
         case Fence():
@@ -356,7 +358,7 @@ def _is_lost(attempt: Attempt, why: str) -> bool:
     return (attempt.state is _UNKNOWN or attempt.unresolved) and attempt.reason == why
 
 
-def _effect(attempt: Attempt, state: AttemptState, command: Command, now_ms: int) -> Attempt:  # noqa: C901, PLR0911, PLR0912 - one line per command
+def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_ms: int) -> Attempt:  # noqa: C901, PLR0911, PLR0912 - one line per command
     """Return the attempt in its next state, with the fields that the command sets."""
     match command:
         case Admit(reservation=reservation, token=token):
@@ -392,10 +394,10 @@ def _effect(attempt: Attempt, state: AttemptState, command: Command, now_ms: int
         case CannotTell() | Lose():
             why = command.why if isinstance(command, Lose) else CANNOT_TELL
             lost = replace(attempt, state=state, reason=why, unresolved=attempt.state is _CANCELLING)
-            return with_last_word(lost, command)
+            return with_reported_liveness(lost, command)
         case Quiet():
             lost = replace(attempt, state=state, unresolved=False, last_word=GONE, reason=CANNOT_TELL)
-            return lost if state is _UNKNOWN else replace(lost, reason=PROVED, ended_ms=now_ms)
+            return lost if state is _UNKNOWN else replace(lost, reason=PROVED_STOPPED, ended_ms=now_ms)
         case Fence(why=why):
             return replace(attempt, state=state, fenced=True, reason=why, ended_ms=now_ms)
         case Cancel() if attempt.state is _CLAIMED:

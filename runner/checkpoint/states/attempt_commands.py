@@ -167,7 +167,7 @@ class Facts(Struct, frozen=True, gc=False):
         frozen: no claims and no permits are given at all.
         generation: the current one; reports about earlier generations are only evidence.
         worker: name of the worker that reports, as it authenticated; None for the owner.
-        proof_counts: the host's proof that the job stopped replaces an attestation (`on_unknown = "prove"`).
+        accepts_host_proof: the host's proof that the job stopped replaces an attestation (`on_unknown = "prove"`).
         awaited: the run is waiting to retry this attempt, so a late 2xx still counts.
         endpoint: why a delivery's endpoint accepts no attempt now, or None.
     """
@@ -183,7 +183,7 @@ class Facts(Struct, frozen=True, gc=False):
     frozen: bool = False
     generation: int = 0
     worker: str | None = None
-    proof_counts: bool = False
+    accepts_host_proof: bool = False
     awaited: bool = False
     endpoint: "Reason | None" = None
     version: int = VERSION

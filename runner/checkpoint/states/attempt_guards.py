@@ -25,11 +25,11 @@ _GRANT_EXPIRY_MS: Final = round(GRANT_EXPIRY_S * 1000)
 
 
 def first_denial(
-    unless: tuple[Reason, ...], attempt: Attempt, command: Command, facts: Facts, now_ms: int
+    guard_reasons: tuple[Reason, ...], attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> Reason | None:
     """Return the first reason whose guard denies the command, or None."""
     guards = _GUARDS.get(type(command), _REPORT_GUARDS)
-    for reason in unless:
+    for reason in guard_reasons:
         if guards[reason](attempt, command, facts, now_ms):
             return reason
     return None
@@ -57,7 +57,7 @@ def in_flight_until_ms(attempt: Attempt) -> int | None:
     return attempt.admitted_ms + _GRANT_EXPIRY_MS + attempt.timeout_ms
 
 
-def _outside(name: str, allowed: frozenset[str] | None) -> bool:
+def _is_disallowed(name: str, allowed: frozenset[str] | None) -> bool:
     """Return whether `name` is not allowed; None allows every name."""
     return allowed is not None and name not in allowed
 
@@ -96,7 +96,7 @@ _REPORT_GUARDS: Final[dict[Reason, Guard]] = {
     Reason.EXECUTION_DIFFERS: lambda attempt, report, _, __: (
         isinstance(report, Accept) and attempt.execution_id not in {None, report.execution_id}
     ),
-    Reason.HELD: lambda _, __, facts, ___: not facts.proof_counts,
+    Reason.HELD: lambda _, __, facts, ___: not facts.accepts_host_proof,
     Reason.OUT_OF_SIGHT: lambda attempt, *_: attempt.last_word is not None,
     Reason.RELEASED: lambda attempt, *_: attempt.released,
     Reason.MAY_BE_ANSWERED: _may_be_in_flight,
@@ -115,7 +115,7 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.ENDPOINT_RESTS: lambda _, __, facts, ___: facts.endpoint is Reason.ENDPOINT_RESTS,
         Reason.ENDPOINT_FULL: lambda _, __, facts, ___: facts.endpoint is Reason.ENDPOINT_FULL,
         Reason.AUTHORITY_DIFFERS: lambda _, claim, __, ___: (
-            claim.pool not in claim.authorities or _outside(claim.namespace, claim.namespaces)
+            claim.pool not in claim.authorities or _is_disallowed(claim.namespace, claim.namespaces)
         ),
         Reason.INCARNATION_RETIRED: lambda _, __, facts, ___: facts.retired,
         Reason.FROZEN: lambda _, __, facts, ___: facts.frozen,
@@ -123,7 +123,8 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
     Admit: {
         Reason.BINDING_DIFFERS: lambda _, admit, __, ___: admit.asked != admit.stored,
         Reason.AUTHORITY_DIFFERS: lambda _, admit, __, ___: (
-            _outside(admit.stored.authority, admit.pools) or _outside(admit.stored.namespace, admit.namespaces)
+            _is_disallowed(admit.stored.authority, admit.pools)
+            or _is_disallowed(admit.stored.namespace, admit.namespaces)
         ),
         Reason.FENCED: lambda attempt, *_: attempt.fenced,
         Reason.INCARNATION_RETIRED: lambda _, __, facts, ___: facts.retired,

@@ -13,7 +13,7 @@ PROBE_EVERY_MS: Final = 60_000
 GONE: Final = 410
 
 
-def state_of(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
+def health_of(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
     """Return an endpoint's health. It can be failing while its circuit breaker is still closed."""
     return "failing" if endpoint.failures >= FAILING and not endpoint.off else breaker_state(endpoint)
 
@@ -52,8 +52,8 @@ def after_attempt(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: i
     """
     if attempt.state is AttemptState.SUCCEEDED:
         back_revision = endpoint.back_revision if endpoint.rests_until_ms is None else revision
-        well = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
-        return replace(well, back_revision=back_revision)
+        healthy = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
+        return replace(healthy, back_revision=back_revision)
     is_another = attempt.run_id != endpoint.failed_run
     is_gone = is_another and (attempt.http_status, endpoint.http_status) == (GONE, GONE)
     failures, failed_runs = endpoint.failures + 1, min(endpoint.failed_runs + is_another, 2)
@@ -73,5 +73,5 @@ def after_attempt(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: i
 
 def after_enable(endpoint: Endpoint, revision: int) -> Endpoint:
     """Return the endpoint enabled and reset, with all waiting deliveries due."""
-    well = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
-    return replace(well, off=False, back_revision=revision)
+    healthy = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
+    return replace(healthy, off=False, back_revision=revision)

@@ -37,7 +37,7 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
     if isinstance(report, Report):
         same_ledger = (facts.worker, report.ledger) == (attempt.worker, attempt.ledger)
         if same_ledger:
-            attempt = with_last_word(attempt, report)
+            attempt = with_reported_liveness(attempt, report)
         if not same_ledger or report.incarnation != attempt.incarnation:
             # The ledger's id is never shown, because it authenticates reports.
             fact = replace(fact, worker=facts.worker, incarnation=report.incarnation, same_ledger=same_ledger)
@@ -45,12 +45,12 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
         fields = msgspec.to_builtins(fact)
         message = fields.pop("message", "")[:MAX_EVIDENCE_CHARS] or None
         line = _encoder.encode((now_ms, fields.pop("code"), message, fields)).decode()
-        return replace(attempt, evidence=_append(attempt.evidence, line, ","))
+        return replace(attempt, evidence=_append_line(attempt.evidence, line, ","))
     line = f"{instant_text(now_ms)} {legacy_text.report_line(fact, is_delivery=attempt.timeout_ms is not None)}"
-    return replace(attempt, evidence=_append(attempt.evidence, line, " ")[:MAX_EVIDENCE_CHARS])
+    return replace(attempt, evidence=_append_line(attempt.evidence, line, " ")[:MAX_EVIDENCE_CHARS])
 
 
-def _append(evidence: str, line: str, time_separator: str) -> str:
+def _append_line(evidence: str, line: str, time_separator: str) -> str:
     """Add a line unless another differs from it only in its time. The new line is always kept whole.
 
     The oldest lines are dropped to fit `MAX_EVIDENCE_CHARS`.
@@ -113,19 +113,19 @@ def decode_report(line: str) -> Fact:
 
 
 def liveness_detail(
-    version: int, heard: str | None, attempts: Sequence[Attempt], *, of_incarnation: bool = False
+    version: int, owner_evidence: str | None, attempts: Sequence[Attempt], *, of_incarnation: bool = False
 ) -> dict[str, object]:
-    """Return the fields of a `still_alive` refusal: what the owner `heard`, and each attempt's last sign of life."""
+    """Return the fields of a `still_alive` refusal: what the owner `owner_evidence`, and each attempt's last sign of life."""
     if version < STORED_FACTS:
-        return {"heard": legacy_text.heard(heard, attempts, of_incarnation=of_incarnation)}
+        return {"heard": legacy_text.still_alive_text(owner_evidence, attempts, of_incarnation=of_incarnation)}
     alive = []
     for attempt in attempts:
         signs = [each for each in reports_of(attempt) if each.reason == CANNOT_TELL and attempt.last_word == ALIVE]
         alive += [replace(each, run_id=attempt.run_id, attempt=attempt.n) for each in signs[-1:]]
-    return {"heard": heard, "reports": msgspec.to_builtins(alive, order="sorted")}
+    return {"heard": owner_evidence, "reports": msgspec.to_builtins(alive, order="sorted")}
 
 
-def with_last_word(attempt: Attempt, report: Command) -> Attempt:
+def with_reported_liveness(attempt: Attempt, report: Command) -> Attempt:
     """Return the attempt with `last_word` updated from its worker's report."""
     match report:
         case CannotTell(alive=alive):

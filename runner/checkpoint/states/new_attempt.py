@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import Claim, Restore
 RESTORED: Final = "restored"
 
 
-def claimed(claim: Claim, now_ms: int) -> Attempt:
+def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
     """Return a new attempt in state Claimed."""
     return Attempt(
         run_id=claim.run_id,
@@ -29,7 +29,7 @@ def claimed(claim: Claim, now_ms: int) -> Attempt:
     )
 
 
-def restored(restore: Restore, now_ms: int) -> Attempt:
+def restore_placeholder(restore: Restore, now_ms: int) -> Attempt:
     """Return an Unknown placeholder for a launch that may have happened after the backup."""
     return Attempt(
         run_id=restore.run_id,

@@ -28,7 +28,7 @@ REDEFINED: Final = "redefined"
 
 REPLAYABLE: Final = ("overlap", "queue_full", MISSED_WINDOW, SUPERSEDED, "frozen")
 """Skip reasons that `--include-skipped` replays."""
-DOUBTS: Final = (PRUNED, RESTORED, EARLIER_DEFINITION)
+MAY_HAVE_RUN_REASONS: Final = (PRUNED, RESTORED, EARLIER_DEFINITION)
 """Reasons that `--force` overrides."""
 DELIBERATE: Final = ("excluded", "dst_gap", "shadow")
 """Skip reasons that no option overrides."""
@@ -83,9 +83,9 @@ def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> 
         return classify_run(head, record, evidence.attempts)
     if record is not None and record.reason in DELIBERATE:
         return Verdict(Launch.DECLINED, record.reason, record, forbidden=True)
-    doubt = _doubt(head, schedule, at_ms, evidence)
-    if doubt is not None:
-        return Verdict(Launch.POSSIBLE, doubt, record, forbidden=evidence.upstream_succeeded is False)
+    reason = _may_have_run_reason(head, schedule, at_ms, evidence)
+    if reason is not None:
+        return Verdict(Launch.POSSIBLE, reason, record, forbidden=evidence.upstream_succeeded is False)
     if evidence.upstream_succeeded is False:
         return Verdict(Launch.DECLINED, NOT_SUCCEEDED if record is None else record.reason, record, forbidden=True)
     if record is not None:
@@ -127,7 +127,7 @@ def predates_restore(head: Head, run: Run) -> bool:
     return run.ended_ms is not None and _is_restored(head, run.ended_ms)
 
 
-def lost_history(head: Head, schedule: Schedule, at_ms: int) -> str | None:
+def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | None:
     """Return why the missing record of an occurrence does not permit an automatic launch, or None if it does."""
     if is_pruned(schedule, at_ms):
         return PRUNED
@@ -161,14 +161,14 @@ def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> 
     if stored is None:
         return Coverage(now_ms, now_ms, now_ms)
     before = coverage_of(stored)
-    if not keeps_times(spec, stored):
+    if not has_same_times(spec, stored):
         stopped_ms = min(each for each in (stored.paused_ms, stored.deleted_ms, now_ms) if each is not None)
         before = Coverage(before.created_ms, now_ms, max(before.served_until_ms, stopped_ms))
     # The scheduler that a shadow watches keeps running while the shadow is disabled.
     return before._replace(served_until_ms=now_ms) if stored.spec.shadow and not spec.shadow else before
 
 
-def keeps_times(spec: ScheduleSpec, stored: Schedule) -> bool:
+def has_same_times(spec: ScheduleSpec, stored: Schedule) -> bool:
     """Return whether a definition yields the same times as the stored one, apart from exclusions and bounds."""
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     if stored.deleted_ms is not None and any(isinstance(part, Every) for part in parts):
@@ -178,9 +178,9 @@ def keeps_times(spec: ScheduleSpec, stored: Schedule) -> bool:
     )
 
 
-def _doubt(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> str | None:
+def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> str | None:
     """Return why an occurrence without a run may have run, or None if it provably did not."""
-    lost = PRUNED if evidence.forgotten else lost_history(head, schedule, at_ms)
+    lost = PRUNED if evidence.forgotten else lost_history_reason(head, schedule, at_ms)
     if lost is not None:
         return lost
     skip, coverage = evidence.record, coverage_of(schedule)

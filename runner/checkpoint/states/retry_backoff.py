@@ -13,7 +13,7 @@ MAX_BACKOFF_MS: Final = 7 * 86_400_000
 """Upper bound on any backoff, which keeps retry times representable."""
 
 # Even the smallest factor, 1.001, grows 1 ms to the maximum within this many steps.
-_MOST_STEPS: Final = 21_000
+_MAX_STEPS: Final = 21_000
 
 
 def retry_delay_ms(run: Run, attempts: Sequence[Attempt]) -> int:
@@ -37,14 +37,14 @@ def retry_delay_ms(run: Run, attempts: Sequence[Attempt]) -> int:
     if unlaunched:
         # The exponent is bounded before it is used: a run that was fenced for an hour has many attempts.
         return min(UNLAUNCHED_DELAY_MS << min(unlaunched - 1, 6), MAX_UNLAUNCHED_DELAY_MS)
-    steps = min(sum(was_launched(attempt) for attempt in recent) - 1, _MOST_STEPS)
-    longest_ms = min(run.max_backoff_ms, MAX_BACKOFF_MS)
+    steps = min(sum(was_launched(attempt) for attempt in recent) - 1, _MAX_STEPS)
+    max_delay_ms = min(run.max_backoff_ms, MAX_BACKOFF_MS)
     grown_ms: int = run.backoff_ms * run.factor_milli**steps // 1_000**steps
-    paused_ms = min(grown_ms, longest_ms)
-    return paused_ms if run.endpoint is None else _jittered(paused_ms, recent[-1])
+    delay_ms = min(grown_ms, max_delay_ms)
+    return delay_ms if run.endpoint is None else _jittered(delay_ms, recent[-1])
 
 
-def _jittered(longest_ms: int, tried: Attempt) -> int:
+def _jittered(max_delay_ms: int, attempt: Attempt) -> int:
     """Return 50 to 100% of a delay, deterministically, so that simultaneous failures do not retry together."""
-    drawn = int.from_bytes(hashlib.sha256(f"{tried.run_id}/{tried.n}".encode()).digest(), "big")
-    return longest_ms - drawn % (longest_ms // 2 + 1)
+    digest = int.from_bytes(hashlib.sha256(f"{attempt.run_id}/{attempt.n}".encode()).digest(), "big")
+    return max_delay_ms - digest % (max_delay_ms // 2 + 1)

@@ -1,6 +1,6 @@
 """The state machine of a run: its state follows from its attempts and its own decisions (docs/design/state-machines.md, Runs).
 
-`conclude` derives the state. `MOVES` lists the allowed transitions, and `step` applies one, including its effect on
+`derive_status` derives the state. `MOVES` lists the allowed transitions, and `step` applies one, including its effect on
 attempts.
 """
 
@@ -11,11 +11,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
-from fencepost.runner.checkpoint.states import attempt as attempts_of
+from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import attempt_commands as commands
-from fencepost.runner.checkpoint.states.attempt import EXIT, UNCERTAIN, was_given_back, was_launched
+from fencepost.runner.checkpoint.states.attempt import EXIT, UNCERTAIN, proved_not_started, was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import NO_FACTS
-from fencepost.runner.checkpoint.states.attempt_numbers import last_number, with_attempt
+from fencepost.runner.checkpoint.states.attempt_numbers import last_attempt_number, with_attempt
 
 MISSED_WINDOW: Final = "missed_window"
 SUPERSEDED: Final = "superseded"
@@ -160,12 +160,12 @@ _STATUS_BY_LAST_ATTEMPT: Final = {
 """Run states that follow from the last attempt alone."""
 
 
-def conclude(history: RunHistory) -> RunStatus:
+def derive_status(history: RunHistory) -> RunStatus:
     """Derive a run's state from its history."""
     if history.cancelled:
-        return _as_confirmed(history, _status_after_cancel(history))
+        return _quiesced_if_attested(history, _status_after_cancel(history))
     if history.given_up is not None:
-        return _as_confirmed(history, _status_after_giving_up(history, history.given_up))
+        return _quiesced_if_attested(history, _status_after_giving_up(history, history.given_up))
     last = history.attempts[-1] if history.attempts else None
     if last is None or last.n <= history.reopened_after:
         return RunStatus(_PENDING)
@@ -178,28 +178,28 @@ def step(history: RunHistory, command: Command, *, now_ms: int) -> tuple[RunHist
     Returns:
         The updated history and status; the status is None if the command is refused.
     """
-    before = conclude(history)
+    before = derive_status(history)
     targets = MOVES.get((before.state, type(command)))
     if targets is None or _is_forbidden(history, command):
         return history, None
     after = _apply_command(history, command, before.state, now_ms)
-    status = conclude(after)
+    status = derive_status(after)
     assert status.state in targets, (before.state, type(command), status.state)
     return after, status
 
 
-def closing_ms(history: RunHistory) -> int | None:
+def expiry_ms(history: RunHistory) -> int | None:
     """Return when a Pending run expires; None once it may have launched, unless it is a webhook delivery."""
-    known = history.delivers or not any(was_launched(attempt) for attempt in history.attempts)
-    return history.closes_ms if known else None
+    can_expire = history.delivers or not any(was_launched(attempt) for attempt in history.attempts)
+    return history.closes_ms if can_expire else None
 
 
-def is_over(history: RunHistory, status: RunStatus) -> bool:
+def is_finished_or_released(history: RunHistory, status: RunStatus) -> bool:
     """Return whether a run no longer blocks its schedule: it finished, or all its open attempts were released."""
     if status.state in TERMINAL or status.state is _ACTIVE:
         return status.state is not _ACTIVE
-    open_ones = [attempt for attempt in history.attempts if attempt.state not in attempts_of.TERMINAL]
-    return bool(open_ones) and all(attempt.released for attempt in open_ones)
+    unfinished = [attempt for attempt in history.attempts if attempt.state not in attempt_states.TERMINAL]
+    return bool(unfinished) and all(attempt.released for attempt in unfinished)
 
 
 def _is_forbidden(history: RunHistory, command: Command) -> bool:
@@ -208,7 +208,7 @@ def _is_forbidden(history: RunHistory, command: Command) -> bool:
         case Start() | Settle():
             return False
         case Reopen():
-            skipped = conclude(history).state is _SKIPPED and not history.delivers and not command.skipped
+            skipped = derive_status(history).state is _SKIPPED and not history.delivers and not command.skipped
             return skipped or any(attempt.state in UNCERTAIN for attempt in history.attempts)
         case Displace():
             # A run with a permit must be cancelled instead.
@@ -227,21 +227,21 @@ def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
                 return RunStatus(_SUCCEEDED)
             if not was_launched(last) or (_is_retryable(history, last) and _has_attempts_left(history)):
                 return RunStatus(_PENDING)
-            return _settled_without_success(history, RunStatus(_FAILED, last.reason))
+            return _unconfirmed_status_or(history, RunStatus(_FAILED, last.reason))
         case AttemptState.UNKNOWN | AttemptState.QUIESCED:
-            return _settled_without_success(history, RunStatus(_QUIESCED))
+            return _unconfirmed_status_or(history, RunStatus(_QUIESCED))
         case _:
             raise AssertionError("an attempt was cancelled without its run")
 
 
-def _apply_command(history: RunHistory, command: Command, was: RunState, now_ms: int) -> RunHistory:
-    """Return the history after `command`, which must already be allowed in the run's state `was`."""
+def _apply_command(history: RunHistory, command: Command, previous_state: RunState, now_ms: int) -> RunHistory:
+    """Return the history after `command`, which must already be allowed in the run's state `previous_state`."""
     match command:
         case Start(attempt):
-            assert attempt.n > last_number(history.attempts), "the numbers of attempts only grow"
+            assert attempt.n > last_attempt_number(history.attempts), "the numbers of attempts only grow"
             return replace(history, attempts=(*history.attempts, attempt))
         case Settle(attempt):
-            return _settle(_with_attempt(history, attempt), was, now_ms)
+            return _release_or_expire(_with_attempt(history, attempt), previous_state, now_ms)
         case Cancel():
             return _step_all_attempts(replace(history, cancelled=True), commands.Cancel(), now_ms)
         case Close():
@@ -253,19 +253,24 @@ def _apply_command(history: RunHistory, command: Command, was: RunState, now_ms:
             return _restore(history, command, now_ms) if isinstance(command, Restore) else _reopen(history, command)
 
 
-def _settle(history: RunHistory, was: RunState, now_ms: int) -> RunHistory:
+def _release_or_expire(history: RunHistory, previous_state: RunState, now_ms: int) -> RunHistory:
     """Return the history with an Unknown attempt released per policy, and expired if newly Pending but too late."""
-    history = _released(history)
-    closing = closing_ms(history)
+    history = _release_if_unknown(history)
+    closing = expiry_ms(history)
     # A run that becomes Pending after its deadline expires immediately.
-    if closing is not None and now_ms >= closing and was is not _PENDING and conclude(history).state is _PENDING:
+    if (
+        closing is not None
+        and now_ms >= closing
+        and previous_state is not _PENDING
+        and derive_status(history).state is _PENDING
+    ):
         return replace(history, given_up=MISSED_WINDOW)
     return history
 
 
 def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
     """Return the history with cancellation and giving up cleared, a new deadline and a fresh attempt count."""
-    n = max(last_number(history.attempts), history.reopened_after)
+    n = max(last_attempt_number(history.attempts), history.reopened_after)
     return replace(history, cancelled=False, given_up=None, closes_ms=command.closes_ms, reopened_after=n)
 
 
@@ -275,12 +280,12 @@ def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
     A cancellation stays in force. A run without an open attempt gets a placeholder.
     """
     restore = commands.Restore(command.run_id, command.n, command.pool, command.digest, command.generation)
-    open_ones = [each for each in history.attempts if each.state not in attempts_of.TERMINAL]
-    for each in open_ones:
+    unfinished = [each for each in history.attempts if each.state not in attempt_states.TERMINAL]
+    for each in unfinished:
         history = _with_attempt(history, _step_attempt(each, restore, now_ms))
     if history.delivers:
         return replace(history, closes_ms=max(history.closes_ms, command.closes_ms))
-    return _released(history if open_ones else _with_attempt(history, _step_attempt(None, restore, now_ms)))
+    return _release_if_unknown(history if unfinished else _with_attempt(history, _step_attempt(None, restore, now_ms)))
 
 
 def _with_attempt(history: RunHistory, attempt: Attempt) -> RunHistory:
@@ -288,7 +293,7 @@ def _with_attempt(history: RunHistory, attempt: Attempt) -> RunHistory:
     return replace(history, attempts=with_attempt(history.attempts, attempt))
 
 
-def _released(history: RunHistory) -> RunHistory:
+def _release_if_unknown(history: RunHistory) -> RunHistory:
     """Return the non-empty history with its last attempt released, if that is Unknown and the policy releases."""
     last = history.attempts[-1]
     releases = history.releases and last.state is AttemptState.UNKNOWN
@@ -302,7 +307,7 @@ def _step_all_attempts(history: RunHistory, command: commands.Cancel | commands.
 
 def _step_attempt(attempt: Attempt | None, command: commands.Command, now_ms: int) -> Attempt:
     """Return the attempt after the state machine has handled `command`, discarding the decision."""
-    moved, _ = attempts_of.step(attempt, command, NO_FACTS, now_ms=now_ms)
+    moved, _ = attempt_states.step(attempt, command, NO_FACTS, now_ms=now_ms)
     assert moved is not None
     return moved
 
@@ -312,7 +317,7 @@ def _status_after_cancel(history: RunHistory) -> RunStatus:
 
     An attestation, a result that beat the cancellation or an outcome from before a reopening takes precedence.
     """
-    stopping = [attempt for attempt in history.attempts if attempt.state not in attempts_of.TERMINAL]
+    stopping = [attempt for attempt in history.attempts if attempt.state not in attempt_states.TERMINAL]
     if stopping:
         return RunStatus(_CANCELLING, UNRESOLVED if any(attempt.unresolved for attempt in stopping) else None)
     won = [attempt for attempt in history.attempts if attempt.won and attempt.n > history.reopened_after]
@@ -322,11 +327,13 @@ def _status_after_cancel(history: RunHistory) -> RunStatus:
         return RunStatus(_QUIESCED)
     if won:
         return RunStatus(_FAILED, won[-1].reason)
-    since = any(was_launched(attempt) for attempt in history.attempts if attempt.n > history.reopened_after)
-    return (None if since else _last_launch_status(history)) or RunStatus(_CANCELLED)
+    launched_since_reopen = any(
+        was_launched(attempt) for attempt in history.attempts if attempt.n > history.reopened_after
+    )
+    return (None if launched_since_reopen else _last_launch_status(history)) or RunStatus(_CANCELLED)
 
 
-def _as_confirmed(history: RunHistory, status: RunStatus) -> RunStatus:
+def _quiesced_if_attested(history: RunHistory, status: RunStatus) -> RunStatus:
     """Return Quiesced for a Cancelled run with an attested attempt if `strict_cancel`: its stop is unconfirmed."""
     attested = any(attempt.state is AttemptState.QUIESCED for attempt in history.attempts)
     return RunStatus(_QUIESCED) if status.state is _CANCELLED and attested and history.strict_cancel else status
@@ -351,7 +358,7 @@ def _is_attested(history: RunHistory) -> bool:
     return any(each.state is AttemptState.QUIESCED and each.n > history.reopened_after for each in history.attempts)
 
 
-def _settled_without_success(history: RunHistory, otherwise: RunStatus) -> RunStatus:
+def _unconfirmed_status_or(history: RunHistory, otherwise: RunStatus) -> RunStatus:
     """Return Unknown or Quiesced if any attempt requires it, else `otherwise`."""
     uncertain = [attempt for attempt in history.attempts if attempt.state in UNCERTAIN]
     if uncertain:
@@ -378,7 +385,7 @@ def _has_attempts_left(history: RunHistory) -> bool:
     if history.attempts_allowed is None:
         return True
     failures = sum(
-        attempt.state is AttemptState.FAILED and not was_given_back(attempt)
+        attempt.state is AttemptState.FAILED and not proved_not_started(attempt)
         for attempt in history.attempts
         if attempt.n > history.reopened_after
     )

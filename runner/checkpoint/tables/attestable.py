@@ -21,15 +21,15 @@ _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND rele
 
 Cursor = tuple[str, str, str, int]
 """A pagination cursor: worker, incarnation, run and attempt."""
-FIRST: Final[Cursor] = ("", "", "", 0)
+FIRST_CURSOR: Final[Cursor] = ("", "", "", 0)
 
 
-def attestable(db: sqlite3.Connection, worker: str, incarnation: str, limit: int) -> list[Attempt]:
+def of_incarnation(db: sqlite3.Connection, worker: str, incarnation: str, limit: int) -> list[Attempt]:
     """Return one incarnation's attestable attempts, ordered by run and number."""
     return list(queries.attempts_where(db, _BY_INCARNATION, (worker, incarnation, limit)))
 
 
-def each_attestable(db: sqlite3.Connection, after: Cursor = FIRST) -> Iterator[Attempt]:
+def iter_attestable(db: sqlite3.Connection, after: Cursor = FIRST_CURSOR) -> Iterator[Attempt]:
     """Lazily yield attestable attempts after a cursor."""
     return queries.attempts_where(db, _AFTER, after)
 
@@ -46,6 +46,6 @@ def count_in_flight(db: sqlite3.Connection, worker: str, incarnation: str) -> in
     return count
 
 
-def last_moved_ms(db: sqlite3.Connection, attempt: Attempt) -> int | None:
+def last_transition_ms(db: sqlite3.Connection, attempt: Attempt) -> int | None:
     """Return when an attempt last changed state; None if its events were pruned."""
     return newest_of_attempt_ms(db, attempt.run_id, attempt.n)

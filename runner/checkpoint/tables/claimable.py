@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.tables.schema import BESIDE, HOLDING, IN_LINE, NEXT_ATTEMPT
-from fencepost.runner.ids import NOTICE
-from fencepost.runner.schedule_spec import POD, REMOTE, kind_needed
+from fencepost.runner.checkpoint.tables.schema import CONCURRENT, HOLDING, IN_SLOT_QUEUE, NEXT_ATTEMPT
+from fencepost.runner.ids import NOTIFICATION_PREFIX
+from fencepost.runner.schedule_spec import POD, REMOTE, kind_from_capability
 from fencepost.worker.protocol.slots import Kind
 
 MAX_SCHEDULES: Final = 1_000
@@ -31,7 +31,7 @@ Scope = tuple[str, str]
 RunPosition = tuple[int, str]
 """A run's earliest start and ID."""
 _START: Final = (EARLIEST_MS, "")
-Served = Mapping[str, frozenset[str] | None]
+ServedScopes = Mapping[str, frozenset[str] | None]
 """Pools that workers in contact serve, each with the namespaces; None for all of them."""
 
 _NEXT_NAMESPACE: Final = "SELECT MIN(namespace) FROM runs WHERE state = 'Pending' AND pool = ? AND namespace > ?"
@@ -47,7 +47,7 @@ _CALL: Final = (
     " THEN (SELECT target FROM payloads WHERE payloads.digest = runs.digest) END"
 )
 _QUEUE_HEAD: Final = (
-    f"SELECT line.run_id FROM runs AS line WHERE line.schedule_id = heads.schedule_id AND {IN_LINE}"
+    f"SELECT line.run_id FROM runs AS line WHERE line.schedule_id = heads.schedule_id AND {IN_SLOT_QUEUE}"
     " AND line.state = 'Pending' ORDER BY line.run_id LIMIT 1"
 )
 _HEADS: Final = f"""
@@ -62,7 +62,7 @@ _HEADS: Final = f"""
         AND runs.state = 'Pending' AND runs.not_before_ms <= :now_ms AND {_SUPPORTED}
         AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
         AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})
-        AND (SELECT COUNT(*) FROM runs AS other WHERE other.schedule_id = heads.schedule_id AND {BESIDE})
+        AND (SELECT COUNT(*) FROM runs AS other WHERE other.schedule_id = heads.schedule_id AND {CONCURRENT})
             < schedules.beside_limit
     WHERE heads.schedule_id IS NOT NULL"""
 _CONCURRENT: Final = f"""
@@ -72,7 +72,7 @@ _CONCURRENT: Final = f"""
     WHERE runs.state = 'Pending' AND runs.beside = 1 AND runs.endpoint IS NULL
         AND runs.pool = :pool AND runs.namespace = :namespace
         AND (runs.not_before_ms, runs.run_id) > (:after_ms, :after)
-        AND (NOT :only_notices OR runs.occurrence GLOB '{NOTICE}*')
+        AND (NOT :only_notices OR runs.occurrence GLOB '{NOTIFICATION_PREFIX}*')
         AND runs.not_before_ms <= :now_ms AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
         AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})
     ORDER BY runs.not_before_ms, runs.run_id"""
@@ -102,7 +102,7 @@ class Claimable(Struct, frozen=True, gc=False):
     @property
     def kind(self) -> Kind:
         """The kind of work that a worker must support to take this run."""
-        return kind_needed(self.needs, self.endpoint)
+        return kind_from_capability(self.needs, self.endpoint)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,22 +110,22 @@ class ScanCursor:
     """Where the next scan continues.
 
     Attributes:
-        place: the last pool and namespace scanned; None after a complete scan.
+        scope: the last pool and namespace scanned; None after a complete scan.
         within: the last schedule seen in each one that has more.
         concurrent: the position reached in each one that has many concurrent runs that no worker accepts.
     """
 
-    place: Scope | None = None
+    scope: Scope | None = None
     within: Mapping[Scope, str] = field(default_factory=dict)
     concurrent: Mapping[Scope, RunPosition] = field(default_factory=dict)
 
 
 def claimable(
     db: sqlite3.Connection,
-    served: Served,
+    served: ServedScopes,
     now_ms: int,
-    walk: ScanCursor,
-    room: int = MAX_SCHEDULES,
+    cursor: ScanCursor,
+    free_slots: int = MAX_SCHEDULES,
     *,
     does: Collection[str] = ("",),
     is_taken: Callable[[Claimable], bool] = lambda _: True,
@@ -134,76 +134,76 @@ def claimable(
 ) -> tuple[tuple[Claimable, ...], ScanCursor]:
     """Return claimable runs and the cursor for the next scan. Successive scans cover all runs.
 
-    `served` must list only pools with capacity. `room` is the number of free worker slots, `does` the supported
+    `served` must list only pools with capacity. `free_slots` is the number of free worker slots, `does` the supported
     `Run.needs` values ("" for commands), and `is_taken` a further filter. Set `only_notices` during a freeze.
-    Up to `spare` concurrent runs beyond `room` are returned, because the oldest may be quarantined.
+    Up to `spare` concurrent runs beyond `free_slots` are returned, because the oldest may be quarantined.
     """
-    places, more = _scopes(db, served, walk.place)
-    known = "\n".join(("", *sorted(does), ""))  # a name holds no newline
-    each = max(MAX_SCHEDULES // max(len(places), 1), 1)
+    scopes, more = _pending_scopes(db, served, cursor.scope)
+    capability_list = "\n".join(("", *sorted(does), ""))  # a name holds no newline
+    per_scope = max(MAX_SCHEDULES // max(len(scopes), 1), 1)
     found: dict[str, Claimable] = {}
     within: dict[Scope, str] = {}
     concurrent: dict[Scope, RunPosition] = {}
-    for pool, namespace in places:
+    for pool, namespace in scopes:
         values = {
             "pool": pool,
             "namespace": namespace,
-            "limit": min(each, room),
+            "limit": min(per_scope, free_slots),
             "now_ms": now_ms,
-            "does": known,
+            "does": capability_list,
             "only_notices": only_notices,
         }
-        resume = walk.concurrent.get((pool, namespace))
-        runs, resume = _concurrent_runs(db, values, min(each, room + spare), is_taken, resume)
+        resume = cursor.concurrent.get((pool, namespace))
+        runs, resume = _concurrent_runs(db, values, min(per_scope, free_slots + spare), is_taken, resume)
         found.update((one.run_id, one) for one in runs)
         if resume is not None:
             concurrent[pool, namespace] = resume
         if only_notices:
             continue
-        heads, end = _queue_heads(db, values, walk.within.get((pool, namespace), ""), each, is_taken)
+        heads, end = _queue_heads(db, values, cursor.within.get((pool, namespace), ""), per_scope, is_taken)
         found.update((one.run_id, one) for one in heads)
         if end is not None:
             within[pool, namespace] = end
-    return tuple(found.values()), ScanCursor(places[-1] if more else None, within, concurrent)
+    return tuple(found.values()), ScanCursor(scopes[-1] if more else None, within, concurrent)
 
 
 def _concurrent_runs(
     db: sqlite3.Connection,
     values: Mapping[str, Any],
-    most: int,
+    limit: int,
     is_taken: Callable[[Claimable], bool],
     resume: RunPosition | None,
 ) -> tuple[list[Claimable], RunPosition | None]:
-    """Return about `most` concurrent runs, oldest first, and the next scan's `resume`.
+    """Return about `limit` concurrent runs, oldest first, and the next scan's `resume`.
 
     Any number of one-off jobs may wait for a worker that accepts them. If the oldest runs are such, the scan also
     examines a stretch from `resume`, so that every run is reached, and the newest, so that those start on time.
     """
-    found, gave_up_at = _scan_stretch(db, _CONCURRENT, values, _START, most, is_taken)
+    found, gave_up_at = _scan_segment(db, _CONCURRENT, values, _START, limit, is_taken)
     if gave_up_at is None:
         return found, None
     start = max(resume or _START, gave_up_at)
-    middle, resume = _scan_stretch(db, _CONCURRENT, values, start, most, is_taken)
-    newest, _ = _scan_stretch(db, _NEWEST_CONCURRENT, values, gave_up_at, most, is_taken)
-    return [*found, *middle, *newest], start if len(middle) == most else resume
+    middle, resume = _scan_segment(db, _CONCURRENT, values, start, limit, is_taken)
+    newest, _ = _scan_segment(db, _NEWEST_CONCURRENT, values, gave_up_at, limit, is_taken)
+    return [*found, *middle, *newest], start if len(middle) == limit else resume
 
 
-def _scan_stretch(
+def _scan_segment(
     db: sqlite3.Connection,
     query: str,
     values: Mapping[str, Any],
     after: RunPosition,
-    most: int,
+    limit: int,
     is_taken: Callable[[Claimable], bool],
 ) -> tuple[list[Claimable], RunPosition | None]:
-    """Return up to `most` accepted runs later than `after`, and the position reached if `MAX_PASSED_OVER` were not."""
+    """Return up to `limit` accepted runs later than `after`, and the position reached if `MAX_PASSED_OVER` were not."""
     found: list[Claimable] = []
     with closing(db.execute(query, {**values, "after_ms": after[0], "after": after[1]})) as rows:
         for seen, (not_before_ms, is_supported, *fields) in enumerate(rows, 1):
             run = Claimable(*fields)
             if is_supported and is_taken(run):
                 found.append(run)
-            if len(found) >= most:
+            if len(found) >= limit:
                 break
             if seen - len(found) == MAX_PASSED_OVER:
                 return found, (not_before_ms, run.run_id)
@@ -211,7 +211,11 @@ def _scan_stretch(
 
 
 def _queue_heads(
-    db: sqlite3.Connection, values: Mapping[str, Any], start: str, most: int, is_taken: Callable[[Claimable], bool]
+    db: sqlite3.Connection,
+    values: Mapping[str, Any],
+    start: str,
+    max_scanned: int,
+    is_taken: Callable[[Claimable], bool],
 ) -> tuple[list[Claimable], str | None]:
     """Scan the queue heads of one pool and namespace from `start`, wrapping around, until `values["limit"]` are ready.
 
@@ -220,8 +224,8 @@ def _queue_heads(
     """
     found: list[Claimable] = []
     after, seen = start, 0
-    while seen < most and len(found) < values["limit"]:
-        limit = min(values["limit"], most - seen)
+    while seen < max_scanned and len(found) < values["limit"]:
+        limit = min(values["limit"], max_scanned - seen)
         rows = db.execute(_HEADS, {**values, "after": after, "limit": limit}).fetchall()
         ready = (Claimable(run_id, *rest) for _, run_id, *rest in rows if run_id is not None)
         found += filter(is_taken, ready)
@@ -235,29 +239,29 @@ def _queue_heads(
     return found, after
 
 
-def _scopes(db: sqlite3.Connection, served: Served, after: Scope | None) -> tuple[list[Scope], bool]:
+def _pending_scopes(db: sqlite3.Connection, served: ServedScopes, after: Scope | None) -> tuple[list[Scope], bool]:
     """Return pool and namespace pairs with Pending runs, wrapping around from `after`, and whether there are more."""
     found: list[Scope] = []
     for start in (after, None) if after is not None else (None,):
-        for place in _scopes_after(db, served, start):
-            if found and place == found[0]:
+        for scope in _scopes_after(db, served, start):
+            if found and scope == found[0]:
                 return found, False  # all the way round
             if len(found) == MAX_SCOPES:
                 return found, True
-            found.append(place)
+            found.append(scope)
     return found, False
 
 
-def _scopes_after(db: sqlite3.Connection, served: Served, after: Scope | None) -> Iterator[Scope]:
+def _scopes_after(db: sqlite3.Connection, served: ServedScopes, after: Scope | None) -> Iterator[Scope]:
     """Yield the served (pool, namespace) pairs that have pending runs, in order, starting after `after`."""
     for pool in sorted(served):
         if after is not None and pool < after[0]:
             continue
         latest = after[1] if after is not None and pool == after[0] else ""
-        yield from ((pool, namespace) for namespace in _namespaces(db, pool, served[pool], latest))
+        yield from ((pool, namespace) for namespace in _pending_namespaces(db, pool, served[pool], latest))
 
 
-def _namespaces(db: sqlite3.Connection, pool: str, only: frozenset[str] | None, latest: str) -> Iterator[str]:
+def _pending_namespaces(db: sqlite3.Connection, pool: str, only: frozenset[str] | None, latest: str) -> Iterator[str]:
     """Yield the namespaces after `latest` with pending runs in the pool, in order, limited to `only` if given."""
     if only is None:
         while (found := db.execute(_NEXT_NAMESPACE, (pool, latest)).fetchone()[0]) is not None:

@@ -84,7 +84,9 @@ def _upstream_succeeded(db: sqlite3.Connection, schedule: Schedule, at_ms: int, 
     return isinstance(found, Run) and found.state is RunState.SUCCEEDED
 
 
-def twin_of(db: sqlite3.Connection, head: Head, spec: ScheduleSpec, at_ms: int, *, same_namespace: bool) -> str | None:
+def schedule_that_ran_target(
+    db: sqlite3.Connection, head: Head, spec: ScheduleSpec, at_ms: int, *, same_namespace: bool
+) -> str | None:
     """Return `NAMESPACE/NAME` of a retained schedule that may have run the same target at this time, or None."""
     is_scoped = same_namespace or isinstance(spec.target, WebhookTarget | RemoteTarget)  # endpoints are per namespace
     values = {
@@ -120,7 +122,7 @@ def skips_within(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_m
     return [skip for skip in found if skip.first_ms <= last_ms]
 
 
-def runs_within(
+def run_times_within(
     db: sqlite3.Connection, schedule_id: str, state: RunState, first_ms: int, last_ms: int, limit: int
 ) -> list[int]:
     """Return the scheduled times of a schedule's runs in one state, oldest first."""

@@ -17,12 +17,12 @@ _PUT: Final = (
 )
 
 
-def listed(db: sqlite3.Connection) -> tuple[Credential, ...]:
+def list_all(db: sqlite3.Connection) -> tuple[Credential, ...]:
     """Return all credentials, ordered by name."""
     return tuple(map(_credential_of, db.execute(f"SELECT {_COLUMNS} FROM credentials ORDER BY name")))  # noqa: S608 -- as above
 
 
-def named(db: sqlite3.Connection, name: str) -> Credential | None:
+def by_name(db: sqlite3.Connection, name: str) -> Credential | None:
     """Return the credential with this name, or None."""
     row = db.execute(f"SELECT {_COLUMNS} FROM credentials WHERE name = ?", (name,)).fetchone()  # noqa: S608 -- as above
     return None if row is None else _credential_of(row)
@@ -38,11 +38,11 @@ def delete(db: sqlite3.Connection, name: str) -> None:
     db.execute("DELETE FROM credentials WHERE name = ?", (name,))
 
 
-def open_attempts(db: sqlite3.Connection, worker: str) -> int:
+def count_open_attempts(db: sqlite3.Connection, worker: str) -> int:
     """Count the unfinished attempts of a worker and its instances."""
-    copies = (f"{worker}/", f"{worker}0")  # "0" is the letter after "/"
+    instance_range = (f"{worker}/", f"{worker}0")  # "0" is the letter after "/"
     query = "SELECT COUNT(*) FROM attempts WHERE ended_ms IS NULL AND (worker = ? OR (worker >= ? AND worker < ?))"
-    count: int = db.execute(query, (worker, *copies)).fetchone()[0]
+    count: int = db.execute(query, (worker, *instance_range)).fetchone()[0]
     return count
 
 

@@ -37,15 +37,15 @@ class RunCursor:
         return cls(row.created_ms if at_ms is None else at_ms, 1, row.run_id)
 
     @classmethod
-    def read(cls, text: str) -> Self:
+    def parse(cls, text: str) -> Self:
         """Parse a cursor, or raise `InvalidCursor`."""
-        found = _RUN_CURSOR.fullmatch(text)
-        if found is None:
+        match = _RUN_CURSOR.fullmatch(text)
+        if match is None:
             raise InvalidCursor(text)
-        return cls(int(found[1]), int(found[2]), found[3])
+        return cls(int(match[1]), int(match[2]), match[3])
 
     def __str__(self) -> str:
-        """Return `AT_MS.RANK.ID`, which `read` parses."""
+        """Return `AT_MS.RANK.ID`, which `parse` parses."""
         return f"{self.at_ms}.{self.rank}.{self.id}"
 
     @property
@@ -70,13 +70,13 @@ class EventCursor:
         return cls(event.revision, event.ordinal)
 
     @classmethod
-    def read(cls, text: str) -> Self:
+    def parse(cls, text: str) -> Self:
         """Parse a cursor, or raise `InvalidCursor`."""
-        found = _EVENT_CURSOR.fullmatch(text)
-        if found is None:
+        match = _EVENT_CURSOR.fullmatch(text)
+        if match is None:
             raise InvalidCursor(text)
-        return cls(int(found[1]), int(found[2] or 0))
+        return cls(int(match[1]), int(match[2] or 0))
 
     def __str__(self) -> str:
-        """Return `REVISION.ORDINAL`, which `read` parses."""
+        """Return `REVISION.ORDINAL`, which `parse` parses."""
         return f"{self.revision}.{self.ordinal}"

@@ -13,12 +13,12 @@ from itertools import islice
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Endpoint
-from fencepost.runner.checkpoint.states import endpoint as endpoints_of
+from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable, Served
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ServedScopes
 from fencepost.runner.checkpoint.tables.notifications import IN_ORDER
 from fencepost.runner.checkpoint.tables.schema import NEXT_ATTEMPT, TO_SEND
-from fencepost.runner.ids import NOTICE
+from fencepost.runner.ids import NOTIFICATION_PREFIX
 
 MAX_ENDPOINTS: Final = 200
 """Endpoints examined per scan."""
@@ -38,7 +38,7 @@ _NEXT: Final = (
 _TRIED: Final = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
 _WAITING: Final = (
     f"SELECT run_id, {NEXT_ATTEMPT}, {_TRIED} FROM runs INDEXED BY {{}} WHERE {TO_SEND} AND pool = ? AND namespace = ? AND endpoint = ?"
-    f" AND (NOT ? OR occurrence GLOB '{NOTICE}*') AND {IN_ORDER}"
+    f" AND (NOT ? OR occurrence GLOB '{NOTIFICATION_PREFIX}*') AND {IN_ORDER}"
 )
 _DUE: Final = f"{_WAITING.format('runs_to_send')} AND not_before_ms <= ? ORDER BY not_before_ms LIMIT ?"
 # A Pending run's revision is that of its last attempt or its creation.
@@ -47,10 +47,10 @@ _TRIED_BEFORE: Final = f"{_WAITING.format('runs_tried')} AND revision < ? ORDER 
 
 def deliverable(
     db: sqlite3.Connection,
-    served: Served,
+    served: ServedScopes,
     now_ms: int,
     after: EndpointKey | None,
-    room: Mapping[str, int],
+    free_slots: Mapping[str, int],
     *,
     is_taken: Callable[[Claimable], bool] = lambda _: True,
     only_notices: bool = False,
@@ -60,63 +60,65 @@ def deliverable(
     Args:
         served: pools with capacity and a worker that sends webhooks.
         after: the cursor from the previous scan.
-        room: by pool, how many deliveries its workers can take.
+        free_slots: by pool, how many deliveries its workers can take.
         is_taken: whether an available worker supports a delivery.
         only_notices: the cluster is frozen, and no other delivery would be granted a claim.
     """
     found: list[Claimable] = []
-    free = dict(room)
-    for seen, place in enumerate(_waiting_endpoints(db, served, after), 1):
-        pool, namespace, name = place
+    free = dict(free_slots)
+    for seen, key in enumerate(_waiting_endpoints(db, served, after), 1):
+        pool, namespace, name = key
         endpoint = queries.endpoint(db, namespace, name)
-        if endpoint is not None and endpoints_of.denial_reason(endpoint, now_ms) is None:
-            most = min(endpoint.places, _share(endpoint, free[pool])) - endpoint.held
-            runs = _next_of(db, (*place, only_notices), endpoint, now_ms, most, is_taken) if most > 0 else ()
+        if endpoint is not None and endpoint_states.denial_reason(endpoint, now_ms) is None:
+            limit = min(endpoint.places, _endpoint_slot_share(endpoint, free[pool])) - endpoint.held
+            runs = _ready_deliveries(db, (*key, only_notices), endpoint, now_ms, limit, is_taken) if limit > 0 else ()
             found += runs
             free[pool] -= len(runs)
         if seen == MAX_ENDPOINTS:
-            return found, place
+            return found, key
     return found, None
 
 
-def _share(endpoint: Endpoint, room: int) -> int:
+def _endpoint_slot_share(endpoint: Endpoint, free_slots: int) -> int:
     """Return the worker slots that one endpoint may use: half of those that others do not hold, but at least one.
 
     This leaves capacity for others while a dead endpoint's requests time out.
     """
-    return max(1, (room + endpoint.held) // 2)
+    return max(1, (free_slots + endpoint.held) // 2)
 
 
-def _next_of(
+def _ready_deliveries(
     db: sqlite3.Connection,
-    among: tuple[str, str, str, bool],
+    filter_values: tuple[str, str, str, bool],
     endpoint: Endpoint,
     now_ms: int,
-    most: int,
+    limit: int,
     is_taken: Callable[[Claimable], bool],
 ) -> Sequence[Claimable]:
-    """Return up to `most` of an endpoint's deliveries that are due or were last attempted before it recovered.
+    """Return up to `limit` of an endpoint's deliveries that are due or were last attempted before it recovered.
 
     With an open circuit breaker, that is only the least recently attempted delivery.
     """
-    pool, namespace, name, _ = among
+    pool, namespace, name, _ = filter_values
 
-    def first(query: str, bound: int, count: int) -> list[tuple[Claimable, bool]]:
+    def fetch_runnable(query: str, bound: int, count: int) -> list[tuple[Claimable, bool]]:
         """Return up to `count` runs of `query` that a worker can take, each with whether it was tried before."""
-        with closing(db.execute(query, (*among, bound, count + MAX_PASSED_OVER))) as rows:
+        with closing(db.execute(query, (*filter_values, bound, count + MAX_PASSED_OVER))) as rows:
             runs = ((Claimable(run_id, namespace, pool, n, endpoint=name), tried) for run_id, n, tried in rows)
             return list(islice(((run, tried) for run, tried in runs if is_taken(run)), count))
 
     if endpoint.rests_until_ms is not None:
-        return [run for run, _ in first(_TRIED_BEFORE, _NEVER, 1)]
-    found = {run.run_id: run for run, _ in first(_DUE, now_ms, most)}
-    if endpoint.back_revision and len(found) < most:
-        waited = first(_TRIED_BEFORE, endpoint.back_revision, most)
+        return [run for run, _ in fetch_runnable(_TRIED_BEFORE, _NEVER, 1)]
+    found = {run.run_id: run for run, _ in fetch_runnable(_DUE, now_ms, limit)}
+    if endpoint.back_revision and len(found) < limit:
+        waited = fetch_runnable(_TRIED_BEFORE, endpoint.back_revision, limit)
         found.update((run.run_id, run) for run, was_tried in waited if was_tried)
-    return list(found.values())[:most]
+    return list(found.values())[:limit]
 
 
-def _waiting_endpoints(db: sqlite3.Connection, served: Served, after: EndpointKey | None) -> Iterator[EndpointKey]:
+def _waiting_endpoints(
+    db: sqlite3.Connection, served: ServedScopes, after: EndpointKey | None
+) -> Iterator[EndpointKey]:
     """Yield the served endpoints that have Pending deliveries, in order."""
     latest, pools = after or ("", "", ""), sorted(served)
     while pools and (found := db.execute(_NEXT, latest).fetchone()) is not None:

@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
-from fencepost.runner.checkpoint.tables.schema import SENDS_TO
+from fencepost.runner.checkpoint.tables.schema import TARGET_ENDPOINT
 
 EndpointName = tuple[str, str]
 """Namespace and name."""
@@ -22,13 +22,13 @@ _NEWEST: Final = f"SELECT run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id < ? O
 _ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? ORDER BY run_id LIMIT ?"
 _SCHEDULES: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_sending WHERE listens >= 0 AND namespace = ? AND deleted_ms IS NULL"
-    f" AND {SENDS_TO} = ? AND json_extract(spec, '$.target.kind') = 'webhook' ORDER BY schedule_id"
+    f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook' ORDER BY schedule_id"
 )
 _SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips WHERE schedule_id = ?"
 _LAST_ID: Final = "~"
 
 
-def newest(
+def newest_page(
     db: sqlite3.Connection,
     endpoints: Sequence[EndpointName],
     states: Sequence[RunState],
@@ -43,15 +43,15 @@ def newest(
         for state in states:
             run_ids += (row[0] for row in db.execute(_NEWEST, (*endpoint, state.value, last_id, limit)))
         if RunState.SKIPPED in states:
-            for schedule in schedules_to(db, endpoint):
-                ranges = missed(db, schedule.schedule_id, newest_first=True)
+            for schedule in schedules_sending_to(db, endpoint):
+                ranges = missed_ranges(db, schedule.schedule_id, newest_first=True)
                 found += [each for each in ranges if before is None or RunCursor.of(each) < before][:limit]
     newest_runs = (queries.run(db, run_id) for run_id in nlargest(limit, run_ids))
     found += (run for run in newest_runs if run is not None)
     return sorted(found, key=RunCursor.of, reverse=True)[:limit]
 
 
-def ended(
+def ids_since(
     db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, after: str, limit: int
 ) -> list[tuple[int, str]]:
     """Return the time and id of an endpoint's deliveries in these states since `since_ms` and past the ID `after`, in order."""
@@ -60,12 +60,12 @@ def ended(
     return sorted(row for several in rows for row in several)[:limit]
 
 
-def schedules_to(db: sqlite3.Connection, endpoint: EndpointName) -> Iterator[Schedule]:
+def schedules_sending_to(db: sqlite3.Connection, endpoint: EndpointName) -> Iterator[Schedule]:
     """Return the schedules that send to an endpoint now."""
     return map(schedule_of, db.execute(_SCHEDULES, endpoint).fetchall())
 
 
-def missed(
+def missed_ranges(
     db: sqlite3.Connection, schedule_id: str, since_ms: int = 0, *, newest_first: bool = False
 ) -> list[SkipRange]:
     """Return a schedule's missed ranges that end at or after `since_ms`."""

@@ -10,65 +10,70 @@ from typing import Final
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 
-MOST: Final = 200
+MAX_COUNT: Final = 200
 """Cap on the count per state and bucket."""
-MANY: Final = 1_000
+MAX_ROWS_READ: Final = 1_000
 """Runs that are read at once."""
 DELIBERATE_SKIPS: Final = ("excluded", "dst_gap", "shadow")
 """Reasons of deliberate skips."""
-_ENDS: Final = tuple(state.value for state in RunState if state is not RunState.SKIPPED)
+_COUNTED_STATES: Final = tuple(state.value for state in RunState if state is not RunState.SKIPPED)
 
-Spans = list[dict[str, int]]
+Buckets = list[dict[str, int]]
 """Counts by state for each bucket, oldest first, without zeros."""
 
 
-def count_spans(
+def count_buckets(
     db: sqlite3.Connection, since_ms: int, span_ms: int, spans: int, namespaces: Collection[str] | None
-) -> Spans:
+) -> Buckets:
     """Count runs and skipped occurrences in `spans` buckets starting at `since_ms`.
 
-    Run counts are capped at `MOST` per state and bucket. Deliberate skips are omitted.
+    Run counts are capped at `MAX_COUNT` per state and bucket. Deliberate skips are omitted.
     """
     edges = [RunCursor(since_ms + n * span_ms, 0, "").first_run_id for n in range(spans + 1)]
-    among, values = "", sorted(namespaces or ())
+    namespace_filter, values = "", sorted(namespaces or ())
     if namespaces is not None:
-        among = f" AND namespace IN ({', '.join('?' * len(values))})"
-    found: Spans = [{} for _ in range(spans)]
-    for state in _ENDS:
-        for span, count in _counted(db, edges, state, among, values).items():
-            found[span][state] = min(count, MOST)
-    _add_skips(db, found, since_ms, span_ms, among, values)
-    return found
+        namespace_filter = f" AND namespace IN ({', '.join('?' * len(values))})"
+    buckets: Buckets = [{} for _ in range(spans)]
+    for state in _COUNTED_STATES:
+        for span, count in _count_by_bucket(db, edges, state, namespace_filter, values).items():
+            buckets[span][state] = min(count, MAX_COUNT)
+    _add_skips(db, buckets, since_ms, span_ms, namespace_filter, values)
+    return buckets
 
 
-def _counted(
-    db: sqlite3.Connection, edges: Sequence[str], state: str, among: str, values: Collection[str]
+def _count_by_bucket(
+    db: sqlite3.Connection, edges: Sequence[str], state: str, namespace_filter: str, values: Collection[str]
 ) -> Mapping[int, int]:
     """Count one state's runs per bucket, in one query or, if there are many, one capped query per bucket."""
-    within = f"SELECT run_id FROM runs WHERE state = ? AND run_id >= ? AND run_id < ?{among} LIMIT"  # noqa: S608 -- constants
-    ids = db.execute(f"{within} {MANY}", (state, edges[0], edges[-1], *values)).fetchall()
-    if len(ids) < MANY:
+    within = f"SELECT run_id FROM runs WHERE state = ? AND run_id >= ? AND run_id < ?{namespace_filter} LIMIT"  # noqa: S608 -- constants
+    ids = db.execute(f"{within} {MAX_ROWS_READ}", (state, edges[0], edges[-1], *values)).fetchall()
+    if len(ids) < MAX_ROWS_READ:
         return Counter(bisect_right(edges, run_id) - 1 for (run_id,) in ids)
-    each = (db.execute(f"{within} {MOST}", (state, *span, *values)).fetchall() for span in pairwise(edges))
+    each = (db.execute(f"{within} {MAX_COUNT}", (state, *span, *values)).fetchall() for span in pairwise(edges))
     return {n: len(some) for n, some in enumerate(each) if some}
 
 
 def _add_skips(
-    db: sqlite3.Connection, found: Spans, since_ms: int, span_ms: int, among: str, values: Collection[str]
+    db: sqlite3.Connection,
+    buckets: Buckets,
+    since_ms: int,
+    span_ms: int,
+    namespace_filter: str,
+    values: Collection[str],
 ) -> None:
-    """Add skipped occurrences to the buckets of `found`, spreading each range evenly over its duration.
+    """Add skipped occurrences to the buckets of `buckets`, spreading each range evenly over its duration.
 
-    Only the newest `MANY` ranges count, each at most `MOST` times. Deliberate skips are omitted.
+    Only the newest `MAX_ROWS_READ` ranges count, each at most `MAX_COUNT` times. Deliberate skips are omitted.
     """
     reasons = ", ".join(f"'{reason}'" for reason in DELIBERATE_SKIPS)
     ranges = (
-        f"SELECT first_ms, last_ms, count FROM skips WHERE last_ms >= ? AND reason NOT IN ({reasons}){among}"  # noqa: S608 -- constants
-        f" ORDER BY last_ms DESC LIMIT {MANY}"
+        f"SELECT first_ms, last_ms, count FROM skips WHERE last_ms >= ? AND reason NOT IN ({reasons}){namespace_filter}"  # noqa: S608 -- constants
+        f" ORDER BY last_ms DESC LIMIT {MAX_ROWS_READ}"
     )
     for first_ms, last_ms, count in db.execute(ranges, (since_ms, *values)).fetchall():
-        shown = min(count, MOST)
+        shown = min(count, MAX_COUNT)
         for n in range(shown):
             at_ms = last_ms - n * (last_ms - first_ms) // max(1, shown - 1)
             span = (at_ms - since_ms) // span_ms
-            if 0 <= span < len(found):
-                found[span][RunState.SKIPPED.value] = found[span].get(RunState.SKIPPED.value, 0) + 1
+            if 0 <= span < len(buckets):
+                buckets[span][RunState.SKIPPED.value] = buckets[span].get(RunState.SKIPPED.value, 0) + 1

@@ -65,7 +65,7 @@ class Job(Struct, frozen=True, gc=False):
         return SCHEDULED if self.is_scheduled else RunState.CANCELLED.value
 
 
-def named(db: sqlite3.Connection, namespace: str, name: str) -> Job | None:
+def by_name(db: sqlite3.Connection, namespace: str, name: str) -> Job | None:
     """Return the job with this schedule name, or None."""
     return next(iter(_select(db, "namespace = ? AND name = ? AND listens < 0", namespace, name)), None)
 

@@ -13,7 +13,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import NOTICE
+from fencepost.runner.ids import NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.protocol import WebhookTarget
 
@@ -22,7 +22,7 @@ TEST_SUFFIX: Final = ".test"
 _ALERT: Final = "alert."
 _SUBJECT_CHARS: Final = 16
 IN_ORDER: Final = (
-    f"(occurrence NOT GLOB '{NOTICE}{_ALERT}*' OR IFNULL((SELECT prior.ended_ms IS NOT NULL FROM runs AS prior"  # noqa: S608 -- constants
+    f"(occurrence NOT GLOB '{NOTIFICATION_PREFIX}{_ALERT}*' OR IFNULL((SELECT prior.ended_ms IS NOT NULL FROM runs AS prior"  # noqa: S608 -- constants
     " WHERE prior.schedule_id = runs.schedule_id AND prior.trigger_id < runs.trigger_id"
     f" AND prior.trigger_id > substr(runs.trigger_id, 1, {len(_ALERT) + _SUBJECT_CHARS})"
     " ORDER BY prior.trigger_id DESC LIMIT 1), TRUE))"
@@ -44,7 +44,7 @@ _IN_USE: Final = (
 )
 _BATCH: Final = "SELECT run_id, count, news, quiet_until_ms FROM notices WHERE schedule_id = ?"
 _AMONG: Final = "SELECT run_id FROM runs WHERE run_id IN (SELECT value FROM json_each(?)) AND instr(occurrence, ?) = 1"
-decode_news: Final = msgspec.msgpack.Decoder(list[News]).decode
+decode_events: Final = msgspec.msgpack.Decoder(list[News]).decode
 
 
 class Batch(Struct, frozen=True, gc=False):
@@ -74,20 +74,20 @@ class Draft(Struct, frozen=True):
     cluster_id: str | None = None
 
 
-def subject_key(news: News) -> str:
+def subject_key(event: News) -> str:
     """Return the key that a problem and its recovery share."""
-    return f"{SUBJECT_TYPES.get(news.kind, 'schedule')}/{news.subject}"
+    return f"{SUBJECT_TYPES.get(event.kind, 'schedule')}/{event.subject}"
 
 
-def alert_id(news: News, generation: int, revision: int, ordinal: int) -> str:
+def alert_id(event: News, generation: int, revision: int, ordinal: int) -> str:
     """Return the id of an unbatched notification. Ids sort by subject, then in commit order."""
-    subject = hashlib.sha256(subject_key(news).encode()).hexdigest()[:_SUBJECT_CHARS]
+    subject = hashlib.sha256(subject_key(event).encode()).hexdigest()[:_SUBJECT_CHARS]
     return f"{_ALERT}{subject}.{generation:06x}.{revision:012x}.{ordinal:06x}"
 
 
 def is_alert(run: Run) -> bool:
     """Whether the run is an unbatched notification."""
-    return run.occurrence.startswith(NOTICE + _ALERT)
+    return run.occurrence.startswith(NOTIFICATION_PREFIX + _ALERT)
 
 
 def global_rules(db: sqlite3.Connection) -> list[ScheduleSpec]:
@@ -96,14 +96,16 @@ def global_rules(db: sqlite3.Connection) -> list[ScheduleSpec]:
     return [msgspec.json.decode(spec, type=ScheduleSpec) for (spec,) in rows]
 
 
-def uncovered_namespaces(db: sqlite3.Connection, among: Collection[str] | None, limit: int) -> list[str]:
+def uncovered_namespaces(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[str]:
     """Return the namespaces that have schedules or jobs but no enabled rule for `failed` or `unknown`."""
     covered = {name for (name,) in db.execute(_COVERING)}
     if "*" in covered:
         return []
     with closing(db.execute(_IN_USE)) as rows:
         return list(
-            islice((name for (name,) in rows if name not in covered and (among is None or name in among)), limit)
+            islice(
+                (name for (name,) in rows if name not in covered and (namespaces is None or name in namespaces)), limit
+            )
         )
 
 
@@ -120,25 +122,27 @@ def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
         return None
     target = queries.target(db, run.digest)
     if batch is not None and batch.run_id == run.run_id:
-        news, count = decode_news(batch.news), batch.count
+        events, count = decode_events(batch.news), batch.count
     elif any(each.worker for each in queries.attempts(db, run.run_id)):
         return None
     elif is_alert(run):
         assert isinstance(target, WebhookTarget)
-        news, count = [*msgspec.json.decode(target.body, type=dict[str, News]).values()], 1
+        events, count = [*msgspec.json.decode(target.body, type=dict[str, News]).values()], 1
     elif run.occurrence.endswith(TEST_SUFFIX):
-        news, count = [News("test", run.namespace, run.schedule, run.created_ms)], 1
+        events, count = [News("test", run.namespace, run.schedule, run.created_ms)], 1
     else:
         return None
     # The run's own target decides, because the rule may have changed since.
     cluster_id = queries.head(db).cluster_id if isinstance(target, WebhookTarget) and target.secret_fields else None
     return Draft(
-        f"{run.namespace}/{run.schedule}", rule.spec.trigger, run.endpoint is not None, news, count, cluster_id
+        f"{run.namespace}/{run.schedule}", rule.spec.trigger, run.endpoint is not None, events, count, cluster_id
     )
 
 
 def drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:
     """Return the drafts among these runs, by run id."""
-    rows = db.execute(_AMONG, (msgspec.json.encode(run_ids).decode(), NOTICE)).fetchall() if run_ids else ()
+    rows = (
+        db.execute(_AMONG, (msgspec.json.encode(run_ids).decode(), NOTIFICATION_PREFIX)).fetchall() if run_ids else ()
+    )
     runs = (queries.run(db, run_id) for (run_id,) in rows)
     return {run.run_id: draft for run in runs if run is not None and (draft := draft_of(db, run)) is not None}

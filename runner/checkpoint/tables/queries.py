@@ -38,7 +38,7 @@ from fencepost.runner.checkpoint.tables.rows import (
     schedule_of,
 )
 from fencepost.runner.checkpoint.tables.schema import CHANGES, HOLDING, OPEN, RUNS_AFTER, SENDING
-from fencepost.runner.ids import JOB
+from fencepost.runner.ids import JOB_PREFIX
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
 
@@ -76,8 +76,8 @@ def head(db: sqlite3.Connection) -> Head:
 
 def schedules(db: sqlite3.Connection) -> list[Schedule]:
     """Return the schedules by namespace and name, without deleted ones, notification rules or one-off jobs."""
-    living = "WHERE deleted_ms IS NULL AND listens = 0 ORDER BY namespace, name"
-    return list(map(schedule_of, db.execute(f"{_SCHEDULES} {living}")))
+    sql = "WHERE deleted_ms IS NULL AND listens = 0 ORDER BY namespace, name"
+    return list(map(schedule_of, db.execute(f"{_SCHEDULES} {sql}")))
 
 
 def enabled_ids(db: sqlite3.Connection) -> dict[str, str]:
@@ -115,17 +115,17 @@ def rules(db: sqlite3.Connection, namespace: str | None) -> tuple[Schedule, ...]
     among, values = (
         ("listens >= 2", ()) if namespace is None else ("(listens = 3 OR listens = 1 AND namespace = ?)", (namespace,))
     )
-    living = "listens > 0 AND enabled = 1 AND deleted_ms IS NULL ORDER BY namespace, name"  # matches the partial index
-    return tuple(map(schedule_of, db.execute(f"{_SCHEDULES} WHERE {among} AND {living}", values)))
+    sql = "listens > 0 AND enabled = 1 AND deleted_ms IS NULL ORDER BY namespace, name"  # matches the partial index
+    return tuple(map(schedule_of, db.execute(f"{_SCHEDULES} WHERE {among} AND {sql}", values)))
 
 
 def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, str]]:
     """Return a namespace's dependencies as `{upstream name: {name: schedule id}}`."""
     # Without the index hint, SQLite scans all schedules of the namespace to avoid a sort.
     among = f"schedules INDEXED BY schedules_after WHERE namespace = ? AND {RUNS_AFTER} IS NOT NULL"
-    living = f"SELECT {RUNS_AFTER}, name, schedule_id FROM {among} AND deleted_ms IS NULL ORDER BY name"
+    sql = f"SELECT {RUNS_AFTER}, name, schedule_id FROM {among} AND deleted_ms IS NULL ORDER BY name"
     found: dict[str, dict[str, str]] = {}
-    for after, name, schedule_id in db.execute(living, (namespace,)):
+    for after, name, schedule_id in db.execute(sql, (namespace,)):
         found.setdefault(after, {})[name] = schedule_id
     return found
 
@@ -141,12 +141,12 @@ def waiting_pools(db: sqlite3.Connection) -> frozenset[str]:
     return frozenset(row[0] for row in db.execute(waiting))
 
 
-def waiting_notices(db: sqlite3.Connection, schedule_id: str) -> tuple[int, int]:
+def count_pending_notifications(db: sqlite3.Connection, schedule_id: str) -> tuple[int, int]:
     """Count a rule's Pending notifications, and those among them that were already attempted."""
     tried = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
     query = f"SELECT COUNT(*), IFNULL(SUM({tried}), 0) FROM runs WHERE schedule_id = ? AND state = 'Pending'"
-    waiting, again = db.execute(query, (schedule_id,)).fetchone()
-    return waiting, again
+    waiting, attempted = db.execute(query, (schedule_id,)).fetchone()
+    return waiting, attempted
 
 
 def overdue(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
@@ -160,14 +160,14 @@ def has_schedule(db: sqlite3.Connection, schedule_id: str) -> bool:
     return db.execute("SELECT 1 FROM schedules WHERE schedule_id = ?", (schedule_id,)).fetchone() is not None
 
 
-def open_runs(db: sqlite3.Connection, schedule_id: str) -> int:
+def count_open_runs(db: sqlite3.Connection, schedule_id: str) -> int:
     """Return how many runs of a schedule have not ended."""
-    open_ones = "SELECT COUNT(*) FROM runs WHERE schedule_id = ? AND ended_ms IS NULL"
-    count: int = db.execute(open_ones, (schedule_id,)).fetchone()[0]
+    query = "SELECT COUNT(*) FROM runs WHERE schedule_id = ? AND ended_ms IS NULL"
+    count: int = db.execute(query, (schedule_id,)).fetchone()[0]
     return count
 
 
-def slot_of(db: sqlite3.Connection, schedule_id: str) -> str | None:
+def slot_holder_id(db: sqlite3.Connection, schedule_id: str) -> str | None:
     """Return the ID of the run that holds the overlap slot, or None. The schedule must exist."""
     row = db.execute("SELECT slot_run_id FROM schedules WHERE schedule_id = ?", (schedule_id,)).fetchone()
     return None if row[0] is None else str(row[0])
@@ -179,13 +179,13 @@ def run(db: sqlite3.Connection, run_id: str) -> Run | None:
     return None if row is None else run_of(row)
 
 
-def schedules_of(db: sqlite3.Connection, run_ids: Collection[str]) -> dict[str, tuple[str, str]]:
+def schedule_names_by_run(db: sqlite3.Connection, run_ids: Collection[str]) -> dict[str, tuple[str, str]]:
     """Map each run ID to its namespace and schedule name, omitting runs that do not exist."""
     among = "SELECT run_id, namespace, schedule FROM runs WHERE run_id IN (SELECT value FROM json_each(?))"
     return {run_id: (namespace, name) for run_id, namespace, name in db.execute(among, (json.dumps(list(run_ids)),))}
 
 
-def latest_run(db: sqlite3.Connection, schedule_id: str) -> str | None:
+def latest_run_id(db: sqlite3.Connection, schedule_id: str) -> str | None:
     """Return the id of a schedule's latest run that was not skipped, or None."""
     newest = "SELECT run_id FROM runs WHERE schedule_id = ? AND state = ? ORDER BY run_id DESC LIMIT 1"
     rows = (
@@ -205,7 +205,7 @@ def attempts(db: sqlite3.Connection, run_id: str) -> list[Attempt]:
     return [attempt_of(row) for row in db.execute(f"{_ATTEMPTS} WHERE run_id = ? ORDER BY n", (run_id,))]
 
 
-def attempts_of(db: sqlite3.Connection, run_ids: Collection[str]) -> dict[str, list[Attempt]]:
+def attempts_by_run(db: sqlite3.Connection, run_ids: Collection[str]) -> dict[str, list[Attempt]]:
     """Return the attempts of each of these runs, oldest first."""
     found: dict[str, list[Attempt]] = {run_id: [] for run_id in run_ids}
     among = f"{_ATTEMPTS} WHERE run_id IN (SELECT value FROM json_each(?)) ORDER BY run_id, n"
@@ -353,48 +353,50 @@ def runs(
     With a namespace or schedule filter, each state gets its own index seek, so the cost depends only on the page size.
     """
     among = (None,) if namespaces is None else tuple(sorted(namespaces))
-    apart = namespaces is not None or schedule_id is not None
-    states = tuple(RunState) if state is None and apart else (state,)
+    per_state = namespaces is not None or schedule_id is not None
+    states = tuple(RunState) if state is None and per_state else (state,)
     others = [(f"schedule_id NOT IN ({', '.join('?' * len(without))})", *sorted(without))] if without else []
-    further: list[Condition] = [*others] if with_jobs else [*others, ("runs.schedule NOT GLOB ?", f"{JOB}*")]
+    extra_conditions: list[Condition] = (
+        [*others] if with_jobs else [*others, ("runs.schedule NOT GLOB ?", f"{JOB_PREFIX}*")]
+    )
     if before is not None:
-        further.append(("runs.run_id < ?", before.first_run_id))
+        extra_conditions.append(("runs.run_id < ?", before.first_run_id))
     if since_ms is not None:
-        further.append(("runs.run_id >= ?", RunCursor(since_ms, 0, "").first_run_id))
+        extra_conditions.append(("runs.run_id >= ?", RunCursor(since_ms, 0, "").first_run_id))
     if until_ms is not None:
-        further.append(("runs.run_id < ?", RunCursor(until_ms + 1, 0, "").first_run_id))
+        extra_conditions.append(("runs.run_id < ?", RunCursor(until_ms + 1, 0, "").first_run_id))
     found: list[Run | SkipRange] = []
     for namespace in among:
         for each in states:
-            wanted = {"runs.namespace": namespace, "runs.schedule_id": schedule_id, "runs.state": each and each.value}
-            where, values = _where(wanted, further)
+            filters = {"runs.namespace": namespace, "runs.schedule_id": schedule_id, "runs.state": each and each.value}
+            where, values = _where(filters, extra_conditions)
             rows = db.execute(f"{_RUNS} {where} ORDER BY runs.run_id DESC LIMIT ?", (*values, limit))
             found += [run_of(row) for row in rows]
         if state in {None, RunState.SKIPPED}:
             of = {"namespace": namespace, "schedule_id": schedule_id}
             span = [] if since_ms is None else [("last_ms >= ?", since_ms)]
             span += [] if until_ms is None else [("first_ms <= ?", until_ms)]
-            found += _skips(db, of, [*others, *span], before, limit)
+            found += _skip_ranges(db, of, [*others, *span], before, limit)
     return sorted(found, key=RunCursor.of, reverse=True)[:limit]
 
 
-def _skips(
+def _skip_ranges(
     db: sqlite3.Connection,
-    wanted: Mapping[str, str | None],
-    further: Sequence[Condition],
+    filters: Mapping[str, str | None],
+    extra_conditions: Sequence[Condition],
     before: RunCursor | None,
     limit: int,
 ) -> Iterator[SkipRange]:
     """Return up to `limit` matching skip ranges before the cursor, newest first."""
     if before is not None:
-        mark = ("(last_ms, schedule_id) < (?, ?)", before.at_ms, before.id if before.rank == 0 else "~")
-        further = [*further, mark]
-    where, values = _where(wanted, further)
+        before_cursor = ("(last_ms, schedule_id) < (?, ?)", before.at_ms, before.id if before.rank == 0 else "~")
+        extra_conditions = [*extra_conditions, before_cursor]
+    where, values = _where(filters, extra_conditions)
     order = "ORDER BY last_ms DESC, schedule_id DESC LIMIT ?"
     return (SkipRange(*row) for row in db.execute(f"{_SKIPS} {where} {order}", (*values, limit)))
 
 
-def planned_and_open(db: sqlite3.Connection, schedule_id: str, after_ms: int, limit: int) -> list[Run]:
+def open_scheduled_runs(db: sqlite3.Connection, schedule_id: str, after_ms: int, limit: int) -> list[Run]:
     """Return unfinished scheduled runs after `after_ms`, including released ones, oldest first."""
     # Without the index hint, SQLite scans all retained runs to avoid a sort.
     among = "runs INDEXED BY runs_of_schedule WHERE schedule_id = ? AND scheduled_for_ms > ?"
@@ -420,7 +422,7 @@ def skip_at(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> SkipRang
     return None if row is None else SkipRange(*row)
 
 
-def recorded_instants(
+def recorded_times(
     db: sqlite3.Connection, schedule_id: str, span_ms: tuple[int, int], limit: int, *, newest: bool
 ) -> set[int]:
     """Return the scheduled times of runs and the ends of skip ranges within an inclusive span.
@@ -441,7 +443,7 @@ def counts(db: sqlite3.Connection) -> dict[str, int]:
     return found
 
 
-def stored(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:
+def quota_usage(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:
     """Return a namespace's quota usage: its number of definitions, and their bytes including tombstones."""
     found: tuple[int, int] | None = db.execute(
         "SELECT definitions, bytes FROM stored WHERE namespace = ?", (namespace,)
@@ -479,9 +481,11 @@ def stored_result(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | No
     return None if row is None else (row[0], _result_decoder.decode(row[1]))
 
 
-def _where(wanted: Mapping[str, str | None], further: Iterable[Condition] = ()) -> tuple[str, tuple[object, ...]]:
+def _where(
+    filters: Mapping[str, str | None], extra_conditions: Iterable[Condition] = ()
+) -> tuple[str, tuple[object, ...]]:
     """Build a WHERE clause and its parameters from column values (None matches all) and further conditions."""
-    equal = ((f"{column} = ?", value) for column, value in wanted.items() if value is not None)
-    conditions: list[tuple[object, ...]] = [*equal, *further]
+    equal = ((f"{column} = ?", value) for column, value in filters.items() if value is not None)
+    conditions: list[tuple[object, ...]] = [*equal, *extra_conditions]
     clause = " AND ".join(str(condition) for condition, *_ in conditions)
     return (f"WHERE {clause}" if clause else ""), tuple(value for _, *values in conditions for value in values)

@@ -86,7 +86,7 @@ _COUNT: Final = (
     "INSERT INTO tallies (state, count) VALUES (?, ?) ON CONFLICT (state) DO UPDATE SET count = count + excluded.count"
 )
 
-_CLAIMED: Final = (
+_IMMUTABLE_ATTEMPT_COLUMNS: Final = (
     *("run_id", "n", "authority", "digest", "generation", "claimed_ms", "namespace"),
     *("worker", "incarnation", "ledger", "owner", "epoch", "timeout_ms"),
 )
@@ -107,7 +107,7 @@ ATTEMPTS: Final = TableWriter(
     "attempts",
     Attempt,
     key=("run_id", "n"),
-    mutable=tuple(name for name in Attempt.__struct_fields__ if name not in _CLAIMED),
+    mutable=tuple(name for name in Attempt.__struct_fields__ if name not in _IMMUTABLE_ATTEMPT_COLUMNS),
 )
 SCHEDULES: Final = TableWriter(
     "schedules", Schedule, key=("schedule_id",), mutable=(*ScheduleMoves.__annotations__, "revision")

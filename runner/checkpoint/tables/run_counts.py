@@ -25,9 +25,9 @@ class RunCounts:
         self._committed: Counter[RunCount] = Counter()
         self._flushed: Counter[RunCount] = Counter()
 
-    def flushed(self, moves: Mapping[RunCount, int]) -> None:
+    def flushed(self, deltas: Mapping[RunCount, int]) -> None:
         """Buffer changes until their transaction commits."""
-        self._flushed.update(moves)
+        self._flushed.update(deltas)
 
     def committed(self) -> None:
         """Publish the buffered changes."""

@@ -74,16 +74,16 @@ def page(
 def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str) -> tuple[int, int, int]:
     """Count all, disabled and unhealthy matching schedules, using only an index."""
     sums = ", ".join(f"IFNULL(SUM({_FILTERS[only]}), 0)" for only in ONLY)
-    among = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
-    found = f"SELECT COUNT(*), {sums} FROM schedules INDEXED BY schedules_listed WHERE {_ALL} AND {_MATCH}{among}"
+    namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
+    found = f"SELECT COUNT(*), {sums} FROM schedules INDEXED BY schedules_listed WHERE {_ALL} AND {_MATCH}{namespace_filter}"
     counts: tuple[int, int, int] = db.execute(found, (match, *sorted(namespaces or ()))).fetchone()
     return counts
 
 
 def troubled(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[tuple[str, str, str]]:
     """Return the namespace, name and problem of enabled, unhealthy schedules."""
-    among = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
-    where = f"WHERE troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{among} ORDER BY namespace, name LIMIT ?"
+    namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
+    where = f"WHERE troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{namespace_filter} ORDER BY namespace, name LIMIT ?"
     return db.execute(
         f"SELECT namespace, name, troubled_by FROM schedules {where}", (*sorted(namespaces or ()), limit)
     ).fetchall()
@@ -102,16 +102,16 @@ def newest_results(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dic
     return found
 
 
-def recent(db: sqlite3.Connection, schedule_id: str, most: int) -> list[str]:
-    """Return the states of a schedule's latest `most` occurrences, oldest first, without deliberate skips.
+def recent_states(db: sqlite3.Connection, schedule_id: str, limit: int) -> list[str]:
+    """Return the states of a schedule's latest `limit` occurrences, oldest first, without deliberate skips.
 
     That is two seeks, however many runs are kept.
     """
     planned = "SELECT scheduled_for_ms, state FROM runs WHERE schedule_id = ? AND scheduled_for_ms IS NOT NULL"
-    rows = db.execute(f"{planned} ORDER BY scheduled_for_ms DESC LIMIT ?", (schedule_id, most)).fetchall()
-    for last_ms, count in db.execute(_SKIPS, (schedule_id, most)):
-        rows += [(last_ms, RunState.SKIPPED.value)] * min(count, most)
-    newest = sorted(rows, key=lambda row: row[0], reverse=True)[:most]
+    rows = db.execute(f"{planned} ORDER BY scheduled_for_ms DESC LIMIT ?", (schedule_id, limit)).fetchall()
+    for last_ms, count in db.execute(_SKIPS, (schedule_id, limit)):
+        rows += [(last_ms, RunState.SKIPPED.value)] * min(count, limit)
+    newest = sorted(rows, key=lambda row: row[0], reverse=True)[:limit]
     return [state for _, state in reversed(newest)]
 
 

@@ -162,9 +162,9 @@ HOLDING: Final = "ended_ms IS NULL AND released = 0"
 """SQL: the attempt holds capacity of its pool (`checkpoint.states.attempt.holds_capacity` says the same; a test compares them)."""
 OPEN: Final = "ended_ms IS NULL AND state != 'Unknown'"
 """SQL: the attempt has a deadline that the owner watches."""
-IN_LINE: Final = "ended_ms IS NULL AND beside = 0 AND apart = 0"
+IN_SLOT_QUEUE: Final = "ended_ms IS NULL AND beside = 0 AND apart = 0"
 """SQL: the run has its schedule's slot or waits for it, or a restore left it uncertain without."""
-BESIDE: Final = "ended_ms IS NULL AND beside = 1 AND apart = 0"
+CONCURRENT: Final = "ended_ms IS NULL AND beside = 1 AND apart = 0"
 """SQL: the run is unfinished, runs concurrently without the slot, and counts toward overlap limits."""
 ATTESTABLE: Final = "(state = 'Unknown' OR (state = 'Cancelling' AND unresolved = 1))"
 """SQL: the attempt can be attested (`checkpoint.states.attempt.MOVES` and its guards say the same; a test compares them)."""
@@ -181,7 +181,7 @@ SENDING: Final = "endpoint IS NOT NULL AND state IN ('Active', 'Cancelling')"
 TO_SEND: Final = "endpoint IS NOT NULL AND state = 'Pending'"
 """SQL: the run is a delivery that waits for its next attempt."""
 
-SENDS_TO: Final = "json_extract(spec, '$.target.endpoint')"
+TARGET_ENDPOINT: Final = "json_extract(spec, '$.target.endpoint')"
 """SQL: the endpoint of a schedule of webhooks; NULL for one of commands."""
 
 CHANGES: Final = (
@@ -267,10 +267,10 @@ _INDEXES: Final = (
     "CREATE INDEX schedules_troubled ON schedules (namespace, name) WHERE troubled_by IS NOT NULL",
     "CREATE INDEX schedules_listed ON schedules (listens, deleted_ms, namespace, name, enabled, troubled_by)",
     f"CREATE INDEX schedules_planned ON schedules ({PLANS}) WHERE {PLANNED}",
-    f"CREATE INDEX schedules_to_endpoint ON schedules (namespace, {SENDS_TO}) WHERE {SENDS_TO} IS NOT NULL",
+    f"CREATE INDEX schedules_to_endpoint ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {TARGET_ENDPOINT} IS NOT NULL",
     f"CREATE INDEX schedules_after ON schedules (namespace, {RUNS_AFTER}) WHERE {RUNS_AFTER} IS NOT NULL",
     "CREATE INDEX schedules_defined ON schedules (schedule_id, enabled) WHERE listens >= 0",
-    f"CREATE INDEX schedules_sending ON schedules (namespace, {SENDS_TO}) WHERE listens >= 0 AND {SENDS_TO} IS NOT NULL",
+    f"CREATE INDEX schedules_sending ON schedules (namespace, {TARGET_ENDPOINT}) WHERE listens >= 0 AND {TARGET_ENDPOINT} IS NOT NULL",
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
     "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
     f"CREATE INDEX jobs_planned ON schedules ({PLANS}) WHERE listens < 0",
@@ -319,18 +319,18 @@ STATEMENTS: Final = (
 def complete(db: sqlite3.Connection) -> None:
     """Add the tables, nullable columns and indexes that an older database lacks."""
     known = {name for (name,) in db.execute("SELECT name FROM sqlite_schema")}
-    for name, columns, statement in wanted():
+    for name, columns, statement in expected_objects():
         if name not in known:
             db.execute(statement)
         elif columns:
-            has = {column for column, _ in _columns(db, name)}
+            existing = {column for column, _ in _columns(db, name)}
             for column, kind in columns:
-                if column not in has:
+                if column not in existing:
                     db.execute(f"ALTER TABLE {name} ADD COLUMN {column} {kind}")
 
 
 @cache
-def wanted() -> tuple[tuple[str, tuple[tuple[str, str], ...], str], ...]:
+def expected_objects() -> tuple[tuple[str, tuple[tuple[str, str], ...], str], ...]:
     """Return the name, columns and statement of each schema object, in creation order.
 
     They are read from a temporary in-memory database built from `STATEMENTS`.
@@ -338,8 +338,10 @@ def wanted() -> tuple[tuple[str, tuple[tuple[str, str], ...], str], ...]:
     with closing(sqlite3.connect(":memory:")) as db:
         for statement in STATEMENTS:
             db.execute(statement)
-        made = db.execute("SELECT name, type, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid").fetchall()
-        return tuple((name, tuple(_columns(db, name)) if kind == "table" else (), sql) for name, kind, sql in made)
+        created = db.execute(
+            "SELECT name, type, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid"
+        ).fetchall()
+        return tuple((name, tuple(_columns(db, name)) if kind == "table" else (), sql) for name, kind, sql in created)
 
 
 def _columns(db: sqlite3.Connection, table: str) -> Iterator[tuple[str, str]]:

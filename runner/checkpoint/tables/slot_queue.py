@@ -10,7 +10,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState
 from fencepost.runner.checkpoint.states.run import UNRESOLVED
-from fencepost.runner.checkpoint.tables.schema import BESIDE, IN_LINE
+from fencepost.runner.checkpoint.tables.schema import CONCURRENT, IN_SLOT_QUEUE
 
 _PENDING: Final = RunState.PENDING
 _COUNTS: Final = (
@@ -19,7 +19,9 @@ _COUNTS: Final = (
 )
 _NEWEST: Final = "SELECT IFNULL(MAX(scheduled_for_ms), -1) FROM runs WHERE schedule_id = ?"
 # Unconfirmed runs without the slot, left by a restore, may be running and so come before Pending ones.
-_NEXT: Final = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_LINE} ORDER BY state = 'Pending', run_id LIMIT 1"
+_NEXT: Final = (
+    f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_SLOT_QUEUE} ORDER BY state = 'Pending', run_id LIMIT 1"
+)
 _UNCERTAIN: Final = (
     "SELECT schedule_id, run_id FROM json_each(?) wanted CROSS JOIN runs WHERE schedule_id = wanted.value"
     " AND state IN ('Unknown', 'Cancelling') AND apart = 0 AND ended_ms IS NULL"
@@ -65,10 +67,10 @@ class QueueCounts:
 def queue_counts(db: sqlite3.Connection, schedule_id: str) -> QueueCounts:
     """Count a schedule's queued, concurrent, backfilled and delayed runs, and find its newest scheduled time."""
     counts = db.execute(_COUNTS, (schedule_id,)).fetchall()
-    in_line = [(pending, count) for beside, pending, _, count in counts if not beside]
+    queued = [(pending, count) for beside, pending, _, count in counts if not beside]
     return QueueCounts(
-        in_line=sum(count for _, count in in_line),
-        pending=sum(count for pending, count in in_line if pending),
+        in_line=sum(count for _, count in queued),
+        pending=sum(count for pending, count in queued if pending),
         beside=sum(count for beside, _, _, count in counts if beside),
         backfilled=sum(count for _, _, backlog, count in counts if backlog in BACKFILLED),
         delayed=sum(count for _, _, backlog, count in counts if backlog == "delayed"),
@@ -85,7 +87,7 @@ def next_in_line(db: sqlite3.Connection, schedule_id: str) -> str | None:
 def queued_runs(db: sqlite3.Connection, schedule_id: str) -> list[str]:
     """Return the Pending runs of a schedule that have its slot or wait for it, oldest first, except backfilled ones."""
     live = "state = 'Pending' AND IFNULL(backlog, 'delayed') = 'delayed'"
-    pending = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_LINE} AND {live} ORDER BY run_id"
+    pending = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_SLOT_QUEUE} AND {live} ORDER BY run_id"
     return [row[0] for row in db.execute(pending, (schedule_id,))]
 
 
@@ -101,17 +103,17 @@ def previous_duration_ms(db: sqlite3.Connection, run: Run) -> int:
 
 def concurrent_runs(db: sqlite3.Connection, schedule_id: str) -> list[str]:
     """Return the concurrent runs that count toward overlap limits, oldest first."""
-    found = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {BESIDE} ORDER BY run_id"
+    found = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {CONCURRENT} ORDER BY run_id"
     return [row[0] for row in db.execute(found, (schedule_id,))]
 
 
 def cancellable_concurrent_runs(db: sqlite3.Connection, schedule_id: str) -> list[str]:
     """Return the concurrent runs that are not yet being cancelled, oldest first."""
-    found = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {BESIDE} AND state != 'Cancelling' ORDER BY run_id"
+    found = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {CONCURRENT} AND state != 'Cancelling' ORDER BY run_id"
     return [row[0] for row in db.execute(found, (schedule_id,))]
 
 
-def has_later(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> bool:
+def has_later_open_run(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> bool:
     """Return whether an unfinished run scheduled after `at_ms` counts toward overlap limits."""
     later = (
         "SELECT 1 FROM runs WHERE schedule_id = ? AND ended_ms IS NULL AND apart = 0 AND scheduled_for_ms > ? LIMIT 1"
@@ -119,7 +121,7 @@ def has_later(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> bool:
     return db.execute(later, (schedule_id, at_ms)).fetchone() is not None
 
 
-def uncertain(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, list[str]]:
+def unresolved_runs(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, list[str]]:
     """Return each schedule's Unknown and unresolved runs that count toward overlap limits, oldest first."""
     found: dict[str, list[str]] = {schedule_id: [] for schedule_id in schedule_ids}
     for schedule_id, run_id in db.execute(_UNCERTAIN, (json.dumps(sorted(found)),)):

@@ -52,7 +52,7 @@ class Commit:
         version: the command's cluster version, whose behavior every later release must reproduce.
         ended: planned runs that ended in the running op, for the schedules that run after theirs.
         asked: the caller and key of the current operation, if it has them.
-        displaceable: the remaining budget of `MAX_DISPLACED`.
+        displace_budget: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.
     """
 
@@ -62,11 +62,11 @@ class Commit:
     version: int
     ended: list[Run] = field(default_factory=list)
     asked: Operation | None = None
-    displaceable: int = MAX_DISPLACED
+    displace_budget: int = MAX_DISPLACED
     now_ms: int = field(init=False)
     revision: int = field(init=False)
     _changed: dict[str, None] = field(default_factory=dict)
-    _news: list[News] = field(default_factory=list)
+    _events: list[News] = field(default_factory=list)
     _ordinal: int = 0
 
     def __post_init__(self) -> None:
@@ -93,15 +93,15 @@ class Commit:
         self._changed.clear()
         return changed
 
-    def emit(self, news: News) -> None:
-        """Add an event to the current operation's `news`."""
-        self._news.append(news)
+    def emit(self, event: News) -> None:
+        """Add an event to the current operation's `event`."""
+        self._events.append(event)
 
     def take_news(self) -> tuple[News, ...]:
         """Return and clear the events emitted since the last call, in order."""
-        news = tuple(self._news)
-        self._news.clear()
-        return news
+        events = tuple(self._events)
+        self._events.clear()
+        return events
 
     def event(
         self,
@@ -143,7 +143,7 @@ class Commit:
         self.cache.move_schedule(schedule_id, slot_run_id=run_id, revision=self.revision)
         self.mark_changed(f"schedule:{schedule_id}")
 
-    def capacity_free(self, pool: str) -> bool:
+    def has_free_slot(self, pool: str) -> bool:
         """Return whether the pool exists and has a free slot."""
         found = self.cache.pool(pool)
         return found is not None and found.held < found.limit

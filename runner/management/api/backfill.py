@@ -15,10 +15,10 @@ from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     DELETED,
+    backfill_unsupported_reason,
     backfillable_until_ms,
-    no_backfill,
-    select,
-    select_v1,
+    select_occurrences,
+    select_occurrences_v1,
 )
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.ops.management_ops import Operation
@@ -29,7 +29,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
-from fencepost.runner.management.api.replies import refusal
+from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
 
 _UNSENT: Final = Operation("", "", "")
@@ -37,7 +37,7 @@ _UNSENT: Final = Operation("", "", "")
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class ScheduleRange:
     """A schedule and an inclusive time range."""
 
     namespace: str
@@ -54,13 +54,13 @@ class Occurrences:
     unplanned: tuple[Unplanned, ...]
 
 
-def span_of(namespace: str, name: str, first: str, last: str) -> Span:
+def parse_range(namespace: str, name: str, first: str, last: str) -> ScheduleRange:
     """Parse the `from` and `to` of a request.
 
     Raises:
         Problem: 400 for an invalid timestamp or a reversed range.
     """
-    span = Span(namespace, name, parse_timestamp(first, "from"), parse_timestamp(last, "to"))
+    span = ScheduleRange(namespace, name, parse_timestamp(first, "from"), parse_timestamp(last, "to"))
     if span.last_ms < span.first_ms:
         raise bad_request(f"to {last!r} is before from {first!r}; swap them.")
     return span
@@ -72,39 +72,49 @@ def parse(body: BackfillBody) -> ParsedRequest:
     Raises:
         Problem: 400 for an invalid timestamp or a reversed range.
     """
-    span = span_of(body.namespace, body.name, body.first, body.last)
-    query = partial(_read, body=body, span=span)
+    span = parse_range(body.namespace, body.name, body.first, body.last)
+    query = partial(_read_recorded_times, body=body, span=span)
     if body.dry_run:
         return Read(query)
-    nothing = Change(lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()), explain=_warnings)
-    return DeferredChange(query, again=nothing)
+    empty_change = Change(
+        lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
+        result_fields=_before_creation_warnings,
+    )
+    return DeferredChange(query, retry=empty_change)
 
 
-def _read(db: sqlite3.Connection, body: BackfillBody, span: Span) -> Steps[Read]:
+def _read_recorded_times(db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange) -> Steps[Read]:
     """Read the schedule and, for a replay, its recorded occurrences; return the steps that plan the backfill."""
     schedule, now_ms = _backfillable_schedule(db, body), queries.head(db).now_ms
     if not (body.include_skipped or body.force):
-        return _plan(body, span, schedule, now_ms, (), set())
+        return _build_op(body, span, schedule, now_ms, (), set())
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
     skips = coverage.skips_within(db, schedule.schedule_id, *within)
     recorded = {at_ms for skip in skips for at_ms in (skip.first_ms, skip.last_ms)}
-    recorded.update(coverage.runs_within(db, schedule.schedule_id, RunState.SKIPPED, *within))
+    recorded.update(coverage.run_times_within(db, schedule.schedule_id, RunState.SKIPPED, *within))
     if (upstream := coverage.upstream_of(db, schedule)) is not None:
-        recorded.update(coverage.runs_within(db, upstream.schedule_id, RunState.SUCCEEDED, *within))
-    return _plan(body, span, schedule, now_ms, skips, {at for at in recorded if span.first_ms <= at <= span.last_ms})
+        recorded.update(coverage.run_times_within(db, upstream.schedule_id, RunState.SUCCEEDED, *within))
+    return _build_op(
+        body, span, schedule, now_ms, skips, {at for at in recorded if span.first_ms <= at <= span.last_ms}
+    )
 
 
-def _plan(
-    body: BackfillBody, span: Span, schedule: Schedule, now_ms: int, skips: Sequence[SkipRange], recorded: set[int]
+def _build_op(
+    body: BackfillBody,
+    span: ScheduleRange,
+    schedule: Schedule,
+    now_ms: int,
+    skips: Sequence[SkipRange],
+    recorded: set[int],
 ) -> Steps[Read]:
     """Build the span's backfill op and return the read that yields its change or dry run; raise 422 if too large."""
-    found = yield from _planned(span, schedule, now_ms)
+    found = yield from _enumerate_occurrences(span, schedule, now_ms)
     unplanned = {each.at_ms for each in found.unplanned}
     planned = sorted({*found.instants, *unplanned})
-    slices = yield from calendar_evidence.slices_of(schedule, skips, span.first_ms, span.last_ms)
+    slices = yield from calendar_evidence.reproducible_slices(schedule, skips, span.first_ms, span.last_ms)
     everything = sorted(recorded.union(planned, *(each.instants for each in slices)))
     if len(everything) > MAX_WAITING:
-        raise too_many(span, everything[MAX_WAITING])
+        raise too_many_occurrences(span, everything[MAX_WAITING])
     op = Backfill(
         _UNSENT,
         span.namespace,
@@ -116,27 +126,35 @@ def _plan(
         force=body.force or UNSET,
         slices=slices or UNSET,
     )
-    return Read(partial(_decide, body=body, op=op, planned=planned))
+    return Read(partial(_change_or_preview, body=body, op=op, planned=planned))
 
 
-def _decide(db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: Sequence[int]) -> BackfillForm | Change:
+def _change_or_preview(
+    db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: Sequence[int]
+) -> BackfillForm | Change:
     """Return the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built."""
     schedule, head = _backfillable_schedule(db, body), queries.head(db)
     if schedule.definition_revision != op.schedule_revision:
-        raise refusal("stale_plan")
-    shifted = calendar_evidence.shifted(db, schedule, planned)
+        raise refusal_problem("stale_plan")
+    shifted = calendar_evidence.shifted_occurrences(db, schedule, planned)
     op = replace(op, shifted=tuple(sorted(shifted)))
-    selection = select(db, head, schedule, op)
+    selection = select_occurrences(db, head, schedule, op)
     if body.dry_run:
         creates = [instant_text(at_ms) for at_ms in selection.chosen]
-        return convert({"creates": creates, **selection.report, **_warnings(selection.report)}, BackfillForm)
+        return convert(
+            {"creates": creates, **selection.report, **_before_creation_warnings(selection.report)}, BackfillForm
+        )
     # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
-    if not shifted and select_v1(db, head, schedule, op).chosen.keys() <= selection.chosen.keys():
+    if not shifted and select_occurrences_v1(db, head, schedule, op).chosen.keys() <= selection.chosen.keys():
         op = replace(op, shifted=UNSET)
-    return Change(lambda operation, _: replace(op, operation=operation), _warnings(selection.report), explain=_warnings)
+    return Change(
+        lambda operation, _: replace(op, operation=operation),
+        _before_creation_warnings(selection.report),
+        result_fields=_before_creation_warnings,
+    )
 
 
-def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
+def _before_creation_warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
     """Return a `warnings` field if any occurrence predates the schedule, otherwise an empty mapping."""
     count = report.get("before_creation")
     if not count:
@@ -149,13 +167,13 @@ def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
     }
 
 
-def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Occurrences]:
+def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, now_ms: int) -> Steps[Occurrences]:
     """Enumerate the stored definition's occurrences in a range, in steps.
 
     Raises:
         Problem: 422 if there are too many, or some are not planned yet.
     """
-    instants: list[int] = []
+    times_ms: list[int] = []
     unplanned: list[Unplanned] = []
     reached_ms = backfillable_until_ms(schedule, now_ms)
     try:
@@ -168,27 +186,31 @@ def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Occurrences]:
                 raise unprocessable(
                     f"{instant_text(each.at_ms)} is not planned yet: {_range_advice(schedule, reached_ms)}"
                 )
-            if len(instants) + len(unplanned) == MAX_WAITING:
-                raise too_many(span, each.at_ms)
+            if len(times_ms) + len(unplanned) == MAX_WAITING:
+                raise too_many_occurrences(span, each.at_ms)
             if each.skipped is None:
-                instants.append(each.at_ms)
+                times_ms.append(each.at_ms)
             else:
                 unplanned.append(Unplanned(each.at_ms, each.skipped))
-            if (len(instants) + len(unplanned)) % STEP == 0:
+            if (len(times_ms) + len(unplanned)) % STEP == 0:
                 yield
-    except BadExpression as fault:
-        raise unprocessable(str(fault)) from fault
-    return Occurrences(tuple(instants), tuple(unplanned))
+    except BadExpression as error:
+        raise unprocessable(str(error)) from error
+    return Occurrences(tuple(times_ms), tuple(unplanned))
 
 
 def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedule:
     """Return the schedule to backfill; raise Problem if it is missing, deleted or cannot be backfilled."""
     row = queries.schedule_named(db, body.namespace, body.name)
     if row is None:
-        raise refusal(NO_SUCH_SCHEDULE)
-    against = DELETED if row.deleted_ms is not None else no_backfill(row, replays=body.include_skipped or body.force)
-    if against is not None:
-        raise refusal(against)
+        raise refusal_problem(NO_SUCH_SCHEDULE)
+    reason = (
+        DELETED
+        if row.deleted_ms is not None
+        else backfill_unsupported_reason(row, replays=body.include_skipped or body.force)
+    )
+    if reason is not None:
+        raise refusal_problem(reason)
     return row
 
 
@@ -198,13 +220,13 @@ def _range_advice(schedule: Schedule, reached_ms: int) -> str:
     return until if schedule.enabled else f"{until}, or enable the schedule first"
 
 
-def too_many(span: Span, at_ms: int, what: str = "one backfill") -> Problem:
+def too_many_occurrences(span: ScheduleRange, at_ms: int, request_name: str = "one backfill") -> Problem:
     """Return the 422 for a range with over `MAX_WAITING` occurrences, suggesting a split at `at_ms`."""
     before, at, last = (instant_text(each) for each in (at_ms - 1, at_ms, span.last_ms))
-    words = f"{what} takes at most {MAX_WAITING} occurrences; split the range"
-    return unprocessable(f"{words}: first to {before}, then from {at} to {last}")
+    message = f"{request_name} takes at most {MAX_WAITING} occurrences; split the range"
+    return unprocessable(f"{message}: first to {before}, then from {at} to {last}")
 
 
-def unprocessable(words: str) -> Problem:
+def unprocessable(message: str) -> Problem:
     """Return a 422 with this message."""
-    return Problem(422, "Unprocessable Content", f"Refused: {words}.", "not_done")
+    return Problem(422, "Unprocessable Content", f"Refused: {message}.", "not_done")

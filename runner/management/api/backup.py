@@ -5,33 +5,33 @@ from typing import Final
 
 from fencepost.cluster.errors import NotApplied
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.runner.management.api.parameters import allow_only
+from fencepost.runner.management.api.parameters import reject_unknown_params
 from fencepost.runner.management.api.ports import Member
 from fencepost.runner.management.api.replies import STALE, require_tables, unavailable
 
 SQLITE: Final = "application/vnd.sqlite3"
-MOST_BEHIND: Final = 1_000
+MAX_LAG_ENTRIES: Final = 1_000
 """Log entries by which a voter may lag and still serve a backup."""
 
 
-async def tables_copy(node: Member, request: Request) -> Reply:
+async def get_backup(node: Member, request: Request) -> Reply:
     """Respond with a copy of the database and its SHA-256 digest (RFC 9530).
 
     Raises:
         Problem: 503 if this voter has no usable copy now.
     """
-    allow_only(request, set())
+    reject_unknown_params(request, set())
     status = node.status()
     require_tables(status)
     behind = max((each.applied_index for each in status.voters), default=0) - status.applied_index
-    if status.leader is not None and behind > MOST_BEHIND:
+    if status.leader is not None and behind > MAX_LAG_ENTRIES:
         raise unavailable(
             f"{status.name} lacks the last {behind} changes and is catching up; wait, or use another voter"
         )
     try:
         copy = await node.copy()
-    except NotApplied as fault:
-        raise unavailable(f"{status.name} cannot provide a backup: {fault.detail or fault}") from fault
+    except NotApplied as error:
+        raise unavailable(f"{status.name} cannot provide a backup: {error.detail or error}") from error
     headers = {"Fencepost-Voter": status.name, "Repr-Digest": f"sha-256=:{b64encode(copy.digest).decode()}:"}
     if status.leader is None:
         headers[STALE] = str(status.applied_index)

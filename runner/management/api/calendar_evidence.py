@@ -7,8 +7,8 @@ from itertools import islice
 from typing import Final
 
 from fencepost.runner.calendar import Timing, next_occurrence, occurrences, timing_of
-from fencepost.runner.calendar.exclusions import NONE
-from fencepost.runner.calendar.tally import pieces
+from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
+from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.schedule_ops import SkipSlice
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
@@ -22,11 +22,11 @@ STEP: Final = 20
 """Calendar lookups between which the event loop gets a turn."""
 
 
-def slices_of(
+def reproducible_slices(
     schedule: Schedule, skips: Iterable[SkipRange], first_ms: int, last_ms: int
 ) -> Steps[tuple[SkipSlice, ...]]:
     """Return the part within a span of each skip range that the calendar reproduces; stops beyond `MAX_WAITING`."""
-    timing, found, limit = _unbounded(schedule), list[SkipSlice](), MAX_WAITING + 1
+    timing, found, limit = _unbounded_timing(schedule), list[SkipSlice](), MAX_WAITING + 1
     for skip in skips:
         if is_reproducible(schedule, skip) and _next_ms(timing, skip.first_ms - 1) == skip.first_ms:
             within = replace(timing, end_ms=min(last_ms, skip.last_ms))
@@ -35,43 +35,46 @@ def slices_of(
                 inside.append(each.at_ms)
                 if len(inside) % STEP == 0:
                     yield
-            if inside and (sliced := (yield from _slice(timing, skip, tuple(inside)))) is not None:
+            if inside and (sliced := (yield from _locate_slice(timing, skip, tuple(inside)))) is not None:
                 found.append(sliced)
                 limit -= len(inside)
         yield
     return tuple(found)
 
 
-def _slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> Steps[SkipSlice | None]:
+def _locate_slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> Steps[SkipSlice | None]:
     """Locate the times `inside` within a skip range; return None if the calendar does not reproduce the range."""
-    offset, previous_ms = yield from _count(timing, skip.first_ms - 1, inside[0] - 1)
-    later, last_ms = yield from _count(timing, inside[-1], skip.last_ms)
+    offset, previous_ms = yield from _count_occurrences(timing, skip.first_ms - 1, inside[0] - 1)
+    later, last_ms = yield from _count_occurrences(timing, inside[-1], skip.last_ms)
     if (offset + len(inside) + later, last_ms or inside[-1]) != (skip.count, skip.last_ms):
         return None
     return SkipSlice(skip.first_ms, offset, previous_ms, inside, _next_ms(timing, inside[-1]))
 
 
-def shifted(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) -> frozenset[int]:
+def shifted_occurrences(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) -> frozenset[int]:
     """Return those of consecutive occurrences that have no record but lie next to one at an unplanned time.
 
     Such a record is the same period under an earlier trigger or other time zone data.
     """
     if not planned or isinstance(schedule.spec.trigger, After):
         return frozenset()
-    timing, found = _unbounded(schedule), set[int]()
-    before_ms = _newest_record(db, schedule, EARLIEST_INSTANT_MS, planned[0] - 1)
+    timing, found = _unbounded_timing(schedule), set[int]()
+    before_ms = _newest_recorded_ms(db, schedule, EARLIEST_INSTANT_MS, planned[0] - 1)
     is_adjacent = before_ms is not None and _next_ms(timing, before_ms - 1) == planned[0]
     first_ms = EARLIEST_INSTANT_MS if is_adjacent else planned[0]
     edges = [first_ms, *planned, _next_ms(timing, planned[-1]) or LATEST_INSTANT_MS]
     for previous_ms, at_ms, next_ms in zip(edges, planned, edges[2:], strict=False):
         if queries.run_or_skip_at(db, schedule.schedule_id, at_ms) is None:
-            since_ms, until_ms = _era(schedule, at_ms)
-            if _newest_record(db, schedule, max(previous_ms, since_ms) + 1, min(next_ms - 1, until_ms)) is not None:
+            since_ms, until_ms = _definition_period(schedule, at_ms)
+            if (
+                _newest_recorded_ms(db, schedule, max(previous_ms, since_ms) + 1, min(next_ms - 1, until_ms))
+                is not None
+            ):
                 found.add(at_ms)
     return frozenset(found)
 
 
-def _era(schedule: Schedule, at_ms: int) -> tuple[int, int]:
+def _definition_period(schedule: Schedule, at_ms: int) -> tuple[int, int]:
     """Return the period around `at_ms`, start excluded, as divided by the schedule's creation and last retiming."""
     created_ms, retimed_ms, _ = coverage_of(schedule)
     if at_ms > retimed_ms:
@@ -79,15 +82,15 @@ def _era(schedule: Schedule, at_ms: int) -> tuple[int, int]:
     return EARLIEST_INSTANT_MS, created_ms if at_ms <= created_ms else retimed_ms
 
 
-def _newest_record(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> int | None:
+def _newest_recorded_ms(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> int | None:
     """Return the latest scheduled time in the range that has a recorded run or skip, or None."""
-    return max(queries.recorded_instants(db, schedule.schedule_id, (first_ms, last_ms), 1, newest=True), default=None)
+    return max(queries.recorded_times(db, schedule.schedule_id, (first_ms, last_ms), 1, newest=True), default=None)
 
 
-def _unbounded(schedule: Schedule) -> Timing:
+def _unbounded_timing(schedule: Schedule) -> Timing:
     """Return the calendar without exclusions and bounds: editing those moves no occurrence."""
     timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
-    return replace(timing, exclusions=NONE, start_ms=None, end_ms=None)
+    return replace(timing, exclusions=NO_EXCLUSIONS, start_ms=None, end_ms=None)
 
 
 def _next_ms(timing: Timing, after_ms: int) -> int | None:
@@ -96,10 +99,10 @@ def _next_ms(timing: Timing, after_ms: int) -> int | None:
     return None if found is None else found.at_ms
 
 
-def _count(timing: Timing, after_ms: int, until_ms: int) -> Steps[tuple[int, int | None]]:
+def _count_occurrences(timing: Timing, after_ms: int, until_ms: int) -> Steps[tuple[int, int | None]]:
     """Return the number of occurrences in `(after_ms, until_ms]`, and the last of them."""
     count, last_ms = 0, None
-    for n, each in enumerate(pieces(timing, after_ms, until_ms) if after_ms < until_ms else (), 1):
+    for n, each in enumerate(unmerged_tallies(timing, after_ms, until_ms) if after_ms < until_ms else (), 1):
         count, last_ms = count + each.count, each.last_ms
         if n % STEP == 0:
             yield

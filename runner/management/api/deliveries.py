@@ -12,7 +12,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.deliveries import MissedForm, RedeliveryForm
 from fencepost.runner import ids
 from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing_of
-from fencepost.runner.calendar.tally import pieces
+from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver
@@ -23,13 +23,13 @@ from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import may_access, require_visible_runs
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.replies import refusal
-from fencepost.runner.management.api.request_kinds import Change, DrawId, Page, Steps
+from fencepost.runner.management.api.replies import refusal_problem
+from fencepost.runner.management.api.request_kinds import Change, NewId, Page, Steps
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
 from fencepost.runner.schedule_spec import Missed
 
 STEP: Final = 200  # calendar items between yields to the event loop
-NOT_ARRIVED: Final = (RunState.PENDING, RunState.ACTIVE, RunState.CANCELLING, RunState.FAILED, RunState.SKIPPED)
+UNDELIVERED: Final = (RunState.PENDING, RunState.ACTIVE, RunState.CANCELLING, RunState.FAILED, RunState.SKIPPED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class Selection:
 def list_deliveries(
     db: sqlite3.Connection,
     principal: Principal,
-    named: tuple[str, str] | None,
+    full_name: tuple[str, str] | None,
     state: RunState | None,
     before: RunCursor | None,
     limit: int,
@@ -88,38 +88,38 @@ def list_deliveries(
     """
     found = (
         queries.endpoints(db, namespaces=principal.namespaces)
-        if named is None
-        else [_visible_endpoint(db, principal, named)]
+        if full_name is None
+        else [_visible_endpoint(db, principal, full_name)]
     )
-    states = NOT_ARRIVED if state is None else (state,)
-    rows = deliveries.newest(db, [(each.namespace, each.name) for each in found], states, before, limit)
+    states = UNDELIVERED if state is None else (state,)
+    rows = deliveries.newest_page(db, [(each.namespace, each.name) for each in found], states, before, limit)
     endpoints = {(each.namespace, each.name): each for each in found}
-    tried = queries.attempts_of(db, {row.run_id for row in rows if not isinstance(row, SkipRange)})
+    attempts = queries.attempts_by_run(db, {row.run_id for row in rows if not isinstance(row, SkipRange)})
     forms = (
         missed_form(row)
         if isinstance(row, SkipRange)
-        else delivery_form(row, tried[row.run_id], endpoints[row.namespace, row.endpoint or ""])
+        else delivery_form(row, attempts[row.run_id], endpoints[row.namespace, row.endpoint or ""])
         for row in rows
     )
     return Page(forms, str(RunCursor.of(rows[-1])) if len(rows) == limit else None)
 
 
-def preview(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Principal) -> Steps[RedeliveryForm]:
+def preview(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[RedeliveryForm]:
     """Compute the result of a redelivery's dry run, in steps.
 
     Raises:
         Problem: 404 for an unknown or hidden endpoint, 409 for a disabled one.
     """
-    return _preview_form(_select(db, asked, principal))
+    return _preview_form(_select_redeliveries(db, request, principal))
 
 
-def prepare(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Principal) -> Steps[Change]:
+def prepare(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Change]:
     """Build the `Change` of a bulk redelivery, in steps.
 
     Raises:
         Problem: 404 for an unknown or hidden endpoint; 409 if it is disabled or no delivery matches.
     """
-    return _change(_select(db, asked, principal), asked)
+    return _build_change(_select_redeliveries(db, request, principal), request)
 
 
 def check_redelivery(db: sqlite3.Connection, voter: Voter, principal: Principal, op: Redeliver) -> None:
@@ -134,7 +134,7 @@ def check_redelivery(db: sqlite3.Connection, voter: Voter, principal: Principal,
                 _require_enabled(queries.endpoint(db, run.namespace, run.endpoint))
 
 
-def empty_op(operation: Operation, _: DrawId) -> Redeliver:
+def empty_op(operation: Operation, _: NewId) -> Redeliver:
     """Return an empty operation for a retry, which gets the stored result of its key."""
     return Redeliver(operation, ())
 
@@ -158,21 +158,23 @@ def _preview_form(steps: Steps[Selection]) -> Steps[RedeliveryForm]:
     )
 
 
-def _change(steps: Steps[Selection], asked: RedeliveryRequest) -> Steps[Change]:
+def _build_change(steps: Steps[Selection], request: RedeliveryRequest) -> Steps[Change]:
     """Finish the selection and return its `Redeliver` change; raise a 409 `Problem` if it is empty."""
     found = yield from steps
     if not found.run_ids and not found.missed:
-        words = f"no delivery to {'/'.join(asked.endpoint)} failed or was missed since {instant_text(asked.since_ms)}"
-        raise Problem(409, "Conflict", f"Refused: {words}.", "not_done")
+        message = (
+            f"no delivery to {'/'.join(request.endpoint)} failed or was missed since {instant_text(request.since_ms)}"
+        )
+        raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
     more = {} if found.more_from_ms is None else {"more_from": instant_text(found.more_from_ms), "cursor": found.cursor}
-    return Change(lambda operation, _: Redeliver(operation, found.run_ids, found.missed, asked.delivered), more)
+    return Change(lambda operation, _: Redeliver(operation, found.run_ids, found.missed, request.delivered), more)
 
 
-def _visible_endpoint(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Endpoint:
+def _visible_endpoint(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> Endpoint:
     """Return the endpoint (namespace, name); raise the same Problem whether it is missing or not accessible."""
-    found = queries.endpoint(db, *named) if may_access(principal, named[0]) else None
+    found = queries.endpoint(db, *full_name) if may_access(principal, full_name[0]) else None
     if found is None:
-        raise refusal(NO_SUCH_ENDPOINT)
+        raise refusal_problem(NO_SUCH_ENDPOINT)
     return found
 
 
@@ -180,28 +182,30 @@ def _require_enabled(endpoint: Endpoint | None) -> None:
     """Raise a 409 for a disabled endpoint, whose deliveries would only expire."""
     if endpoint is not None and endpoint.off:
         name = f"{endpoint.namespace}/{endpoint.name}"
-        words = f"endpoint {name} is disabled; run `fencepost endpoint enable {name}` first"
-        raise Problem(409, "Conflict", f"Refused: {words}.", "not_done")
+        message = f"endpoint {name} is disabled; run `fencepost endpoint enable {name}` first"
+        raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
 
 
-def _select(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Principal) -> Steps[Selection]:
+def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Selection]:
     """Return steps that select the oldest deliveries to resend; raise if the endpoint is not visible or is off."""
-    _require_enabled(_visible_endpoint(db, principal, asked.endpoint))
-    states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if asked.delivered else ()))
-    since_ms = max(asked.since_ms, UUID(asked.after).int >> 80 if asked.after else 0)  # an ID starts with its time
-    runs = deliveries.ended(db, asked.endpoint, states, since_ms, asked.after, MAX_WAITING + 1)
-    stretches = [
+    _require_enabled(_visible_endpoint(db, principal, request.endpoint))
+    states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if request.delivered else ()))
+    since_ms = max(
+        request.since_ms, UUID(request.after).int >> 80 if request.after else 0
+    )  # an ID starts with its time
+    runs = deliveries.ids_since(db, request.endpoint, states, since_ms, request.after, MAX_WAITING + 1)
+    missed_ranges = [
         _MissedRange(schedule, skip, max(skip.first_ms, since_ms, (schedule.pruned_before_ms or 0) + 1))
-        for schedule in deliveries.schedules_to(db, asked.endpoint)
-        for skip in deliveries.missed(db, schedule.schedule_id, since_ms)
+        for schedule in deliveries.schedules_sending_to(db, request.endpoint)
+        for skip in deliveries.missed_ranges(db, schedule.schedule_id, since_ms)
     ]
     return _take_oldest(
-        runs, sorted(stretches, key=lambda each: each.from_ms), queries.head(db).cluster_id, asked.after
+        runs, sorted(missed_ranges, key=lambda each: each.from_ms), queries.head(db).cluster_id, request.after
     )
 
 
 def _take_oldest(
-    runs: Sequence[tuple[int, str]], stretches: Sequence[_MissedRange], cluster_id: str, after: str
+    runs: Sequence[tuple[int, str]], missed_ranges: Sequence[_MissedRange], cluster_id: str, after: str
 ) -> Steps[Selection]:
     """Select the oldest runs and missed occurrences beyond the run ID `after` that fit into one operation.
 
@@ -209,46 +213,48 @@ def _take_oldest(
     Deliveries with the same time stay in one batch, unless they alone exceed it.
     """
 
-    def id_of(each: _MissedRange, at_ms: int) -> str:
+    def future_run_id(each: _MissedRange, at_ms: int) -> str:
         """Return the ID that a missed occurrence's run will have."""
         return ids.run_id(cluster_id, each.schedule.schedule_id, instant_text(at_ms), at_ms)
 
     missed: list[tuple[_MissedRange, list[int]]] = []
     unclear: list[SkipRange] = []
-    for each in stretches:
-        instants = yield from _instants(each, MAX_WAITING + 2)
-        if instants is None:
+    for each in missed_ranges:
+        times_ms = yield from _missed_times(each, MAX_WAITING + 2)
+        if times_ms is None:
             unclear.append(each.skip)
-        elif instants:  # only the first can share the cursor's time
-            missed.append((each, instants if id_of(each, instants[0]) > after else instants[1:]))
-    times = sorted([at_ms for at_ms, _ in runs] + [at_ms for _, instants in missed for at_ms in instants])
+        elif times_ms:  # only the first can share the cursor's time
+            missed.append((each, times_ms if future_run_id(each, times_ms[0]) > after else times_ms[1:]))
+    times = sorted([at_ms for at_ms, _ in runs] + [at_ms for _, times_ms in missed for at_ms in times_ms])
     more_from_ms = cursor = None
     if len(times) > MAX_WAITING:
         more_from_ms = times[MAX_WAITING]
         last_ms = max(times[0], more_from_ms - 1)
-        missed = [(each, [at_ms for at_ms in instants if at_ms <= last_ms]) for each, instants in missed]
+        missed = [(each, [at_ms for at_ms in times_ms if at_ms <= last_ms]) for each, times_ms in missed]
         candidates = [run_id for at_ms, run_id in runs if at_ms <= last_ms]
-        candidates += [id_of(each, at_ms) for each, instants in missed for at_ms in instants]
+        candidates += [future_run_id(each, at_ms) for each, times_ms in missed for at_ms in times_ms]
         cursor = sorted(candidates)[:MAX_WAITING][-1]
         runs = [each for each in runs if each[1] <= cursor]
-        missed = [(each, [at_ms for at_ms in instants if id_of(each, at_ms) <= cursor]) for each, instants in missed]
+        missed = [
+            (each, [at_ms for at_ms in times_ms if future_run_id(each, at_ms) <= cursor]) for each, times_ms in missed
+        ]
     ops = []
-    for each, instants in missed:
-        if instants:
-            ops.append((yield from _split_range(each, instants)))
+    for each, times_ms in missed:
+        if times_ms:
+            ops.append((yield from _split_range(each, times_ms)))
     return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear), cursor)
 
 
-def _instants(each: _MissedRange, most: int) -> Steps[list[int] | None]:
-    """Return up to `most` missed times from `each.from_ms`; None if the definition no longer reproduces the range."""
-    row, skip = each.schedule, each.skip
+def _missed_times(missed: _MissedRange, limit: int) -> Steps[list[int] | None]:
+    """Return up to `limit` missed times from `missed.from_ms`; None if the definition no longer reproduces the range."""
+    row, skip = missed.schedule, missed.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     try:
-        whole = yield from _range(timing, skip.first_ms - 1, skip.last_ms)
+        whole = yield from _skip_ranges_between(timing, skip.first_ms - 1, skip.last_ms)
         if whole != [Missed(skip.first_ms, skip.last_ms, skip.count, "missed_window")]:
             return None
         found = []
-        for one in islice(occurrences(timing, each.from_ms - 1), most):
+        for one in islice(occurrences(timing, missed.from_ms - 1), limit):
             if one.at_ms > skip.last_ms:
                 break
             found.append(one.at_ms)
@@ -257,21 +263,21 @@ def _instants(each: _MissedRange, most: int) -> Steps[list[int] | None]:
     return found
 
 
-def _split_range(each: _MissedRange, instants: Sequence[int]) -> Steps[MissedInstants]:
+def _split_range(missed: _MissedRange, times_ms: Sequence[int]) -> Steps[MissedInstants]:
     """Split a missed range into these occurrences and the remainder."""
-    row, skip = each.schedule, each.skip
+    row, skip = missed.schedule, missed.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
-    before = yield from _range(timing, skip.first_ms - 1, instants[0] - 1)
-    after = yield from _range(timing, instants[-1], skip.last_ms)
+    before = yield from _skip_ranges_between(timing, skip.first_ms - 1, times_ms[0] - 1)
+    after = yield from _skip_ranges_between(timing, times_ms[-1], skip.last_ms)
     left = tuple(before + after)
-    revision = each.schedule.definition_revision
-    return MissedInstants(skip.schedule_id, revision, skip.first_ms, tuple(instants), left)
+    revision = missed.schedule.definition_revision
+    return MissedInstants(skip.schedule_id, revision, skip.first_ms, tuple(times_ms), left)
 
 
-def _range(timing: Timing, after_ms: int, until_ms: int) -> Steps[list[Missed]]:
+def _skip_ranges_between(timing: Timing, after_ms: int, until_ms: int) -> Steps[list[Missed]]:
     """Return the occurrences in a span as consecutive ranges per skip reason, which defaults to `missed_window`."""
     found: list[Missed] = []
-    for n, each in enumerate(pieces(timing, after_ms, until_ms), 1):
+    for n, each in enumerate(unmerged_tallies(timing, after_ms, until_ms), 1):
         reason = each.skipped or "missed_window"
         if found and found[-1].reason == reason:
             found[-1] = Missed(found[-1].first_ms, each.last_ms, found[-1].count + each.count, reason)

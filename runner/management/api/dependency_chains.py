@@ -14,9 +14,9 @@ from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.management.api.request_kinds import (
-    Calls,
+    DiagnoseTarget,
 )
-from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker, name_of
+from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker, schedule_name
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.runner.workers.task_fit import CallTrouble
@@ -25,51 +25,53 @@ Chain = tuple[Schedule, ...]
 """A schedule followed by its upstream schedules. The last one has the calendar."""
 
 
-class Chains:
+class DependencyChains:
     """Caches dependency chains and their blockers for one snapshot of the checkpoint."""
 
-    def __init__(self, db: sqlite3.Connection, calls: Calls, rows: Collection[Schedule] = ()) -> None:
+    def __init__(self, db: sqlite3.Connection, calls: DiagnoseTarget, rows: Collection[Schedule] = ()) -> None:
         """Cache `rows`, and read the freeze state and their uncertain runs from the database."""
-        self._db, self._calls, self._freeze = db, calls, freeze_of(db)
+        self._db, self._diagnose, self._freeze = db, calls, freeze_of(db)
         self._rows: dict[tuple[str, str], Schedule | None] = {(row.spec.namespace, row.spec.name): row for row in rows}
-        self._held: dict[str, BlockedForm | None] = {}
-        self._uncertain = slot_queue.uncertain(db, [row.schedule_id for row in rows])
+        self._blockers: dict[str, BlockedForm | None] = {}
+        self._uncertain = slot_queue.unresolved_runs(db, [row.schedule_id for row in rows])
         self._worker_problems: dict[bytes, CallTrouble | None] = {}
 
-    def of(self, row: Schedule) -> Chain:
+    def chain_of(self, row: Schedule) -> Chain:
         """Return the schedule, then its upstream schedules, nearest first, until one is missing. Lookups are cached."""
-        line = [row]
-        while isinstance(row.spec.trigger, After) and len(line) <= queries.MAX_CHAIN:
+        chain = [row]
+        while isinstance(row.spec.trigger, After) and len(chain) <= queries.MAX_CHAIN:
             name = (row.spec.namespace, row.spec.trigger.schedule)
             if name not in self._rows:
                 self._rows[name] = queries.schedule_named(self._db, *name)
-            above = self._rows[name]
-            if above is None:
+            upstream = self._rows[name]
+            if upstream is None:
                 break
-            line.append(row := above)
-        return tuple(line)
+            chain.append(row := upstream)
+        return tuple(chain)
 
-    def blocked(self, line: Chain) -> BlockedForm | None:
+    def first_blocker(self, chain: Chain) -> BlockedForm | None:
         """Return the first condition that blocks a schedule or its upstream schedules, or None."""
-        for each in line:
-            held = self._blocked(each)
-            if held is not None:
-                if each is line[0]:
-                    return held
-                prefix = f"it runs after {name_of(each)}"
-                return replace(held, why="blocked", says=f"{prefix}: {held.says}", summary=f"{prefix}: {held.summary}")
+        for each in chain:
+            blocker = self._own_blocker(each)
+            if blocker is not None:
+                if each is chain[0]:
+                    return blocker
+                prefix = f"it runs after {schedule_name(each)}"
+                return replace(
+                    blocker, why="blocked", says=f"{prefix}: {blocker.says}", summary=f"{prefix}: {blocker.summary}"
+                )
         return None
 
-    def _blocked(self, row: Schedule) -> BlockedForm | None:
+    def _own_blocker(self, row: Schedule) -> BlockedForm | None:
         """Return why this schedule itself is blocked, or None. The result is cached per schedule."""
-        if row.schedule_id not in self._held:
+        if row.schedule_id not in self._blockers:
             if row.schedule_id not in self._uncertain:
-                self._uncertain |= slot_queue.uncertain(self._db, [row.schedule_id])
+                self._uncertain |= slot_queue.unresolved_runs(self._db, [row.schedule_id])
             uncertain = self._uncertain[row.schedule_id]
             is_full = len(uncertain) >= concurrency_limit(row.spec)
             run = queries.run(self._db, uncertain[0]) if is_full else None
-            self._held[row.schedule_id] = blocked_form(row, self._freeze, run, self._worker_problem(row.spec))
-        return self._held[row.schedule_id]
+            self._blockers[row.schedule_id] = blocked_form(row, self._freeze, run, self._worker_problem(row.spec))
+        return self._blockers[row.schedule_id]
 
     def _worker_problem(self, spec: ScheduleSpec) -> CallTrouble | None:
         """Return why workers cannot run a schedule's default target, or None.
@@ -81,7 +83,7 @@ class Chains:
         call = (default_target(spec), spec.pool, spec.namespace)
         key = msgspec.json.encode(call)  # targets are not hashable
         if key not in self._worker_problems:
-            self._worker_problems[key] = self._calls(*call)
+            self._worker_problems[key] = self._diagnose(*call)
         return self._worker_problems[key]
 
 

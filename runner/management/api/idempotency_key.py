@@ -14,7 +14,7 @@ from fencepost.runner.ids import uuid7_ms
 from fencepost.runner.management.api.parameters import BECAUSE
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
-MOST_CHARS: Final = 500
+MAX_BECAUSE_CHARS: Final = 500
 """Maximum length of `because`."""
 SKEW_MS: Final = 3_600_000
 """How far a client's clock may be ahead. Keys are retained until 7 days after their timestamp."""
@@ -34,31 +34,33 @@ def operation_of(request: Request) -> Operation:
     """
     key = request.headers.get("idempotency-key")
     if key is None:
-        raise _refused(f"A change requires an Idempotency-Key header with a new UUIDv7. {HOW_TO_GENERATE}")
+        raise _bad_request(f"A change requires an Idempotency-Key header with a new UUIDv7. {HOW_TO_GENERATE}")
     if uuid7_ms(key) is None:
-        raise _refused(f"Idempotency-Key is not a UUIDv7 in lower-case hex with hyphens. {HOW_TO_GENERATE}")
+        raise _bad_request(f"Idempotency-Key is not a UUIDv7 in lower-case hex with hyphens. {HOW_TO_GENERATE}")
     because = request.query.get(BECAUSE)
-    if because is not None and not (because.strip() and len(because) <= MOST_CHARS and is_one_plain_line(because)):
-        raise _refused(f"because must be one plain line of 1 to {MOST_CHARS} characters.")
+    if because is not None and not (
+        because.strip() and len(because) <= MAX_BECAUSE_CHARS and is_one_plain_line(because)
+    ):
+        raise _bad_request(f"because must be one plain line of 1 to {MAX_BECAUSE_CHARS} characters.")
     covered = "\n".join([request.method, request.path, *(f"{k}={v}" for k, v in sorted(request.query.items())), ""])
     digest = hashlib.sha256(covered.encode() + request.body).hexdigest()
     targets = UNSET if request.principal.targets is None else request.principal.targets
     return Operation(principal=request.principal.name, key=key, digest=digest, because=because, targets=targets)
 
 
-def is_ahead(operation: Operation, now_ms: int) -> bool:
+def is_future_key(operation: Operation, now_ms: int) -> bool:
     """Return whether a key's timestamp is more than `SKEW_MS` in the future."""
     return (uuid7_ms(operation.key) or 0) > now_ms + SKEW_MS
 
 
 def reject_future_key(db: sqlite3.Connection, *, operation: Operation) -> None:
     """Raise a 400 for a key that is also ahead of checkpoint time, unless it has a stored result."""
-    if is_ahead(operation, queries.head(db).now_ms) and queries.stored_result(db, operation.key) is None:
-        raise _refused(
+    if is_future_key(operation, queries.head(db).now_ms) and queries.stored_result(db, operation.key) is None:
+        raise _bad_request(
             "Idempotency-Key is dated over an hour in the future; correct this host's or the client's clock."
         )
 
 
-def _refused(detail: str) -> Problem:
+def _bad_request(detail: str) -> Problem:
     """Return a 400 Problem."""
     return Problem(400, "Bad Request", detail, "not_done")

@@ -14,17 +14,17 @@ from prometheus_client.registry import Collector
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables import watched
+from fencepost.runner.checkpoint.tables import schedule_health
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount
-from fencepost.runner.checkpoint.tables.watched import Watched
+from fencepost.runner.checkpoint.tables.schedule_health import ScheduleHealth
 from fencepost.runner.management.api.ports import Tables
 from fencepost.runner.owner.trusted_time import ClockState
 
 CONTENT_TYPE: Final = CONTENT_TYPE_PLAIN_0_0_4
-SCHEDULES: Final = 1_000
+DEFAULT_SCHEDULE_LIMIT: Final = 1_000
 """Default number of schedules that get their own series."""
-MOST_SCHEDULES: Final = 10_000
-AT_ONCE: Final = 250
+MAX_SCHEDULE_LIMIT: Final = 10_000
+BATCH_SIZE: Final = 250
 """Schedules read between yields to the event loop; about 3 ms."""
 
 _TROUBLED: Final = "fencepost_schedule_troubled"
@@ -51,14 +51,14 @@ _ALWAYS_EXPORTED: Final = (RunState.SUCCEEDED, RunState.FAILED)
 _EXPORTED_IF_NONZERO: Final = tuple(state for state in RunState if state in COUNTED and state not in _ALWAYS_EXPORTED)
 
 
-def exposition(form: StatusForm, drained: Collection[str], employed: Collection[str], wall_ms: int) -> bytes:
+def cluster_series(form: StatusForm, drained: Collection[str], valid_workers: Collection[str], wall_ms: int) -> bytes:
     """Render this voter's cluster metrics. Only the owner includes worker and clock metrics.
 
     Args:
-        employed: the workers whose credential is valid.
+        valid_workers: the workers whose credential is valid.
     """
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(_StatusCollector(form, drained, employed, wall_ms / 1000))
+    registry.register(_StatusCollector(form, drained, valid_workers, wall_ms / 1000))
     return generate_latest(registry)
 
 
@@ -73,7 +73,7 @@ def certificate_series(expiry_ms: Mapping[str, int]) -> bytes:
 
 
 async def schedule_series(
-    node: Tables, counts: Mapping[RunCount, int], principal: Principal, most: int, wall_ms: int
+    node: Tables, counts: Mapping[RunCount, int], principal: Principal, max_schedules: int, wall_ms: int
 ) -> bytes:
     """Render the metrics of visible schedules: unhealthy ones first, then others by name.
 
@@ -81,26 +81,28 @@ async def schedule_series(
 
     Args:
         counts: run counters per schedule and state.
-        most: maximum number of schedules listed by name.
+        max_schedules: maximum number of schedules listed by name.
     """
-    series, whose = _Series(counts, wall_ms), principal.namespaces
-    if most > 0:
-        series.add(await node.read(partial(watched.unhealthy, namespaces=whose, limit=SCHEDULES)))
+    series, namespaces = _ScheduleSeries(counts, wall_ms), principal.namespaces
+    if max_schedules > 0:
+        series.add(
+            await node.read(partial(schedule_health.unhealthy, namespaces=namespaces, limit=DEFAULT_SCHEDULE_LIMIT))
+        )
     after, listed = ("", ""), 0
-    while listed < most:
-        limit = min(AT_ONCE, most - listed)
-        page = await node.read(partial(watched.by_name, namespaces=whose, after=after, limit=limit))
+    while listed < max_schedules:
+        limit = min(BATCH_SIZE, max_schedules - listed)
+        page = await node.read(partial(schedule_health.by_name, namespaces=namespaces, after=after, limit=limit))
         series.add(page)
         listed += len(page)
         if len(page) < limit:
             break
         after = (page[-1].namespace, page[-1].name)
         await asyncio.sleep(0)
-    in_all = await node.read(partial(watched.schedules, namespaces=whose))
-    return series.text(in_all)
+    total = await node.read(partial(schedule_health.count_schedules, namespaces=namespaces))
+    return series.render(total)
 
 
-class _Series:
+class _ScheduleSeries:
     """Lines of text by family.
 
     Formatted by hand, because the library takes 8 us per line and a scrape may have 50,000. Names need no escaping.
@@ -112,7 +114,7 @@ class _Series:
         self._schedules = 0
         self._lines: dict[str, list[str]] = {family: [] for family in _FAMILIES}
 
-    def add(self, schedules: Iterable[Watched]) -> None:
+    def add(self, schedules: Iterable[ScheduleHealth]) -> None:
         """Append the metric samples of each schedule that was not added before."""
         troubled, succeeded, duration, expected, lateness, runs, _ = self._lines.values()
         for each in schedules:
@@ -120,34 +122,38 @@ class _Series:
                 continue
             self._seen.add(each.schedule_id)
             self._schedules += not each.is_rule
-            whose = f'namespace="{each.namespace}",schedule="{each.name}"'
+            labels = f'namespace="{each.namespace}",schedule="{each.name}"'
             if each.troubled_by is not None:
-                troubled.append(f'{_TROUBLED}{{{whose},by="{each.troubled_by}"}} 1\n')
+                troubled.append(f'{_TROUBLED}{{{labels},by="{each.troubled_by}"}} 1\n')
             if each.succeeded_ms is not None:
-                succeeded.append(f"{_SUCCEEDED}{{{whose}}} {each.succeeded_ms / 1000}\n")
+                succeeded.append(f"{_SUCCEEDED}{{{labels}}} {each.succeeded_ms / 1000}\n")
             if each.duration_ms is not None:
-                duration.append(f"{_DURATION}{{{whose}}} {each.duration_ms / 1000}\n")
+                duration.append(f"{_DURATION}{{{labels}}} {each.duration_ms / 1000}\n")
             if each.expected_ms is not None:
-                expected.append(f"{_EXPECTED}{{{whose}}} {each.expected_ms / 1000}\n")
+                expected.append(f"{_EXPECTED}{{{labels}}} {each.expected_ms / 1000}\n")
             late_ms = 0 if each.due_ms is None else max(0, self._wall_ms - each.due_ms)
-            lateness.append(f"{_LATENESS}{{{whose}}} {late_ms / 1000}\n")
+            lateness.append(f"{_LATENESS}{{{labels}}} {late_ms / 1000}\n")
             for state in (*_ALWAYS_EXPORTED, *_EXPORTED_IF_NONZERO):
                 count = self._counts.get((each.schedule_id, state), 0)
                 if count or state in _ALWAYS_EXPORTED:
-                    runs.append(f'{_RUNS}{{{whose},state="{state.value}"}} {count}\n')
+                    runs.append(f'{_RUNS}{{{labels},state="{state.value}"}} {count}\n')
 
-    def text(self, schedules: int) -> bytes:
+    def render(self, schedules: int) -> bytes:
         """Set the count of omitted schedules from the total `schedules`, and render all families as Prometheus text."""
         self._lines[_LEFT_OUT] = [f"{_LEFT_OUT} {max(0, schedules - self._schedules)}\n"]
-        heads = {name: f"# HELP {name} {says}\n# TYPE {name} {kind}\n" for name, (kind, says) in _FAMILIES.items()}
+        heads = {
+            name: f"# HELP {name} {help_text}\n# TYPE {name} {kind}\n" for name, (kind, help_text) in _FAMILIES.items()
+        }
         return "".join(part for name, lines in self._lines.items() for part in (heads[name], *lines)).encode()
 
 
 class _StatusCollector(Collector):
     """Exposes a status response as metrics."""
 
-    def __init__(self, form: StatusForm, drained: Collection[str], employed: Collection[str], wall_s: float) -> None:
-        self._form, self._drained, self._employed, self._wall_s = form, drained, employed, wall_s
+    def __init__(
+        self, form: StatusForm, drained: Collection[str], valid_workers: Collection[str], wall_s: float
+    ) -> None:
+        self._form, self._drained, self._valid_workers, self._wall_s = form, drained, valid_workers, wall_s
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
         """Yield the cluster's status as gauges, omitting worker, overload and clock gauges if the status lacks them."""
@@ -164,33 +170,41 @@ class _StatusCollector(Collector):
         taken = "When the latest verified backup was recorded; 0 if there is none."
         taken_s = 0.0 if form.backup is None else datetime.fromisoformat(form.backup).timestamp()
         yield _gauge("fencepost_last_backup_timestamp_seconds", taken, taken_s)
-        yield _labelled("fencepost_runs", "Retained occurrences, by run state.", "state", form.runs)
+        yield _labelled_gauge("fencepost_runs", "Retained occurrences, by run state.", "state", form.runs)
         unhealthy = "1 for an endpoint that is failing, or disabled with deliveries waiting."
-        yield _labelled("fencepost_endpoint_unhealthy", unhealthy, "endpoint", {each.name: 1 for each in form.held_up})
-        linked = {each.name: each.connected for each in form.voters}
-        yield _labelled("fencepost_voter_connected", "1 for a connected voter.", "voter", linked)
+        yield _labelled_gauge(
+            "fencepost_endpoint_unhealthy", unhealthy, "endpoint", {each.name: 1 for each in form.held_up}
+        )
+        connected = {each.name: each.connected for each in form.voters}
+        yield _labelled_gauge("fencepost_voter_connected", "1 for a connected voter.", "voter", connected)
         low = {each.name: each.disk_low for each in form.voters}
-        yield _labelled("fencepost_voter_disk_low", "1 for a voter whose disk is nearly full.", "voter", low)
+        yield _labelled_gauge("fencepost_voter_disk_low", "1 for a voter whose disk is nearly full.", "voter", low)
         offset = "By how much a voter's clock is ahead of this voter's."
         ahead = {each.name: each.clock_ahead_s for each in form.voters if each.clock_ahead_s is not None}
-        yield _labelled("fencepost_voter_clock_offset_seconds", offset, "voter", ahead)
+        yield _labelled_gauge("fencepost_voter_clock_offset_seconds", offset, "voter", ahead)
         drained = dict.fromkeys(self._drained, 1)
-        yield _labelled("fencepost_worker_drained", "1 for a drained worker.", "worker", drained)
-        employed = dict.fromkeys(sorted(self._employed), 1)
-        yield _labelled("fencepost_worker_credential", "1 for a worker whose credential is valid.", "worker", employed)
-        yield _labelled("fencepost_certificate_days", "Days until a certificate expires.", "holder", form.certificates)
+        yield _labelled_gauge("fencepost_worker_drained", "1 for a drained worker.", "worker", drained)
+        valid_workers = dict.fromkeys(sorted(self._valid_workers), 1)
+        yield _labelled_gauge(
+            "fencepost_worker_credential", "1 for a worker whose credential is valid.", "worker", valid_workers
+        )
+        yield _labelled_gauge(
+            "fencepost_certificate_days", "Days until a certificate expires.", "holder", form.certificates
+        )
         if form.workers is not None:
             yield _gauge("fencepost_workers", "Workers that polled this owner.", len(form.workers))
-            heard: dict[str, float] = {}
+            last_contact: dict[str, float] = {}
             for each in form.workers:  # instance names change with each deployment, so they share a series
-                credential, is_copy, _ = each.name.partition("/")
-                whose = f"{credential}/*" if is_copy else credential
-                heard[whose] = max(heard.get(whose, 0.0), self._wall_s - each.last_contact_s)
+                credential, is_instance, _ = each.name.partition("/")
+                label = f"{credential}/*" if is_instance else credential
+                last_contact[label] = max(last_contact.get(label, 0.0), self._wall_s - each.last_contact_s)
             name = "fencepost_worker_last_contact_timestamp_seconds"
-            yield _labelled(name, "When a worker last polled this owner.", "worker", heard)
+            yield _labelled_gauge(name, "When a worker last polled this owner.", "worker", last_contact)
         if form.overloaded is not None:
-            what = "1 for a namespace with more work than the cluster can start."
-            yield _labelled("fencepost_namespace_overloaded", what, "namespace", dict.fromkeys(form.overloaded, 1))
+            help_text = "1 for a namespace with more work than the cluster can start."
+            yield _labelled_gauge(
+                "fencepost_namespace_overloaded", help_text, "namespace", dict.fromkeys(form.overloaded, 1)
+            )
         if form.clock is not None:
             stepped = form.clock == ClockState.STEPPED.value
             yield _gauge("fencepost_clock_stepped", "1 while a clock step pauses planning.", float(stepped))
@@ -200,13 +214,13 @@ class _StatusCollector(Collector):
             )
 
 
-def _gauge(name: str, what: str, value: float) -> GaugeMetricFamily:
-    return GaugeMetricFamily(name, what, value=value)
+def _gauge(name: str, help_text: str, value: float) -> GaugeMetricFamily:
+    return GaugeMetricFamily(name, help_text, value=value)
 
 
-def _labelled(name: str, what: str, label: str, values: Mapping[str, float]) -> GaugeMetricFamily:
-    """Build a gauge with help text `what` and one sample per item of `values`, keyed by `label`."""
-    family = GaugeMetricFamily(name, what, labels=[label])
-    for of, value in values.items():
-        family.add_metric([of], float(value))
+def _labelled_gauge(name: str, help_text: str, label: str, values: Mapping[str, float]) -> GaugeMetricFamily:
+    """Build a gauge with help text `help_text` and one sample per item of `values`, keyed by `label`."""
+    family = GaugeMetricFamily(name, help_text, labels=[label])
+    for label_value, value in values.items():
+        family.add_metric([label_value], float(value))
     return family

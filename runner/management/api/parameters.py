@@ -11,24 +11,24 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.common import ScheduleName
 from fencepost.models.recovery import AttestBody, AttestIncarnationBody
 from fencepost.models.runs import RerunBody
-from fencepost.runner.calendar.moment import parse_relative_ms, parse_utc_ms
+from fencepost.runner.calendar.timestamps import parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.plain_line import is_one_plain_line
-from fencepost.runner.management.api.request_kinds import MOST_ROWS
+from fencepost.runner.management.api.request_kinds import MAX_ROWS
 
 BECAUSE: Final = "because"
 """The parameter with the caller's reason, which every change accepts."""
 DEFAULT_ROWS: Final = 50
-RIGHT_INSTANT: Final = "write 2026-12-01T10:00:00Z"
+TIMESTAMP_HINT: Final = "write 2026-12-01T10:00:00Z"
 B = TypeVar("B")
 N = TypeVar("N", bound=ScheduleName)
 M = TypeVar("M", RunCursor, EventCursor)
 
 
-def allow_only(request: Request, names: set[str]) -> None:
+def reject_unknown_params(request: Request, names: set[str]) -> None:
     """Raise a 400 for a query parameter not in `names`. A POST may always have `because`."""
     if request.method == "POST":
         names = {*names, BECAUSE}
@@ -38,17 +38,17 @@ def allow_only(request: Request, names: set[str]) -> None:
             raise bad_request(f"The query parameter {name!r} is unknown; {request.path} {takes}.")
 
 
-def body_of(request: Request, form: type[B], decode: Callable[[bytes], B] | None = None) -> B:
-    """Decode a JSON body as `form`, or with `decode`; raise 415 for another content type, 400 if invalid."""
+def decode_body(request: Request, model: type[B], decode: Callable[[bytes], B] | None = None) -> B:
+    """Decode a JSON body as `model`, or with `decode`; raise 415 for another content type, 400 if invalid."""
     if request.content_type not in {"", "application/json"}:
         raise Problem(415, "Unsupported Media Type", "Send the body as application/json.", "not_done")
     try:
-        return decode(request.body) if decode else msgspec.json.decode(request.body, type=form)
-    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as fault:
-        raise bad_request(f"Invalid request body: {fault}.") from fault
+        return decode(request.body) if decode else msgspec.json.decode(request.body, type=model)
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+        raise bad_request(f"Invalid request body: {error}.") from error
 
 
-def qualified_name(request: Request, parameter: str = "schedule") -> tuple[str, str] | None:
+def qualified_name_param(request: Request, parameter: str = "schedule") -> tuple[str, str] | None:
     """Split a `NAMESPACE/NAME` query parameter; return None if it is absent, and raise a 400 if it is malformed."""
     text = request.query.get(parameter)
     return None if text is None else split_name(text, parameter)
@@ -62,7 +62,7 @@ def split_name(text: str, parameter: str) -> tuple[str, str]:
     return namespace, name
 
 
-def schedule(request: Request) -> tuple[str, str]:
+def schedule_param(request: Request) -> tuple[str, str]:
     """Return the `namespace` and `name` query parameters; raise a 400 if either is missing or empty."""
     namespace, name = request.query.get("namespace", ""), request.query.get("name", "")
     if not (namespace and name):
@@ -70,7 +70,7 @@ def schedule(request: Request) -> tuple[str, str]:
     return namespace, name
 
 
-def instant_ms(request: Request, name: str) -> int | None:
+def timestamp_param(request: Request, name: str) -> int | None:
     """Parse an optional query parameter to Unix milliseconds, or raise a 400. The default zone is UTC."""
     text = request.query.get(name)
     return None if text is None else parse_timestamp(text, name)
@@ -80,7 +80,9 @@ def parse_timestamp(text: str, name: str) -> int:
     """Parse a timestamp to Unix milliseconds, or raise a 400 about the field `name`. The default zone is UTC."""
     at_ms = parse_utc_ms(text)
     if at_ms is None:
-        raise bad_request(f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {RIGHT_INSTANT}.")
+        raise bad_request(
+            f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {TIMESTAMP_HINT}."
+        )
     return at_ms
 
 
@@ -96,40 +98,40 @@ def resolve_relative_times(request: Request, now_ms: int) -> Request:
     return replace(request, query={**request.query, **resolved}) if resolved else request
 
 
-def cursor(request: Request, read: Callable[[str], M]) -> M | None:
-    """Parse the optional `before` cursor with `read`, or raise a 400."""
+def cursor_param(request: Request, parse: Callable[[str], M]) -> M | None:
+    """Parse the optional `before` cursor with `parse`, or raise a 400."""
     text = request.query.get("before")
     if text is None:
         return None
     try:
-        return read(text)
-    except InvalidCursor as fault:
-        raise bad_request(f"before is {text[:100]!r}; use the Fencepost-Next header of the previous page.") from fault
+        return parse(text)
+    except InvalidCursor as error:
+        raise bad_request(f"before is {text[:100]!r}; use the Fencepost-Next header of the previous page.") from error
 
 
-def state(request: Request) -> RunState | None:
-    """Parse the optional `state` filter, or raise a 400."""
+def state_param(request: Request) -> RunState | None:
+    """Parse the optional `state_param` filter, or raise a 400."""
     text = request.query.get("state")
     if text is None:
         return None
     try:
         return RunState(text)
-    except ValueError as fault:
-        raise bad_request(f"state is {text!r}; write one of: {', '.join(each.value for each in RunState)}.") from fault
+    except ValueError as error:
+        raise bad_request(f"state is {text!r}; write one of: {', '.join(each.value for each in RunState)}.") from error
 
 
-def number(
-    request: Request, name: str = "limit", default: int = DEFAULT_ROWS, *, least: int = 1, most: int = MOST_ROWS
+def int_param(
+    request: Request, name: str = "limit", default: int = DEFAULT_ROWS, *, minimum: int = 1, maximum: int = MAX_ROWS
 ) -> int:
-    """Parse an integer query parameter between `least` and `most`, or raise a 400."""
+    """Parse an integer query parameter between `minimum` and `maximum`, or raise a 400."""
     text = request.query.get(name, str(default))
-    is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(most))
-    if not is_short_number or not least <= int(text) <= most:
-        raise bad_request(f"{name} is {text!r}; write {least} to {most}.")
+    is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(maximum))
+    if not is_short_number or not minimum <= int(text) <= maximum:
+        raise bad_request(f"{name} is {text!r}; write {minimum} to {maximum}.")
     return int(text)
 
 
-def flag(request: Request, name: str) -> bool:
+def bool_param(request: Request, name: str) -> bool:
     """Parse a `true` or `false` query parameter, False if absent; raise a 400 for any other value."""
     text = request.query.get(name, "false")
     if text not in {"true", "false"}:
@@ -142,15 +144,15 @@ def bad_request(detail: str) -> Problem:
     return Problem(400, "Bad Request", detail, "not_done")
 
 
-def plain_body(request: Request, form: type[B]) -> B:
+def plain_body(request: Request, model: type[B]) -> B:
     """Decode a JSON body; raise `Problem` if it is invalid or the query has anything but a POST's `because`."""
-    allow_only(request, set())
-    return body_of(request, form)
+    reject_unknown_params(request, set())
+    return decode_body(request, model)
 
 
-def namespaced_body(request: Request, form: type[N]) -> N:
+def namespaced_body(request: Request, model: type[N]) -> N:
     """Decode a body that names a schedule or endpoint; 403 if it is outside the caller's namespaces."""
-    body = plain_body(request, form)
+    body = plain_body(request, model)
     require_access(request.principal, body.namespace)
     return body
 

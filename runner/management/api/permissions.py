@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import global_rules
 from fencepost.runner.ids import is_job
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.replies import not_found, refusal
+from fencepost.runner.management.api.replies import not_found, refusal_problem
 from fencepost.worker.protocol import WebhookTarget
 
 LOCAL: Final = Principal(name="local stdin", role="stdin")
@@ -64,25 +64,25 @@ def visible_run(db: sqlite3.Connection, principal: Principal, run_id: str) -> Ru
     return run
 
 
-def visible_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
+def visible_schedule(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> Schedule:
     """Return a schedule of the principal's namespaces, a deleted one too.
 
     Raises:
         Problem: 404; the same for one of another namespace, so that names reveal nothing.
     """
-    row = queries.schedule_named(db, *named) if may_access(principal, named[0]) else None
+    row = queries.schedule_named(db, *full_name) if may_access(principal, full_name[0]) else None
     if row is None:
-        raise not_found("schedule", "/".join(named))
+        raise not_found("schedule", "/".join(full_name))
     return row
 
 
-def live_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
+def live_schedule(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> Schedule:
     """Return the named schedule; raise `Problem` if it is missing, deleted, a job or hidden from the principal."""
-    row = visible_schedule(db, principal, named)
+    row = visible_schedule(db, principal, full_name)
     if row.deleted_ms is not None:
-        raise refusal("schedule_deleted")
+        raise refusal_problem("schedule_deleted")
     if is_job(row.spec.name):
-        raise refusal("is_job")
+        raise refusal_problem("is_job")
     return row
 
 

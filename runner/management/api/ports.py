@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class JoinConfig:
     """The configuration that joining hosts receive.
 
     Attributes:
@@ -44,8 +44,8 @@ class Terms:
             return {}
         try:
             issued = self.issue(name, certificate_request.encode())
-        except ValueError as fault:
-            raise Problem(400, "Bad Request", f"No certificate was issued: {fault}.", "not_done") from None
+        except ValueError as error:
+            raise Problem(400, "Bad Request", f"No certificate was issued: {error}.", "not_done") from None
         return {"certificate": issued.decode()}
 
 
@@ -118,12 +118,12 @@ class Owner(Protocol):
         ...
 
     async def read_output(
-        self, worker: str, of: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
+        self, worker: str, attempt_key: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
     ) -> OutputPiece:
         """Fetch a chunk of an attempt's output from its worker, starting at `offset` or, with `back`, ending there.
 
         Raises:
-            NotRead: the worker is unreachable or did not respond.
+            OutputUnavailable: the worker is unreachable or did not respond.
         """
         ...
 
@@ -145,7 +145,7 @@ class Owner(Protocol):
         """
         ...
 
-    def upcoming(self, until_ms: int, most: int, namespaces: Collection[str] | None) -> Sequence[str]:
+    def upcoming(self, until_ms: int, limit: int, namespaces: Collection[str] | None) -> Sequence[str]:
         """Return the ids of the schedules in `namespaces` (None for all) due by `until_ms`, soonest first."""
         ...
 

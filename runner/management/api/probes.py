@@ -11,13 +11,13 @@ from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.metrics import (
     CONTENT_TYPE,
-    MOST_SCHEDULES,
-    SCHEDULES,
+    DEFAULT_SCHEDULE_LIMIT,
+    MAX_SCHEDULE_LIMIT,
     certificate_series,
-    exposition,
+    cluster_series,
     schedule_series,
 )
-from fencepost.runner.management.api.parameters import allow_only, number
+from fencepost.runner.management.api.parameters import int_param, reject_unknown_params
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import ahead_s, status_form
@@ -31,36 +31,36 @@ async def get_status(management: Management, request: Request) -> Reply:
     """Respond with this voter's view of the cluster; raise a 400 for any query parameter."""
     if request.query:
         raise Problem(400, "Bad Request", "status takes no query parameters.", "not_done")
-    return json_reply(await management.reader(request.principal).read(_status_form(management, request)))
+    return json_reply(await management.reader(request.principal).read(_status_query(management, request)))
 
 
 async def get_metrics(management: Management, request: Request) -> Reply:
     """Respond with cluster, certificate and per-schedule Prometheus metrics; `?schedules=N` limits the last."""
-    allow_only(request, {"schedules"})
-    most = number(request, "schedules", SCHEDULES, least=0, most=MOST_SCHEDULES)
-    status = _status_form(management, request)
+    reject_unknown_params(request, {"schedules"})
+    limit = int_param(request, "schedules", DEFAULT_SCHEDULE_LIMIT, minimum=0, maximum=MAX_SCHEDULE_LIMIT)
+    status = _status_query(management, request)
     tables = management.reader(request.principal)
     form, drained = await tables.read(lambda db: (status(db), queries.drained(db)))
-    wall_ms, employed = management.clock.wall_ms(), management.bearers.names("worker")
-    body = exposition(form, drained, employed, wall_ms) + certificate_series(management.certificates())
-    body += await schedule_series(tables, management.memory.run_counts(), request.principal, most, wall_ms)
+    wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names("worker")
+    body = cluster_series(form, drained, valid_workers, wall_ms) + certificate_series(management.certificates())
+    body += await schedule_series(tables, management.memory.run_counts(), request.principal, limit, wall_ms)
     return Reply(body=body, content_type=CONTENT_TYPE)
 
 
-def _status_form(management: Management, request: Request) -> Callable[[sqlite3.Connection], StatusForm]:
+def _status_query(management: Management, request: Request) -> Callable[[sqlite3.Connection], StatusForm]:
     """Capture this voter's status and return a query that completes the status form from the database."""
     now_ms = management.clock.wall_ms()
-    of = partial(
+    build_form = partial(
         status_form,
         status=management.node.status(),
         owner=management.owner,
         timing=management.timing,
-        certificates={name: (ends_ms - now_ms) // DAY_MS for name, ends_ms in management.certificates().items()},
+        certificates={name: (expiry_ms - now_ms) // DAY_MS for name, expiry_ms in management.certificates().items()},
         principal=request.principal,
         employed=management.bearers.names("worker"),
     )
     # Compare clocks when the query runs, because it may have been queued.
-    return lambda db: of(
+    return lambda db: build_form(
         db, ahead=ahead_s(management.node.clocks(), management.clock.wall_ms(), management.clock.mono_s())
     )
 

@@ -34,7 +34,7 @@ class Reader:
     """Runs one credential's queries within its share of the event loop."""
 
     node: Member
-    turns: LoopBudget
+    budget: LoopBudget
     account: str
     clock: Clock
     owner: Owner
@@ -50,54 +50,54 @@ class Reader:
             form = replace(form, log_url=render_log_url(self.log_url, form, self.clock.wall_ms()))
         if not isinstance(form, Page):
             return json_reply(form, stale_index=stale_index)
-        left, rows = iter(form.rows), list[object]()
-        while piece := await self.work(lambda: list(islice(left, form.at_once))):
-            rows += piece
+        remaining, rows = iter(form.rows), list[object]()
+        while batch := await self.run_budgeted(lambda: list(islice(remaining, form.rows_per_step))):
+            rows += batch
             await asyncio.sleep(0)
         return json_reply(rows, stale_index=stale_index, next_page=form.next)
 
-    async def resolve(self, found: object) -> object:
+    async def resolve(self, value: object) -> object:
         """Follow nested reads and steps to their final value, yielding to the event loop in between."""
-        while isinstance(found, Read | Generator):
-            if isinstance(found, Read):
-                found = await self.read(self._query(found))
+        while isinstance(value, Read | Generator):
+            if isinstance(value, Read):
+                value = await self.read(self._bind_query(value))
                 continue
-            result = await self.work(partial(_advance, found))
+            result = await self.run_budgeted(partial(_advance, value))
             if result is None:
                 await asyncio.sleep(0)
             else:
-                (found,) = result
-        return found
+                (value,) = result
+        return value
 
-    def _query(self, read: Read) -> Callable[[sqlite3.Connection], object]:
+    def _bind_query(self, read: Read) -> Callable[[sqlite3.Connection], object]:
         """Return the read's query with the `now_ms` and `calls` arguments bound, if it asks for them."""
-        query = partial(read.query, now_ms=self.clock.wall_ms()) if read.of_clock else read.query
+        query = partial(read.query, now_ms=self.clock.wall_ms()) if read.needs_clock else read.query
 
-        def of_calls(db: sqlite3.Connection) -> object:
+        def with_diagnosis(db: sqlite3.Connection) -> object:
             """Run the query with `calls`, a function that reports why no undrained worker can run a target."""
             return query(db, calls=partial(self.owner.call_trouble, drained=queries.drained(db)))
 
-        return of_calls if read.of_calls else query
+        return with_diagnosis if read.needs_diagnosis else query
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run a query in this credential's turn. The turn is checked after waiting for the tables, when many readers wake."""
 
-        def query_in_turn(db: sqlite3.Connection) -> tuple[T] | None:
+        def query_within_budget(db: sqlite3.Connection) -> tuple[T] | None:
             """Run the query, charge its time to the account and return `(result,)`; None if it must wait its turn."""
-            if not self.turns.has_one(self.account):
+            if not self.budget.has_one(self.account):
                 return None
-            with self.turns.taken(self.account, self.clock.mono_s):
+            with self.budget.taken(self.account, self.clock.mono_s):
                 return (query(db),)
 
-        while (found := await self.node.read(query_in_turn)) is None:
-            await self.turns.wait(self.account)
+        while (found := await self.node.read(query_within_budget)) is None:
+            await self.budget.wait(self.account)
         return found[0]
 
-    async def work(self, piece: Callable[[], T]) -> T:
-        """Wait for this credential's turn, call `piece` and charge its time to the credential."""
-        await self.turns.wait(self.account)
-        with self.turns.taken(self.account, self.clock.mono_s):
-            return piece()
+    async def run_budgeted(self, step: Callable[[], T]) -> T:
+        """Wait for this credential's turn, call `step` and charge its time to the credential."""
+        await self.budget.wait(self.account)
+        with self.budget.taken(self.account, self.clock.mono_s):
+            return step()
 
 
 def _advance(steps: Steps[object]) -> tuple[object] | None:

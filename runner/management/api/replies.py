@@ -69,20 +69,20 @@ def json_reply(form: object, *, stale_index: int | None = None, next_page: str |
     return Reply(body=msgspec.json.encode(form), headers=headers)
 
 
-def result_reply(result: OpResult, model: type, says: Mapping[str, object] = MappingProxyType({})) -> Reply:
+def result_reply(result: OpResult, model: type, extra_fields: Mapping[str, object] = MappingProxyType({})) -> Reply:
     """Return the response for a committed result. A refusal is final and had no effect.
 
     Args:
         model: the type of a successful response.
-        says: further fields of a successful response.
+        extra_fields: further fields of a successful response.
 
     Raises:
         Problem: 403 for a change outside the caller's scope; raised so that the listener audits it.
     """
     if result.kind == "done":
-        return json_reply(_typed_response({**result.detail, **says, "again": result.again}, model))
+        return json_reply(_typed_response({**result.detail, **extra_fields, "again": result.again}, model))
     reason = result.reason or result.kind
-    problem = refusal(reason, {**result.detail, "reason": reason, "again": result.again})
+    problem = refusal_problem(reason, {**result.detail, "reason": reason, "again": result.again})
     if reason == OUT_OF_SCOPE:
         raise problem
     return Reply(problem.status, problem.body(), CONTENT_TYPE)
@@ -101,7 +101,7 @@ def _typed_response(fields: dict[str, object], model: type) -> dict[str, object]
         return fields
 
 
-def refusal(code: str, detail: Mapping[str, object] = MappingProxyType({})) -> Problem:
+def refusal_problem(code: str, detail: Mapping[str, object] = MappingProxyType({})) -> Problem:
     """Return the error for one of the state machine's reason codes."""
     status = 404 if code.startswith("no_such_") else 422 if code in UNPROCESSABLE else CONFLICT
     if code == OUT_OF_SCOPE:
@@ -121,28 +121,28 @@ def not_found(kind: str, name: str) -> Problem:
     return Problem(404, TITLES[404], detail, "not_done", code=f"no_such_{kind}", fields=fields)
 
 
-def not_applied(fault: NotApplied) -> Problem:
+def not_applied(error: NotApplied) -> Problem:
     """Return the error for a change that never entered the log."""
-    if fault.why is Why.TOO_LARGE:
+    if error.why is Why.TOO_LARGE:
         return Problem(413, "Content Too Large", "The change is too large for one command; split it.", "not_done")
-    if fault.why is Why.FAILED_TRIAL:
+    if error.why is Why.FAILED_TRIAL:
         detail = (
-            f"The change was not done: it cannot be applied ({fault}); this is a bug in Fencepost; please report it."
+            f"The change was not done: it cannot be applied ({error}); this is a bug in Fencepost; please report it."
         )
         return Problem(500, "Internal Server Error", detail, "not_done")
-    if fault.why is Why.QUEUE_FULL:
+    if error.why is Why.QUEUE_FULL:
         detail = "The change was not done: the owner's queue is full; retry later."
         return Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_S)
-    if fault.why in {Why.STORE_LOW, Why.NOT_YET}:
-        detail = f"The change was not done: {DISKS_LOW if fault.why is Why.STORE_LOW else fault.detail}."
+    if error.why in {Why.STORE_LOW, Why.NOT_YET}:
+        detail = f"The change was not done: {DISKS_LOW if error.why is Why.STORE_LOW else error.detail}."
         return Problem(
             CONFLICT,
             TITLES[CONFLICT],
             detail,
             "not_done",
-            code="disks_low" if fault.why is Why.STORE_LOW else "upgrade_pending",
+            code="disks_low" if error.why is Why.STORE_LOW else "upgrade_pending",
         )
-    detail = f"The change was not done ({fault}); retry here or on another voter."
+    detail = f"The change was not done ({error}); retry here or on another voter."
     return unavailable(detail)
 
 

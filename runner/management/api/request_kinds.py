@@ -8,16 +8,16 @@ from typing import Any, Final, TypeAlias, TypeVar
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
-from fencepost.runner.management.api.ports import Terms, Voter
+from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.workers.task_fit import CallTrouble
 from fencepost.worker.protocol import Target
 
-MOST_ROWS: Final = 1_000
-PLAIN_ROWS: Final = 200
+MAX_ROWS: Final = 1_000
+CHEAP_ROWS_PER_STEP: Final = 200
 """Runs or events converted between yields to the event loop; each takes microseconds."""
 
 T = TypeVar("T")
-DrawId = Callable[[], str]
+NewId = Callable[[], str]
 Steps: TypeAlias = Generator[None, None, T]
 """A computation without database access that yields to the event loop between steps."""
 
@@ -29,15 +29,15 @@ class Page:
     Attributes:
         rows: possibly lazy.
         next: the next page's cursor; None on the last page.
-        at_once: rows evaluated between yields to the event loop.
+        rows_per_step: rows evaluated between yields to the event loop.
     """
 
     rows: Iterable[object]
     next: str | None
-    at_once: int = 20  # a row may cost some milliseconds (a rare date)
+    rows_per_step: int = 20  # a row may cost some milliseconds (a rare date)
 
 
-Calls: TypeAlias = Callable[[Target | None, str, str], CallTrouble | None]
+DiagnoseTarget: TypeAlias = Callable[[Target | None, str, str], CallTrouble | None]
 """Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
 
 
@@ -48,13 +48,13 @@ class Read:
     It may also return a lazy `Page`, `Steps` or another `Read`.
 
     Attributes:
-        of_calls: the query is also given `Calls`, as `calls`.
-        of_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
+        needs_diagnosis: the query is also given `DiagnoseTarget`, as `calls`.
+        needs_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
     """
 
     query: Callable[..., object]
-    of_calls: bool = False
-    of_clock: bool = False
+    needs_diagnosis: bool = False
+    needs_clock: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,15 +62,15 @@ class Change:
     """An operation that the owner builds from the caller's key and an id generator.
 
     Attributes:
-        says: further fields of a successful response.
-        from_terms: derives further fields of the response from the owner's configuration, before the commit.
-        explain: derives further fields of the answer from the committed result.
+        extra_fields: further fields of a successful response.
+        join_fields: derives further fields of the response from the owner's configuration, before the commit.
+        result_fields: derives further fields of the answer from the committed result.
     """
 
-    build: Callable[[Operation, DrawId], Op]
-    says: Mapping[str, object] = field(default_factory=dict)
-    from_terms: Callable[[Terms], Mapping[str, object]] = lambda _: {}
-    explain: Callable[[Mapping[str, Any]], Mapping[str, object]] = lambda _: {}
+    build: Callable[[Operation, NewId], Op]
+    extra_fields: Mapping[str, object] = field(default_factory=dict)
+    join_fields: Callable[[JoinConfig], Mapping[str, object]] = lambda _: {}
+    result_fields: Callable[[Mapping[str, Any]], Mapping[str, object]] = lambda _: {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,11 +79,11 @@ class DeferredChange:
 
     Attributes:
         query: returns the change, or the steps to it or to a further query; all of them may raise a Problem.
-        again: a placeholder for retries, which get the stored result.
+        retry: a placeholder for retries, which get the stored result.
     """
 
     query: Callable[[sqlite3.Connection], Change | Steps[Change] | Steps[Read]]
-    again: Change
+    retry: Change
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.management.api import declared, probes
-from fencepost.runner.management.api.backup import tables_copy
+from fencepost.runner.management.api.backup import get_backup
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources import (
     cluster,
@@ -38,7 +38,7 @@ ENDPOINTS: Final = tuple(
 )
 MAX_PARAMETERS: Final = 16
 
-Refused = Callable[[Refusal], None]
+OnRefusal = Callable[[Refusal], None]
 
 
 def management_routes(management: Management) -> list[Route]:
@@ -48,7 +48,7 @@ def management_routes(management: Management) -> list[Route]:
         Route("GET", "/metrics", partial(probes.get_metrics, management)),
         Route("GET", "/healthz", probes.get_healthz),
         Route("GET", "/readyz", partial(probes.get_readyz, management)),
-        Route("GET", "/v1/backup", partial(tables_copy, management.node)),
+        Route("GET", "/v1/backup", partial(get_backup, management.node)),
         *(Route(each.method, each.path, partial(management.answer, each)) for each in ENDPOINTS),
     ]
 
@@ -73,14 +73,14 @@ def join_route(management: Management) -> Route:
     return next(each for each in management_routes(management) if each.path == JOIN)
 
 
-class LocalEnd:
+class StdinHandler:
     """Handles requests from this process's standard input.
 
     Such a caller is on the host, so routes that `MANAGEMENT` opens to stdin need no token. A token, if given, sets the
     principal.
     """
 
-    def __init__(self, management: Management, bearers: Bearers, refused: Refused = lambda _: None) -> None:
+    def __init__(self, management: Management, bearers: Bearers, refused: OnRefusal = lambda _: None) -> None:
         """Use the management listener's tokens, and report 401 and 403 responses to `refused`."""
         self._bearers, self._refused = bearers, refused
         self._table = RouteTable((each.method, each.path, each) for each in management_routes(management))
@@ -114,7 +114,7 @@ class LocalEnd:
                 method=method,
                 path=unquote(path),
                 params=params,
-                query=_query(query),
+                query=_parse_query(query),
                 headers=headers,
                 body=body,
                 content_type="application/json",
@@ -125,7 +125,7 @@ class LocalEnd:
 
 
 def relay_handler(
-    management: Management, bearers: Bearers, refused: Refused = lambda _: None
+    management: Management, bearers: Bearers, refused: OnRefusal = lambda _: None
 ) -> Callable[[RelayRequest], Awaitable[Reply]]:
     """Return the receiving end of a relay, for `cluster_routes`.
 
@@ -133,16 +133,16 @@ def relay_handler(
         bearers: the management listener's tokens; the caller is authenticated again here.
         refused: receives the requests that this voter rejects with 401 or 403.
     """
-    return RelayEnd(management, bearers, refused).answer
+    return RelayHandler(management, bearers, refused).answer
 
 
 @dataclass(frozen=True, slots=True)
-class RelayEnd:
+class RelayHandler:
     """Answers a relayed request as the owner; never relays it again."""
 
     management: Management
     bearers: Bearers
-    refused: Refused
+    refused: OnRefusal
 
     async def answer(self, relayed: RelayRequest) -> Reply:
         """Authenticate and authorize the original caller, then handle the request. A 401 or 403 is audited.
@@ -174,7 +174,7 @@ class RelayEnd:
                 method=relayed.method,
                 path=unquote(path),  # must match the first listener's, for the idempotency digest
                 params=params,
-                query=_query(query),
+                query=_parse_query(query),
                 headers={name: value for name, value in headers.items() if value is not None},
                 body=relayed.body,
                 content_type=relayed.content_type,
@@ -183,21 +183,21 @@ class RelayEnd:
         )
 
 
-def _report_refusal(refused: Refused, problem: Problem, principal: Principal | None, where: str) -> None:
+def _report_refusal(refused: OnRefusal, problem: Problem, principal: Principal | None, source: str) -> None:
     """Report a 401 or 403 for the audit log."""
     if problem.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-        refused(Refusal(None if principal is None else principal.account, where, "management"))
+        refused(Refusal(None if principal is None else principal.account, source, "management"))
 
 
 _RELAYED: Final[RouteTable[Endpoint]] = RouteTable((each.method, each.path, each) for each in ENDPOINTS)
 
 
-def _query(text: str) -> dict[str, str]:
+def _parse_query(text: str) -> dict[str, str]:
     """Parse a query string; raise a 400 `Problem` if it is malformed or repeats a parameter."""
     try:
         pairs = parse_qsl(text, keep_blank_values=True, strict_parsing=bool(text), max_num_fields=MAX_PARAMETERS)
-    except ValueError as fault:
-        raise Problem(400, "Bad Request", "The query is malformed.", "not_done") from fault
+    except ValueError as error:
+        raise Problem(400, "Bad Request", "The query is malformed.", "not_done") from error
     query = dict(pairs)
     if len(query) != len(pairs):
         raise Problem(400, "Bad Request", "A query parameter is given twice.", "not_done")

@@ -14,20 +14,20 @@ from fencepost.models.runs import OutputForm
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.parameters import allow_only, bad_request, number
+from fencepost.runner.management.api.parameters import bad_request, int_param, reject_unknown_params
 from fencepost.runner.management.api.permissions import may_read_output, visible_run
 from fencepost.runner.management.api.ports import Member, Owner
-from fencepost.runner.management.api.replies import json_reply, refusal, unavailable
+from fencepost.runner.management.api.replies import json_reply, refusal_problem, unavailable
 from fencepost.runner.management.forms.explain import has_keeper
 from fencepost.runner.schedule_spec import POD, REMOTE
-from fencepost.runner.workers.output_requests import NotRead
+from fencepost.runner.workers.output_requests import OutputUnavailable
 from fencepost.worker.protocol import LARGEST, StreamName
 
 _STREAMS: Final[tuple[StreamName, ...]] = get_args(StreamName)
 
 
 @dataclass(frozen=True, slots=True)
-class ReadOutput:
+class OutputRequest:
     """A request for output that starts at `offset` or, with `back`, ends there. The default attempt is the latest."""
 
     run_id: str
@@ -37,9 +37,9 @@ class ReadOutput:
     back: bool = False
 
 
-def parse(request: Request) -> ReadOutput:
+def parse(request: Request) -> OutputRequest:
     """Parse an output request, or raise a 400."""
-    allow_only(request, {"attempt", "stream", "offset", "before"})
+    reject_unknown_params(request, {"attempt", "stream", "offset", "before"})
     stream = next((each for each in _STREAMS if each == request.query.get("stream", "out")), None)
     if stream is None:
         raise bad_request(f"stream is {request.query['stream']!r}; use out or err.")
@@ -50,52 +50,54 @@ def parse(request: Request) -> ReadOutput:
     offset = request.query.get(name, "0")
     if not (offset.isascii() and offset.isdigit() and len(offset) < len(str(LARGEST))):
         raise bad_request(f"{name} is {offset!r}; give a number of bytes.")
-    attempt = number(request, "attempt", most=MAX_ATTEMPT) if "attempt" in request.query else None
-    return ReadOutput(request.params["id"], attempt, stream, int(offset), back)
+    attempt = int_param(request, "attempt", maximum=MAX_ATTEMPT) if "attempt" in request.query else None
+    return OutputRequest(request.params["id"], attempt, stream, int(offset), back)
 
 
-async def output(node: Member, owner: Owner, wanted: ReadOutput, principal: Principal) -> Reply:
+async def fetch_output(node: Member, owner: Owner, request: OutputRequest, principal: Principal) -> Reply:
     """Fetch one chunk through the worker's poll.
 
     Raises:
         Problem: 404 or 409 for an unknown or unlaunched attempt, 410 if the output is lost, 503 if the worker is
             unreachable.
     """
-    attempt = await node.read(partial(_attempt, wanted=wanted, principal=principal))
-    of = (wanted.run_id, attempt.n)
+    attempt = await node.read(partial(_attempt_with_output, request=request, principal=principal))
+    attempt_key = (request.run_id, attempt.n)
     try:
-        piece = await owner.read_output(attempt.worker, of, wanted.stream, wanted.offset, back=wanted.back)
-    except NotRead as fault:
-        place = f"the files are in output/*/{wanted.run_id}.{attempt.n}/ under that worker's data_dir"
-        raise unavailable(f"The output of attempt {attempt.n} cannot be read now: {fault}; {place}") from fault
-    if not piece.is_known:
+        chunk = await owner.read_output(attempt.worker, attempt_key, request.stream, request.offset, back=request.back)
+    except OutputUnavailable as error:
+        location = f"the files are in output/*/{request.run_id}.{attempt.n}/ under that worker's data_dir"
+        raise unavailable(f"The output of attempt {attempt.n} cannot be read now: {error}; {location}") from error
+    if not chunk.is_known:
         detail = f"Logs of attempt {attempt.n} are lost: the data directory of {attempt.worker} was replaced."
         raise Problem(410, "Gone", detail, "not_done")
     form = OutputForm(
-        run_id=wanted.run_id,
+        run_id=request.run_id,
         attempt=attempt.n,
         worker=attempt.worker,
-        stream=wanted.stream,
-        offset=piece.offset,
-        next=piece.offset + len(b64decode(piece.data)),
-        data=piece.data,
-        may_grow=piece.may_grow,
+        stream=request.stream,
+        offset=chunk.offset,
+        next=chunk.offset + len(b64decode(chunk.data)),
+        data=chunk.data,
+        may_grow=chunk.may_grow,
     )
     return json_reply(form)
 
 
-def _attempt(db: sqlite3.Connection, wanted: ReadOutput, principal: Principal) -> Attempt:
+def _attempt_with_output(db: sqlite3.Connection, request: OutputRequest, principal: Principal) -> Attempt:
     """Return the requested or latest launched attempt, or raise 403 (out of scope) or 409 (no captured output)."""
-    run = visible_run(db, principal, wanted.run_id)
+    run = visible_run(db, principal, request.run_id)
     if not may_read_output(principal, run):
-        raise refusal(OUT_OF_SCOPE, {"violation": "target", "run_id": run.run_id})
+        raise refusal_problem(OUT_OF_SCOPE, {"violation": "target", "run_id": run.run_id})
     if run.needs == REMOTE:
         detail = "A remote job's output stays with its engine; `fencepost show` has its result."
         raise Problem(409, "Conflict", detail, "not_done")
-    found = queries.attempts(db, wanted.run_id)
-    launched = [each for each in found if each.token is not None and wanted.attempt in {None, each.n}]
+    found = queries.attempts(db, request.run_id)
+    launched = [each for each in found if each.token is not None and request.attempt in {None, each.n}]
     if not launched:
-        which = "Nothing of this run was" if wanted.attempt is None else f"Attempt {wanted.attempt} of this run was not"
+        which = (
+            "Nothing of this run was" if request.attempt is None else f"Attempt {request.attempt} of this run was not"
+        )
         raise Problem(409, "Conflict", f"{which} launched, so it has no output.", "not_done")
     attempt = launched[-1]
     if run.needs not in {None, POD} and attempt.execution_id is not None and not has_keeper(attempt):

@@ -24,10 +24,10 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
-from fencepost.runner.management.api.idempotency_key import is_ahead, operation_of, reject_future_key
+from fencepost.runner.management.api.idempotency_key import is_future_key, operation_of, reject_future_key
 from fencepost.runner.management.api.parameters import resolve_relative_times
 from fencepost.runner.management.api.permissions import LOCAL
-from fencepost.runner.management.api.ports import Member, Owner, Relay, Terms
+from fencepost.runner.management.api.ports import JoinConfig, Member, Owner, Relay
 from fencepost.runner.management.api.reader import Reader
 from fencepost.runner.management.api.replies import (
     RELAYED,
@@ -44,12 +44,12 @@ from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.ports import Memory
 
-BARRIER_S: Final = 3.0
+BARRIER_TIMEOUT_S: Final = 3.0
 UNAVAILABLE: Final = 503
-CHANGES_AT_ONCE: Final = 500
+CHANGE_BURST: Final = 500
 CHANGES_PER_S: Final = 10.0
 """Default sustained rate limit per credential, after its burst."""
-SCARCE_CHANGES_PER_S: Final = 0.1
+LOW_DISK_CHANGES_PER_S: Final = 0.1
 """The rate for namespace-scoped credentials while disks are nearly full; a few MiB per day."""
 
 _log = structlog.get_logger("runner.management")
@@ -64,9 +64,9 @@ class Management:
         memory: of the node's state machine.
         timing: the effective timeouts in seconds, for `status`.
         bearers: the accepted bearer tokens.
-        terms: the configuration for joining hosts.
+        join_config: the configuration for joining hosts.
         changes: the rate limiter for changes.
-        turns: shares read time fairly between credentials.
+        read_budget: shares read time fairly between credentials.
         certificates: returns each certificate's expiry time, by holder.
     """
 
@@ -79,16 +79,16 @@ class Management:
     randomness: Randomness
     timing: Mapping[str, float]
     bearers: Bearers
-    terms: Terms
-    changes: RateLimiter = field(default_factory=partial(RateLimiter, CHANGES_AT_ONCE))
-    turns: LoopBudget = field(default_factory=LoopBudget)
+    join_config: JoinConfig
+    changes: RateLimiter = field(default_factory=partial(RateLimiter, CHANGE_BURST))
+    read_budget: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
     log_url: str | None = None
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:
         """Handle a management request as the owner, or relay it. A read falls back to this voter's stale tables.
 
-        Blocks: for a read at most `BARRIER_S` or the relay's limit; for a change until its outcome is known or lost.
+        Blocks: for a read at most `BARRIER_TIMEOUT_S` or the relay's limit; for a change until its outcome is known or lost.
         Idempotent: a change is, by its key.
 
         Raises:
@@ -138,12 +138,12 @@ class Management:
 
     async def _read_as_owner(self, parsed: Read, principal: Principal) -> Reply | None:
         """Answer linearizably; None if this voter cannot confirm that it still leads."""
-        return await self.reader(principal).reply(parsed) if await self._still_leads() else None
+        return await self.reader(principal).reply(parsed) if await self._confirm_leadership() else None
 
-    async def _still_leads(self) -> bool:
-        """Confirm leadership within `BARRIER_S`. On success the tables contain every committed change."""
+    async def _confirm_leadership(self) -> bool:
+        """Confirm leadership within `BARRIER_TIMEOUT_S`. On success the tables contain every committed change."""
         try:
-            async with asyncio.timeout(BARRIER_S):
+            async with asyncio.timeout(BARRIER_TIMEOUT_S):
                 await self.node.barrier()
         except (NotApplied, OutcomeUnknown, TimeoutError):
             return False
@@ -155,16 +155,16 @@ class Management:
         if owner is None or _is_local(request):
             return None
         try:
-            reply = await self.relay.relay(owner, _relayed(request))
+            reply = await self.relay.relay(owner, _relay_request(request))
         except (Unreachable, ReplyLost):
             return None
         return None if reply.status == UNAVAILABLE else reply
 
     def reader(self, principal: Principal) -> Reader:
         """Return a reader that charges its work to this principal."""
-        return Reader(self.node, self.turns, principal.account, self.clock, self.owner, self.log_url)
+        return Reader(self.node, self.read_budget, principal.account, self.clock, self.owner, self.log_url)
 
-    async def _deferred(self, parsed: DeferredChange, operation: Operation, principal: Principal) -> Change:
+    async def _resolve_deferred(self, parsed: DeferredChange, operation: Operation, principal: Principal) -> Change:
         """Compute a deferred change from the current state.
 
         A retry skips the computation and gets its stored result.
@@ -172,8 +172,8 @@ class Management:
 
         def query(db: sqlite3.Connection) -> object:
             """Prepare the change, or return `parsed.again` if its idempotency key already has a stored result."""
-            kept = queries.stored_result(db, operation.key)
-            return parsed.query(db) if kept is None else parsed.again
+            stored = queries.stored_result(db, operation.key)
+            return parsed.query(db) if stored is None else parsed.retry
 
         change = await self.reader(principal).resolve(Read(query))
         assert isinstance(change, Change), "what the owner works out is a change"
@@ -184,55 +184,57 @@ class Management:
     ) -> Reply:
         """Submit a change or run an owner-only request on this voter, and return the reply."""
         if not isinstance(parsed, OwnerRequest):
-            return await self._change(endpoint, parsed, request)
+            return await self._submit_change(endpoint, parsed, request)
         if parsed.is_change:
-            await self._admit(request)
+            await self._check_key_and_rate(request)
         answer = await parsed.answer(self)
         return await self.reader(request.principal).reply(answer) if isinstance(answer, Read) else answer
 
-    async def _admit(self, request: Request) -> Operation:
+    async def _check_key_and_rate(self, request: Request) -> Operation:
         """Validate a change's Idempotency-Key, charge the rate limit and return its `Operation`; raise 400 or 429."""
         operation = operation_of(request)
-        if is_ahead(operation, self.clock.wall_ms()):
+        if is_future_key(operation, self.clock.wall_ms()):
             await self.node.read(partial(reject_future_key, operation=operation))
         self._enforce_rate_limit(request.principal)
         return operation
 
-    async def _change(self, endpoint: Endpoint, parsed: Change | DeferredChange, request: Request) -> Reply:
+    async def _submit_change(self, endpoint: Endpoint, parsed: Change | DeferredChange, request: Request) -> Reply:
         """Submit a change and return its result, or raise a `Problem` that says whether it may have taken effect.
 
         This charges the rate limit. A failed precondition is checked again after confirming leadership.
         """
-        operation = await self._admit(request)
+        operation = await self._check_key_and_rate(request)
         try:
             change, op = await self._build_op(endpoint, parsed, operation, request)
         except Problem:  # this voter may be stale, so confirm leadership and retry
-            if not await self._still_leads():
+            if not await self._confirm_leadership():
                 raise unavailable(f"{self.name} could not confirm that it still leads") from None
             change, op = await self._build_op(endpoint, parsed, operation, request)
         model = endpoint.responses[0]  # any other is that of a dry run
-        if (known_refusal := endpoint.known_refusal) is not None and await self._still_leads():
+        if (known_refusal := endpoint.known_refusal) is not None and await self._confirm_leadership():
             refused = await self.node.read(lambda db: known_refusal(db, op))
             if refused is not None:
                 return result_reply(refused, model)
-        terms = change.from_terms(self.terms)
+        join_fields = change.join_fields(self.join_config)
         log = _log.bind(principal=request.principal.name, path=request.path, key=operation.key)
         try:
             result = await self.owner.submit(op)
-        except NotApplied as fault:
-            log.info("change not done", why=fault.why.value)
-            raise not_applied(fault) from fault
-        except OutcomeUnknown as fault:
+        except NotApplied as error:
+            log.info("change not done", why=error.why.value)
+            raise not_applied(error) from error
+        except OutcomeUnknown as error:
             log.warning("change outcome unknown")
-            raise outcome_unknown("Leadership was lost while the change was pending") from fault
+            raise outcome_unknown("Leadership was lost while the change was pending") from error
         log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
-        return result_reply(result, model, {**change.says, **change.explain(result.detail), **terms})
+        return result_reply(
+            result, model, {**change.extra_fields, **change.result_fields(result.detail), **join_fields}
+        )
 
     def _enforce_rate_limit(self, principal: Principal) -> None:
         """Charge one change to the credential's rate limit, or raise a 429. Standard input is exempt."""
         if principal is not LOCAL:
-            is_scarce = principal.namespaces is not None and not has_disk_space(self.node.status())
-            per_s = SCARCE_CHANGES_PER_S if is_scarce else principal.rate_limit or CHANGES_PER_S
+            is_disk_low = principal.namespaces is not None and not has_disk_space(self.node.status())
+            per_s = LOW_DISK_CHANGES_PER_S if is_disk_low else principal.rate_limit or CHANGES_PER_S
             self.changes.take(principal.account, per_s, self.clock.mono_s())
 
     async def _build_op(
@@ -245,7 +247,7 @@ class Management:
         """
         change = parsed
         if isinstance(change, DeferredChange):
-            change = await self._deferred(change, operation, request.principal)
+            change = await self._resolve_deferred(change, operation, request.principal)
         op = change.build(operation, lambda: uuid7(self.clock.wall_ms(), self.randomness))
         if (precondition := endpoint.precondition) is not None:
             await self.node.read(lambda db: precondition(db, self, request.principal, op))
@@ -258,8 +260,8 @@ class Management:
         """
         owner = self._other_owner()
         if owner is None:
-            trouble = self.node.status().trouble
-            why = f"{self.name} is not ready: {trouble}" if trouble else f"try again in a moment ({FIRST_ELECTION})"
+            problem = self.node.status().trouble
+            why = f"{self.name} is not ready: {problem}" if problem else f"try again in a moment ({FIRST_ELECTION})"
             raise unavailable(f"No voter owns the checkpoint now; {why}")
         if _is_local(request):
             raise unavailable(
@@ -267,11 +269,11 @@ class Management:
                 f"repeat it with --config FILE, or on the standard input of {owner}"
             )
         try:
-            reply = await self.relay.relay(owner, _relayed(request))
-        except Unreachable as fault:
-            raise unavailable(f"The owner {owner} cannot be reached from {self.name}; try another voter") from fault
-        except ReplyLost as fault:
-            raise outcome_unknown(f"The response of the owner {owner} was lost") from fault
+            reply = await self.relay.relay(owner, _relay_request(request))
+        except Unreachable as error:
+            raise unavailable(f"The owner {owner} cannot be reached from {self.name}; try another voter") from error
+        except ReplyLost as error:
+            raise outcome_unknown(f"The response of the owner {owner} was lost") from error
         return replace(reply, headers={**reply.headers, RELAYED: "true"})
 
     def _other_owner(self) -> str | None:
@@ -285,7 +287,7 @@ def _is_local(request: Request) -> bool:
     return "authorization" not in request.headers
 
 
-def _relayed(request: Request) -> RelayRequest:
+def _relay_request(request: Request) -> RelayRequest:
     """Wrap a request for the relay, with its token, key and body unchanged."""
     path = request.target.partition("?")[0]  # undecoded, because `%2F` would split a segment
     query = urlencode(request.query)

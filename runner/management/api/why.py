@@ -16,22 +16,22 @@ from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import calendar_evidence
-from fencepost.runner.management.api.backfill import Span, span_of, too_many, unprocessable
+from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
-from fencepost.runner.management.api.dependency_chains import Chain, Chains, describe_slot_holder
+from fencepost.runner.management.api.dependency_chains import Chain, DependencyChains, describe_slot_holder
 from fencepost.runner.management.api.permissions import visible_schedule
-from fencepost.runner.management.api.replies import refusal
-from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
-from fencepost.runner.management.forms.next_instants import occurrence_forms, once_succeeded, planned_until_ms
+from fencepost.runner.management.api.replies import refusal_problem
+from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
+from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
 from fencepost.runner.management.forms.why import (
-    classified,
     explain_before_dependency,
     explain_dependent,
     explain_future,
     explain_run,
     explain_skip,
-    never_planned,
+    explain_unplanned,
     with_backfill_commands,
+    with_verdict,
 )
 from fencepost.worker.protocol import WebhookTarget
 
@@ -49,39 +49,41 @@ class _Calendar:
     reproduced: frozenset[int]
 
 
-def last_day(namespace: str, name: str, last: str) -> Span:
+def last_day(namespace: str, name: str, last: str) -> ScheduleRange:
     """Return the 24 hours that end at `last`, or raise a 400."""
-    span = span_of(namespace, name, last, last)
+    span = parse_range(namespace, name, last, last)
     return replace(span, first_ms=span.last_ms - DAY_MS)
 
 
-def explain_range(span: Span, principal: Principal, *, newest: bool = False) -> Read:
+def explain_range(span: ScheduleRange, principal: Principal, *, newest: bool = False) -> Read:
     """Return the read that explains a range.
 
     Args:
         newest: truncate a range with too many occurrences to the latest ones, instead of refusing it.
     """
-    return Read(partial(_read_schedule, span=span, principal=principal, newest=newest), of_calls=True)
+    return Read(partial(_read_schedule, span=span, principal=principal, newest=newest), needs_diagnosis=True)
 
 
-def _read_schedule(db: sqlite3.Connection, span: Span, principal: Principal, newest: bool, calls: Calls) -> Steps[Read]:  # noqa: FBT001 - by its name
+def _read_schedule(
+    db: sqlite3.Connection, span: ScheduleRange, principal: Principal, *, newest: bool, calls: DiagnoseTarget
+) -> Steps[Read]:
     """Read the schedule and its upstream chain, and return steps that enumerate its occurrences in the span."""
     row = visible_schedule(db, principal, (span.namespace, span.name))
-    lines = Chains(db, calls)
-    line = lines.of(row)
-    held, met = lines.blocked(line), describe_slot_holder(db, row)
-    planned_ms = planned_until_ms(line[-1], queries.head(db), held)
+    chains = DependencyChains(db, calls)
+    chain = chains.chain_of(row)
+    blocked, slot_note = chains.first_blocker(chain), describe_slot_holder(db, row)
+    planned_ms = planned_until_ms(chain[-1], queries.head(db), blocked)
 
     def forms(after_ms: int) -> Iterator[tuple[int, PlannedForm]]:
         """Return the explained occurrences after `after_ms` with their times, from the chain's root calendar."""
-        found = occurrence_forms(line[-1], after_ms, planned_ms, explain=True, blocked=held, meets=met)
-        return found if len(line) == 1 else once_succeeded(found, row, line[1])
+        found = occurrence_forms(chain[-1], after_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note)
+        return found if len(chain) == 1 else with_upstream_note(found, row, chain[1])
 
-    return _enumerate(span, line, forms, newest=newest)
+    return _enumerate_occurrences(span, chain, forms, newest=newest)
 
 
-def _enumerate(
-    span: Span, line: Chain, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]], *, newest: bool
+def _enumerate_occurrences(
+    span: ScheduleRange, chain: Chain, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]], *, newest: bool
 ) -> Steps[Read]:
     """Enumerate the stored definition's occurrences in a range, in steps; return the read that explains them.
 
@@ -94,43 +96,45 @@ def _enumerate(
     planned: Planned = {}
     try:
         if newest:
-            span = yield from _latest_part(span, line[-1])
+            span = yield from _truncate_to_latest(span, chain[-1])
         for at_ms, form in forms(span.first_ms - 1):
             if at_ms > span.last_ms:
                 break
             if len(planned) == MAX_WAITING:
-                raise too_many(span, at_ms, "one query")
+                raise too_many_occurrences(span, at_ms, "one query")
             assert isinstance(form, ExplainedForm), "asked for"
             planned[at_ms] = form
             if len(planned) % STEP == 0:
                 yield
-    except BadExpression as fault:
-        raise unprocessable(str(fault)) from fault
+    except BadExpression as error:
+        raise unprocessable(str(error)) from error
 
-    def compare(skips: Sequence[SkipRange]) -> Steps[Read]:
+    def match_skips(skips: Sequence[SkipRange]) -> Steps[Read]:
         """Find which occurrences the recorded skips cover, then return the read that explains the whole range."""
-        slices = yield from calendar_evidence.slices_of(line[-1], skips, span.first_ms, span.last_ms)
+        slices = yield from calendar_evidence.reproducible_slices(chain[-1], skips, span.first_ms, span.last_ms)
         calendar = _Calendar(planned, frozenset(at_ms for each in slices for at_ms in each.instants))
         return Read(
-            partial(_explain_all, span=span, revisions=_revisions(line), calendar=calendar, newest=newest),
-            of_calls=True,
+            partial(_explain_all, span=span, revisions=_revisions(chain), calendar=calendar, newest=newest),
+            needs_diagnosis=True,
         )
 
     return Read(
-        lambda db: compare(coverage.skips_within(db, line[-1].schedule_id, span.first_ms, span.last_ms, MAX_WAITING))
+        lambda db: match_skips(
+            coverage.skips_within(db, chain[-1].schedule_id, span.first_ms, span.last_ms, MAX_WAITING)
+        )
     )
 
 
-def _latest_part(span: Span, planner: Schedule) -> Steps[Span]:
+def _truncate_to_latest(span: ScheduleRange, root: Schedule) -> Steps[ScheduleRange]:
     """Shorten a range to its last `MAX_WAITING` occurrences.
 
     Searches backward hour by hour, because calendars only iterate forward and a day may have 86,400.
     """
-    when, found = timing_of(planner.spec, planner.anchor_ms, offsets=planner.zone_offsets), list[int]()
+    timing, found = timing_of(root.spec, root.anchor_ms, offsets=root.zone_offsets), list[int]()
     until_ms = span.last_ms + 1
     while until_ms > span.first_ms and len(found) < MAX_WAITING:
         since_ms, of_hour = max(span.first_ms, until_ms - HOUR_MS), list[int]()
-        for each in occurrences(when, since_ms - 1):
+        for each in occurrences(timing, since_ms - 1):
             if each.at_ms >= until_ms:
                 break
             of_hour.append(each.at_ms)
@@ -141,80 +145,87 @@ def _latest_part(span: Span, planner: Schedule) -> Steps[Span]:
     return span if len(found) < MAX_WAITING else replace(span, first_ms=found[-MAX_WAITING])
 
 
-def _revisions(line: Chain) -> list[int]:
+def _revisions(chain: Chain) -> list[int]:
     """Return the definition revision of each schedule in a dependency chain."""
-    return [each.definition_revision for each in line]
+    return [each.definition_revision for each in chain]
 
 
 def _explain_all(
     db: sqlite3.Connection,
-    span: Span,
+    span: ScheduleRange,
     revisions: list[int],
     calendar: _Calendar,
     newest: bool,  # noqa: FBT001 -- by its name, as all of them
-    calls: Calls,
+    calls: DiagnoseTarget,
 ) -> list[WhyForm]:
     """Explain each occurrence, including recorded ones from earlier definitions.
 
     Raises `Problem` if a definition changed meanwhile, or if there are too many and `newest` is not set.
     """
     row = queries.schedule_named(db, span.namespace, span.name)
-    lines = Chains(db, calls)
-    line = () if row is None else lines.of(row)
-    if row is None or _revisions(line) != revisions:
-        raise refusal("stale_plan")
+    chains = DependencyChains(db, calls)
+    chain = () if row is None else chains.chain_of(row)
+    if row is None or _revisions(chain) != revisions:
+        raise refusal_problem("stale_plan")
     planned = calendar.planned
-    spans = (each.schedule_id for each in line)
+    schedule_ids = (each.schedule_id for each in chain)
     within = (span.first_ms, span.last_ms)
-    recorded = [queries.recorded_instants(db, each, within, MAX_WAITING + 1, newest=newest) for each in spans]
-    instants = sorted(planned.keys() | set[int]().union(*recorded))
+    recorded = [queries.recorded_times(db, each, within, MAX_WAITING + 1, newest=newest) for each in schedule_ids]
+    times_ms = sorted(planned.keys() | set[int]().union(*recorded))
     if newest:
-        instants = instants[-MAX_WAITING:]
-    elif len(instants) > MAX_WAITING:
-        raise too_many(span, instants[MAX_WAITING], "one query")
-    held = lines.blocked(line)
+        times_ms = times_ms[-MAX_WAITING:]
+    elif len(times_ms) > MAX_WAITING:
+        raise too_many_occurrences(span, times_ms[MAX_WAITING], "one query")
+    blocked = chains.first_blocker(chain)
     head = queries.head(db)
-    shifted = calendar_evidence.shifted(db, line[-1], list(planned))
+    shifted = calendar_evidence.shifted_occurrences(db, chain[-1], list(planned))
     rows: list[tuple[WhyForm, str | None]] = []
-    for at_ms in instants:
-        form = _explain_one(db, head, line, at_ms, planned.get(at_ms), held)
-        decided = _decided_by(db, head, line, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced)
-        rows.append((form, None) if decided is None else classified(form, head, *decided))
+    for at_ms in times_ms:
+        form = _explain_one(db, head, chain, at_ms, planned.get(at_ms), blocked)
+        decided = _deciding_schedule(
+            db, head, chain, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced
+        )
+        rows.append((form, None) if decided is None else with_verdict(form, head, *decided))
     return with_backfill_commands(rows)
 
 
-def _decided_by(
-    db: sqlite3.Connection, head: Head, line: Chain, at_ms: int, *, shifted: bool, reproduced: bool
+def _deciding_schedule(
+    db: sqlite3.Connection, head: Head, chain: Chain, at_ms: int, *, shifted: bool, reproduced: bool
 ) -> tuple[Schedule, Verdict] | None:
     """Return the schedule of an `after` chain at which an occurrence stopped, and its class; None if it is undecided."""
-    for row, upstream in zip(line, (*line[1:], None), strict=True):
+    for row, upstream in zip(chain, (*chain[1:], None), strict=True):
         verdict = coverage.classify(db, head, row, at_ms, shifted=shifted and upstream is None, reproduced=reproduced)
         if verdict.record is not None or verdict.launch is Launch.POSSIBLE:
-            return None if row is not line[0] and verdict.reason == HAS_RUN else (row, verdict)
+            return None if row is not chain[0] and verdict.reason == HAS_RUN else (row, verdict)
         if (upstream is None and at_ms <= row.watermark_ms) or (upstream is not None and not verdict.forbidden):
             return row, verdict
     return None
 
 
 def _explain_one(
-    db: sqlite3.Connection, head: Head, line: Chain, at_ms: int, form: ExplainedForm | None, held: BlockedForm | None
+    db: sqlite3.Connection,
+    head: Head,
+    chain: Chain,
+    at_ms: int,
+    form: ExplainedForm | None,
+    blocked: BlockedForm | None,
 ) -> WhyForm:
     """Explain one occurrence: by its run or skip, else by its upstream schedules, else as unplanned or to come."""
-    row, found = line[0], queries.run_or_skip_at(db, line[0].schedule_id, at_ms)
+    row, found = chain[0], queries.run_or_skip_at(db, chain[0].schedule_id, at_ms)
     if isinstance(found, Run):
-        return explain_run(instant_text(at_ms), found, held)
+        return explain_run(instant_text(at_ms), found, blocked)
     form = form or ExplainedForm(instant_text(at_ms), "", None, None, None)
     if found is not None:
         blocker = None if found.blocked_by is None else queries.run(db, found.blocked_by)
         target = row.spec.target
         return explain_skip(form, found, blocker, target.endpoint if isinstance(target, WebhookTarget) else None)
-    if line[1:] and at_ms <= row.watermark_ms:
-        return explain_before_dependency(form, row, line[1])
-    for above in line[1:]:
-        theirs = queries.run_or_skip_at(db, above.schedule_id, at_ms)
-        if theirs is not None:
-            return explain_dependent(form, theirs)
-    planner = line[-1]
-    if at_ms <= planner.watermark_ms:
-        return never_planned(form, planner, at_ms)
-    return explain_future(form, row, held, is_due=at_ms <= head.now_ms)
+    if chain[1:] and at_ms <= row.watermark_ms:
+        return explain_before_dependency(form, row, chain[1])
+    for upstream in chain[1:]:
+        upstream_record = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
+        if upstream_record is not None:
+            return explain_dependent(form, upstream_record)
+    root = chain[-1]
+    if at_ms <= root.watermark_ms:
+        return explain_unplanned(form, root, at_ms)
+    return explain_future(form, row, blocked, is_due=at_ms <= head.now_ms)

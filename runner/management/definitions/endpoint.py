@@ -12,7 +12,7 @@ from fencepost.worker.protocol.http_rules import Unsendable, check_header, split
 MAX_URL_CHARS: Final = 2_048
 MAX_HEADERS: Final = 50
 MAX_VALUE_CHARS: Final = 4_096
-LONGEST_TIMEOUT_MS: Final = 600_000
+MAX_TIMEOUT_MS: Final = 600_000
 
 
 def endpoint_of(body: EndpointBody) -> EndpointSpec:
@@ -27,14 +27,14 @@ def endpoint_of(body: EndpointBody) -> EndpointSpec:
     for name, value in body.headers.items():
         try:
             check_header(name, value if isinstance(value, str) else "")
-        except Unsendable as fault:
-            raise BadPolicy(("headers", name), str(fault)) from None
+        except Unsendable as error:
+            raise BadPolicy(("headers", name), str(error)) from None
         if isinstance(value, str) and (len(value) > MAX_VALUE_CHARS or not value.isprintable()):
             raise BadPolicy(("headers", name), f"the value must be one line of at most {MAX_VALUE_CHARS} characters")
     if len(set(body.sign_with)) < len(body.sign_with):
         raise BadPolicy(("sign_with",), "a secret is named twice")
-    if not 1 <= body.timeout_ms <= LONGEST_TIMEOUT_MS:
-        raise BadPolicy(("timeout_ms",), f"it is out of range; use 1 ms to {LONGEST_TIMEOUT_MS // 60_000} m")
+    if not 1 <= body.timeout_ms <= MAX_TIMEOUT_MS:
+        raise BadPolicy(("timeout_ms",), f"it is out of range; use 1 ms to {MAX_TIMEOUT_MS // 60_000} m")
     if not 1 <= body.places <= MAX_WAITING:
         raise BadPolicy(("places",), f"{body.places} is out of range; use 1 to {MAX_WAITING}")
     spec = Endpoint(url=body.url, timeout_ms=body.timeout_ms, headers=body.headers, sign_with=body.sign_with)
@@ -49,7 +49,7 @@ def _check_url(url: Value) -> None:
         raise BadPolicy(("url",), f"longer than {MAX_URL_CHARS} characters")
     try:
         parts = split_url(url)
-    except Unsendable as fault:
-        raise BadPolicy(("url",), str(fault)) from None
+    except Unsendable as error:
+        raise BadPolicy(("url",), str(error)) from None
     if parts.userinfo is not None:
         raise BadPolicy(("url",), 'it contains a password, which others could read; write url = { secret = "NAME" }')

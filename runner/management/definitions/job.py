@@ -6,7 +6,12 @@ from msgspec.structs import replace
 
 from fencepost.models.jobs import JobBody
 from fencepost.runner.ids import job_name
-from fencepost.runner.management.definitions.policies import LONGEST_RETENTION_S, BadPolicy, retention_of, retry_of
+from fencepost.runner.management.definitions.policies import (
+    MAX_RETENTION_S,
+    BadPolicy,
+    checked_retention,
+    checked_retry,
+)
 from fencepost.runner.management.definitions.schedule import check_call, checked_webhook
 from fencepost.runner.schedule_spec import At, CatchUp, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
@@ -24,9 +29,9 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
     if body.at is not None and body.delay_ms is not None:
         raise BadPolicy(("at",), "cannot be combined with delay_ms; set only one")
     for key, seconds in (("delay_ms", (body.delay_ms or 0) // 1_000), ("deadline_s", body.deadline_s or 0)):
-        if seconds > LONGEST_RETENTION_S:
-            raise BadPolicy((key,), f"is too long; the maximum is {LONGEST_RETENTION_S // 86_400} days")
-    retry = retry_of(body.retry, delivers=body.webhook is not None, has_exit_code=False)
+        if seconds > MAX_RETENTION_S:
+            raise BadPolicy((key,), f"is too long; the maximum is {MAX_RETENTION_S // 86_400} days")
+    retry = checked_retry(body.retry, is_webhook=body.webhook is not None, has_exit_code=False)
     if retry.attempts is None and body.deadline_s is None:
         retry = replace(retry, attempts=DEFAULT_DELIVERIES)
     deadline_s = body.deadline_s or NO_DEADLINE_S
@@ -41,7 +46,7 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         on_unknown="hold",
         retry=retry,
         target=_checked_target(body),
-        retention_s=retention_of(body.retention_s),
+        retention_s=checked_retention(body.retention_s),
         deadline_s=deadline_s,
         catch_up=CatchUp(window_s=deadline_s),
     )

@@ -5,11 +5,11 @@ from msgspec import UNSET
 from fencepost.models.definitions import NotifyBody
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import check_command
-from fencepost.runner.schedule_spec import CLUSTER_NEWS, OnNews, Retry, ScheduleSpec
+from fencepost.runner.schedule_spec import CLUSTER_EVENT_KINDS, OnNews, Retry, ScheduleSpec
 from fencepost.worker.protocol import WebhookTarget
 
 
-def rule_of(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
+def rule_spec(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
     """Return a rule as a schedule that events trigger. Raises BadPolicy if its settings conflict."""
     _check_events(body)
     _check_destination(body)
@@ -20,7 +20,7 @@ def rule_of(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
         namespace=body.home,
         name=body.name,
         schedule_id=schedule_id,
-        trigger=_trigger(body),
+        trigger=_rule_trigger(body),
         timezone="UTC",
         overlap="allow",
         pool=body.pool,
@@ -30,7 +30,7 @@ def rule_of(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
     )
 
 
-def _trigger(body: NotifyBody) -> OnNews:
+def _rule_trigger(body: NotifyBody) -> OnNews:
     """Build a notification rule's trigger from its event kinds, schedule pattern and body format."""
     kinds, all_namespaces = tuple(sorted(body.on)), body.namespace == "*" or UNSET
     match body.body:
@@ -42,10 +42,10 @@ def _trigger(body: NotifyBody) -> OnNews:
 
 def _check_events(body: NotifyBody) -> None:
     """Raise `BadPolicy` if an event type repeats, or the events or schedule filter do not suit the namespace."""
-    if body.namespace is None and not CLUSTER_NEWS.issuperset(body.on):
+    if body.namespace is None and not CLUSTER_EVENT_KINDS.issuperset(body.on):
         raise BadPolicy(("on",), 'schedule and endpoint events need a namespace; set namespace = "*" to cover all')
-    if body.namespace not in {None, "*"} and not CLUSTER_NEWS.isdisjoint(body.on):
-        named = " and ".join(sorted(CLUSTER_NEWS))
+    if body.namespace not in {None, "*"} and not CLUSTER_EVENT_KINDS.isdisjoint(body.on):
+        named = " and ".join(sorted(CLUSTER_EVENT_KINDS))
         raise BadPolicy(("on",), f'{named} are cluster events; omit the namespace or set it to "*"')
     if body.namespace is None and body.schedules != "*":
         raise BadPolicy(("schedules",), "requires a namespace")
@@ -59,10 +59,10 @@ def _check_destination(body: NotifyBody) -> None:
         raise BadPolicy((), "set exactly one of endpoint and command; a rule without a namespace needs an endpoint")
     if body.endpoint is not None and (body.namespace in {None, "*"}) is not ("/" in body.endpoint):
         raise BadPolicy(("endpoint",), 'use NAMESPACE/NAME if the namespace is "*" or omitted, and NAME otherwise')
-    needs_home = body.namespace == "*" and body.command is not None
-    if needs_home and body.run_in is UNSET:
+    needs_run_in = body.namespace == "*" and body.command is not None
+    if needs_run_in and body.run_in is UNSET:
         raise BadPolicy(("command",), 'with namespace = "*", set run_in to the namespace in which the command runs')
-    if body.run_in is not UNSET and not needs_home:
+    if body.run_in is not UNSET and not needs_run_in:
         raise BadPolicy(("run_in",), 'applies only to a command with namespace = "*"; remove it')
     if body.command is not None:
         check_command(body.command)

@@ -19,7 +19,7 @@ MAX_DECLARATION_BYTES: Final = 16_384
 _NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,63}")
 
 
-def params_of(body: ScheduleBody, target: Target) -> dict[str, Param] | UnsetType:
+def checked_params(body: ScheduleBody, target: Target) -> dict[str, Param] | UnsetType:
     """Return the declarations with explicit types, or UNSET if there are none; raise `BadPolicy` if one is invalid."""
     if not body.params:
         return UNSET

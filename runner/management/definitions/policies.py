@@ -8,16 +8,16 @@ from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING,
 from fencepost.runner.checkpoint.states.retry_backoff import MAX_BACKOFF_MS
 from fencepost.runner.schedule_spec import DEFAULT_DEADLINE_S, CatchUp, Retry
 
-MOST: Final = 2**31 - 1
+MAX_INTEGER: Final = 2**31 - 1
 """The largest integer in a definition."""
-LARGEST_FACTOR: Final = 100
-LONGEST_RETENTION_S: Final = 3_650 * 86_400
+MAX_FACTOR: Final = 100
+MAX_RETENTION_S: Final = 3_650 * 86_400
 DEFAULT_CONCURRENT: Final = 10
 DEFAULT_QUEUED: Final = 100
-LEAST_DEADLINE_S: Final = 60
+MIN_DEADLINE_S: Final = 60
 
 _MILLI: Final = 1_000
-_LONGEST_SHOWN: Final = 10**30
+_MAX_SHOWN: Final = 10**30
 _SIGNALS: Final = range(-64, 0)
 _CODES: Final = range(1, 256)
 
@@ -25,23 +25,23 @@ _CODES: Final = range(1, 256)
 class BadPolicy(ValueError):
     """An invalid value in a definition; `keys` is its path."""
 
-    def __init__(self, keys: tuple[str | int, ...], words: str) -> None:
-        super().__init__(words)
+    def __init__(self, keys: tuple[str | int, ...], message: str) -> None:
+        super().__init__(message)
         self.keys = keys
 
 
-def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = True) -> Retry:
+def checked_retry(body: RetryBody, *, is_webhook: bool = False, has_exit_code: bool = True) -> Retry:
     """Return a retry policy in its stored, integer form, or raise BadPolicy.
 
     Args:
-        delivers: the target is a webhook, which by default retries until its deadline.
+        is_webhook: the target is a webhook, which by default retries until its deadline.
         has_exit_code: the target is a command.
     """
-    attempts = body.attempts if delivers or body.attempts is not None else 1
-    if attempts is not None and attempts > MOST:
-        raise BadPolicy(("retry", "attempts"), f"{body.attempts} is too large; the maximum is {MOST}")
-    if not 1 <= body.factor <= LARGEST_FACTOR:
-        raise BadPolicy(("retry", "factor"), f"{body.factor} is out of range; use 1 to {LARGEST_FACTOR}")
+    attempts = body.attempts if is_webhook or body.attempts is not None else 1
+    if attempts is not None and attempts > MAX_INTEGER:
+        raise BadPolicy(("retry", "attempts"), f"{body.attempts} is too large; the maximum is {MAX_INTEGER}")
+    if not 1 <= body.factor <= MAX_FACTOR:
+        raise BadPolicy(("retry", "factor"), f"{body.factor} is out of range; use 1 to {MAX_FACTOR}")
     factor_milli = round(body.factor * _MILLI)
     if factor_milli / _MILLI != body.factor:
         raise BadPolicy(("retry", "factor"), f"{body.factor} has more than three decimals")
@@ -53,65 +53,65 @@ def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = T
         raise BadPolicy(("retry", "backoff_ms"), "the first delay is longer than max; raise max or lower backoff")
     if body.on_exit_codes is not None and not has_exit_code:
         raise BadPolicy(("retry", "on_exit_codes"), "only a command has an exit code; leave it out")
-    return Retry(attempts, body.backoff_ms, factor_milli, body.max_ms, _codes(body.on_exit_codes))
+    return Retry(attempts, body.backoff_ms, factor_milli, body.max_ms, _checked_exit_codes(body.on_exit_codes))
 
 
-def retention_of(retention_s: int) -> int:
+def checked_retention(retention_s: int) -> int:
     """Return `retention_s` unchanged; raise BadPolicy if it is out of range."""
-    if not 1 <= retention_s <= LONGEST_RETENTION_S:
-        words = f"{retention_s} s is out of range; use 1 s to {LONGEST_RETENTION_S // 86_400} d"
-        raise BadPolicy(("retention_s",), words)
+    if not 1 <= retention_s <= MAX_RETENTION_S:
+        message = f"{retention_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"
+        raise BadPolicy(("retention_s",), message)
     return retention_s
 
 
-def keep_of(keep: int | None) -> int | None:
+def checked_keep(keep: int | None) -> int | None:
     """Return `keep`, the number of finished runs to retain, unchanged; raise BadPolicy if it is out of range."""
     if keep is not None:
-        _require_in_range(("keep",), keep, MOST)
+        _require_in_range(("keep",), keep, MAX_INTEGER)
     return keep
 
 
-def catch_up_of(body: CatchUpBody) -> CatchUp:
+def checked_catch_up(body: CatchUpBody) -> CatchUp:
     """Convert a catch-up policy; raise BadPolicy if its window or limit is out of range."""
     if not 1 <= body.window_s <= MAX_WINDOW_S:
-        words = f"{body.window_s} s is out of range; use 1 s to {MAX_WINDOW_S // 86_400} d"
-        raise BadPolicy(("catch_up", "window_s"), words)
+        message = f"{body.window_s} s is out of range; use 1 s to {MAX_WINDOW_S // 86_400} d"
+        raise BadPolicy(("catch_up", "window_s"), message)
     _require_in_range(("catch_up", "limit"), body.limit, MAX_WAITING)
     return CatchUp(body.window_s, body.policy, body.limit)
 
 
-def jitter_of(jitter_ms: int) -> int:
+def checked_jitter(jitter_ms: int) -> int:
     """Return `jitter_ms` unchanged; raise BadPolicy unless it is 0 to 24 hours."""
     if not 0 <= jitter_ms <= MAX_JITTER_MS:
         raise BadPolicy(("jitter_ms",), f"{jitter_ms} ms is out of range; use 0 s to 24 h")
     return jitter_ms
 
 
-def deadline_of(deadline_s: int | None) -> int:
+def checked_deadline(deadline_s: int | None) -> int:
     """Return a delivery's deadline, or the default for None; raise BadPolicy if it is out of range."""
     if deadline_s is None:
         return DEFAULT_DEADLINE_S
-    if not LEAST_DEADLINE_S <= deadline_s <= MAX_WINDOW_S:
+    if not MIN_DEADLINE_S <= deadline_s <= MAX_WINDOW_S:
         raise BadPolicy(("deadline_s",), f"{deadline_s} s is out of range; use 1 m to {MAX_WINDOW_S // 86_400} d")
     return deadline_s
 
 
-def expect_of(expect_s: int | None) -> int | None:
+def checked_expect(expect_s: int | None) -> int | None:
     """Return the longest allowed time between successes unchanged; raise BadPolicy if it is out of range."""
-    if expect_s is not None and not 1 <= expect_s <= LONGEST_RETENTION_S:
-        words = f"{expect_s} s is out of range; use 1 s to {LONGEST_RETENTION_S // 86_400} d"
-        raise BadPolicy(("expect_s",), words)
+    if expect_s is not None and not 1 <= expect_s <= MAX_RETENTION_S:
+        message = f"{expect_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"
+        raise BadPolicy(("expect_s",), message)
     return expect_s
 
 
-def max_runs_of(max_runs: int | None) -> int | None:
+def checked_max_runs(max_runs: int | None) -> int | None:
     """Return `max_runs` unchanged; raise BadPolicy if it is set and out of range."""
     if max_runs is not None:
-        _require_in_range(("max_runs",), max_runs, MOST)
+        _require_in_range(("max_runs",), max_runs, MAX_INTEGER)
     return max_runs
 
 
-def max_concurrent_of(overlap: Overlap, max_concurrent: int | None) -> int | None:
+def checked_max_concurrent(overlap: Overlap, max_concurrent: int | None) -> int | None:
     """Return the concurrency limit or its default under `allow`, else None; raise `BadPolicy` if invalid."""
     if overlap != "allow":
         _require_unset("max_concurrent", max_concurrent, "allow", overlap)
@@ -122,7 +122,7 @@ def max_concurrent_of(overlap: Overlap, max_concurrent: int | None) -> int | Non
     return max_concurrent
 
 
-def queue_limit_of(overlap: Overlap, queue_limit: int | None) -> int:
+def checked_queue_limit(overlap: Overlap, queue_limit: int | None) -> int:
     """Return the queue limit or its default; raise `BadPolicy` if out of range or set without `queue_all`."""
     if overlap != "queue_all":
         _require_unset("queue_limit", queue_limit, "queue_all", overlap)
@@ -132,21 +132,21 @@ def queue_limit_of(overlap: Overlap, queue_limit: int | None) -> int:
     return queue_limit
 
 
-def _require_in_range(keys: tuple[str, ...], value: int, most: int) -> None:
-    """Raise BadPolicy at the key path `keys` unless `value` is 1 to `most`."""
-    if not 1 <= value <= most:
-        shown = value if abs(value) < _LONGEST_SHOWN else "the number"
-        raise BadPolicy(keys, f"{shown} is out of range; use 1 to {most}")
+def _require_in_range(keys: tuple[str, ...], value: int, limit: int) -> None:
+    """Raise BadPolicy at the key path `keys` unless `value` is 1 to `limit`."""
+    if not 1 <= value <= limit:
+        shown = value if abs(value) < _MAX_SHOWN else "the number"
+        raise BadPolicy(keys, f"{shown} is out of range; use 1 to {limit}")
 
 
-def _require_unset(key: str, value: int | None, goes_with: Overlap, overlap: Overlap) -> None:
-    """Raise BadPolicy if `value` is set, explaining that `key` requires the overlap policy `goes_with`."""
+def _require_unset(key: str, value: int | None, required: Overlap, overlap: Overlap) -> None:
+    """Raise BadPolicy if `value` is set, explaining that `key` requires the overlap policy `required`."""
     if value is not None:
-        words = f'{value} requires overlap = "{goes_with}", not "{overlap}"; leave it out or change overlap'
-        raise BadPolicy((key,), words)
+        message = f'{value} requires overlap = "{required}", not "{overlap}"; leave it out or change overlap'
+        raise BadPolicy((key,), message)
 
 
-def _codes(given: tuple[int, ...] | None) -> tuple[int, ...] | None:
+def _checked_exit_codes(given: tuple[int, ...] | None) -> tuple[int, ...] | None:
     """Validate, sort and deduplicate exit codes, so that reordering them is not an edit."""
     if given is None:
         return None

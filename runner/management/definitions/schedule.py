@@ -8,29 +8,34 @@ import msgspec
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
-from fencepost.runner.management.definitions.params import params_of
+from fencepost.runner.management.definitions.params import checked_params
 from fencepost.runner.management.definitions.policies import (
-    MOST,
+    MAX_INTEGER,
     BadPolicy,
-    catch_up_of,
-    deadline_of,
-    expect_of,
-    jitter_of,
-    keep_of,
-    max_concurrent_of,
-    max_runs_of,
-    queue_limit_of,
-    retention_of,
-    retry_of,
+    checked_catch_up,
+    checked_deadline,
+    checked_expect,
+    checked_jitter,
+    checked_keep,
+    checked_max_concurrent,
+    checked_max_runs,
+    checked_queue_limit,
+    checked_retention,
+    checked_retry,
 )
-from fencepost.runner.management.definitions.triggers import Calendars, excluded_of, span_of, trigger_of
+from fencepost.runner.management.definitions.triggers import (
+    Calendars,
+    checked_bounds,
+    checked_trigger,
+    referenced_calendars,
+)
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
 from fencepost.worker.protocol.pod_rules import first_violation
 from fencepost.worker.protocol.targets import PodTarget
 
 MAX_ARGUMENT_DEPTH: Final = 32
-OURS: Final = "FENCEPOST_"
+RESERVED_ENV_PREFIX: Final = "FENCEPOST_"
 
 _NON_WEBHOOK_KEYS: Final = ("overlap", "max_concurrent", "queue_limit", "catch_up", "on_unknown")
 
@@ -46,11 +51,11 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         BadPolicy: a setting is invalid or conflicts with another.
     """
     body = msgspec.structs.replace(body, timezone=canonical_name(body.timezone))
-    trigger = trigger_of(body)
-    start_ms, end_ms = span_of(body)
-    target = _target_of(body)
-    delivers = isinstance(target, WebhookTarget)
-    overlap = body.overlap or ("allow" if delivers else "skip")
+    trigger = checked_trigger(body)
+    start_ms, end_ms = checked_bounds(body)
+    target = _checked_target(body)
+    is_webhook = isinstance(target, WebhookTarget)
+    overlap = body.overlap or ("allow" if is_webhook else "skip")
     return ScheduleSpec(
         namespace=body.namespace,
         name=body.name,
@@ -60,29 +65,31 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         overlap=overlap,
         pool=body.pool,
         on_unknown=body.on_unknown or "hold",
-        retry=retry_of(body.retry, delivers=delivers, has_exit_code=isinstance(target, CommandTarget | PodTarget)),
+        retry=checked_retry(
+            body.retry, is_webhook=is_webhook, has_exit_code=isinstance(target, CommandTarget | PodTarget)
+        ),
         target=target,
-        retention_s=retention_of(body.retention_s),
-        keep=keep_of(body.keep),
+        retention_s=checked_retention(body.retention_s),
+        keep=checked_keep(body.keep),
         start_ms=start_ms,
         end_ms=end_ms,
-        max_runs=max_runs_of(body.max_runs),
+        max_runs=checked_max_runs(body.max_runs),
         dst_gap=body.dst_gap,
         dst_fold=body.dst_fold,
         exclude=body.exclude,
-        calendars=excluded_of(body, calendars),
-        catch_up=catch_up_of(body.catch_up or CatchUpBody()),
-        jitter_ms=jitter_of(body.jitter_ms),
-        max_concurrent=None if delivers else max_concurrent_of(overlap, body.max_concurrent),
-        queue_limit=queue_limit_of(overlap, body.queue_limit),
-        deadline_s=deadline_of(body.deadline_s),
-        expect_s=expect_of(body.expect_s),
+        calendars=referenced_calendars(body, calendars),
+        catch_up=checked_catch_up(body.catch_up or CatchUpBody()),
+        jitter_ms=checked_jitter(body.jitter_ms),
+        max_concurrent=None if is_webhook else checked_max_concurrent(overlap, body.max_concurrent),
+        queue_limit=checked_queue_limit(overlap, body.queue_limit),
+        deadline_s=checked_deadline(body.deadline_s),
+        expect_s=checked_expect(body.expect_s),
         shadow=body.shadow,
-        params=params_of(body, target),
+        params=checked_params(body, target),
     )
 
 
-def _target_of(body: ScheduleBody) -> Target:
+def _checked_target(body: ScheduleBody) -> Target:
     """Return the schedule's single target; raises BadPolicy if a setting does not apply to its kind."""
     written = [each for each in (body.command, body.webhook, body.call, body.remote, body.pod) if each is not None]
     if len(written) != 1:
@@ -102,15 +109,15 @@ def _target_of(body: ScheduleBody) -> Target:
             case PodTarget():
                 _check_pod(target)
         return target
-    return _checked_webhook(body, target)
+    return _checked_schedule_webhook(body, target)
 
 
-def _checked_webhook(body: ScheduleBody, target: WebhookTarget) -> WebhookTarget:
+def _checked_schedule_webhook(body: ScheduleBody, target: WebhookTarget) -> WebhookTarget:
     """Return a webhook in its stored form; raises BadPolicy if it or a setting of its schedule is invalid."""
     for key in _NON_WEBHOOK_KEYS:
         if getattr(body, key) is not None:
-            words = "does not apply to webhooks, which are delivered concurrently until their deadline"
-            raise BadPolicy((key,), f"{words}; leave it out")
+            message = "does not apply to webhooks, which are delivered concurrently until their deadline"
+            raise BadPolicy((key,), f"{message}; leave it out")
     return checked_webhook(target)
 
 
@@ -142,8 +149,8 @@ def _check_body(kind: str, body: str) -> None:
 
 def _check_timeout(kind: str, timeout_ms: int | None) -> None:
     """Raise BadPolicy if a target's timeout exceeds MOST."""
-    if timeout_ms is not None and timeout_ms > MOST:
-        raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MOST}")
+    if timeout_ms is not None and timeout_ms > MAX_INTEGER:
+        raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MAX_INTEGER}")
 
 
 def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
@@ -204,12 +211,12 @@ def check_command(command: CommandTarget) -> None:
         if "\0" in argument or not command.argv[0]:
             raise BadPolicy(("command", "argv", i), "an argument holds a NUL byte, or the program has no name")
     for name, value in command.env.items():
-        if not name or "=" in name or _has_nul(name, value) or name.startswith(OURS):
-            words = "is not a valid variable: it must have a name without '=', contain no NUL, and not start with FENCEPOST_"
-            raise BadPolicy(("command", "env", name), f"{name[:60]!r} {words}")
+        if not name or "=" in name or _has_nul(name, value) or name.startswith(RESERVED_ENV_PREFIX):
+            message = "is not a valid variable: it must have a name without '=', contain no NUL, and not start with FENCEPOST_"
+            raise BadPolicy(("command", "env", name), f"{name[:60]!r} {message}")
     if command.cwd is not None and (not command.cwd or "\0" in command.cwd):
         raise BadPolicy(("command", "cwd"), "it is not a path")
     _check_timeout("command", command.timeout_ms)
     if len(msgspec.msgpack.encode(command)) > MAX_TARGET_BYTES:
-        words = f"argv and env are longer than {MAX_TARGET_BYTES} bytes; put them in a file"
-        raise BadPolicy(("command",), words)
+        message = f"argv and env are longer than {MAX_TARGET_BYTES} bytes; put them in a file"
+        raise BadPolicy(("command",), message)

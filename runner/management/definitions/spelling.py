@@ -82,12 +82,12 @@ class Normalizer:
             elif name in result:
                 raise BadPolicy(path, f"specify either {name} or {FILE_KEYS[name]}, not both")
             elif name != key and name in DURATION_KEYS:
-                result[name] = _duration(member, name, path)
+                result[name] = _parse_duration_field(member, name, path)
             else:
-                result[name] = self._field(member, name, fields[name], path)
+                result[name] = self._normalize_field(member, name, fields[name], path)
         return result
 
-    def _field(self, value: object, name: str, struct: type[Struct] | None, keys: Keys) -> object:
+    def _normalize_field(self, value: object, name: str, struct: type[Struct] | None, keys: Keys) -> object:
         """Return one field's normalized value, recursing into `struct`; raise `BadPolicy` for an overlong list."""
         if struct is not None:
             if not isinstance(value, list) or struct is CommandTarget:
@@ -96,7 +96,7 @@ class Normalizer:
                 raise BadPolicy(keys, f"too many entries ({len(value)}); the maximum is {limit}")
             return [self.normalize(each, struct, (*keys, i)) for i, each in enumerate(value)]
         if name in STRING_MAPS and isinstance(value, dict):
-            return {key: self._string(each, (*keys, key)) for key, each in value.items()}
+            return {key: self._scalar_as_string(each, (*keys, key)) for key, each in value.items()}
         if name == "params" and isinstance(value, dict):
             for key, each in value.items():
                 _check_param_spelling(each, (*keys, key))
@@ -104,7 +104,7 @@ class Normalizer:
             return canonical_name(value)
         return _dates_as_strings(value) if name in _DATE_FIELDS else value
 
-    def _string(self, value: object, keys: Keys) -> object:
+    def _scalar_as_string(self, value: object, keys: Keys) -> object:
         """Return a string or table as is, and a scalar as its literal text; raise `BadPolicy` for null or a list."""
         if value is None or isinstance(value, list):
             raise BadPolicy(keys, 'expected a string, a number or { secret = "NAME" }')
@@ -169,7 +169,7 @@ def _expand_shell(command: object, keys: Keys) -> object:
             return command
 
 
-def _duration(value: object, field: str, keys: Keys) -> int:
+def _parse_duration_field(value: object, field: str, keys: Keys) -> int:
     """Parse a duration into a whole number of the unit that the field's name ends with, or raise BadPolicy."""
     if not isinstance(value, str) and not (isinstance(value, int | float) and abs(value) < 10**15):
         raise BadPolicy(keys, 'expected a duration such as "30s" or "1h30m"')

@@ -8,12 +8,19 @@ from typing import Final, Self, TypeVar
 from fencepost.models.definitions import CalendarBody, ScheduleBody, TriggerBody
 from fencepost.runner.calendar import BadExpression, check_trigger, parse_timestamp_ms
 from fencepost.runner.calendar.errors import Key
-from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES, Dates, Named, entry, exclusions
-from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
+from fencepost.runner.calendar.exclusions import (
+    MAX_DATES,
+    MAX_ENTRIES,
+    CalendarRef,
+    DateRange,
+    compile_exclusions,
+    parse_exclusion,
+)
+from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, NamedDates, TriggerSpec
 
-MAX_CARRIED: Final = 50_000
+MAX_COPIED_DATES: Final = 50_000
 """Maximum number of calendar dates copied into the schedules of one request."""
 SHOWN_CHARS: Final = 60
 
@@ -21,14 +28,14 @@ _CALENDAR_KEYS: Final = ("timezone", "start", "end", "exclude", "dst_gap", "dst_
 
 T = TypeVar("T")
 Keys = tuple[str | int, ...]
-Simple = Cron | Every | At
+SimpleTrigger = Cron | Every | At
 
 
 class BadCalendar(ValueError):
     """An invalid named calendar, with its index in the request and the path of the error within it."""
 
-    def __init__(self, index: int, keys: Keys, words: str) -> None:
-        super().__init__(words)
+    def __init__(self, index: int, keys: Keys, message: str) -> None:
+        super().__init__(message)
         self.index = index
         self.keys = keys
 
@@ -38,8 +45,8 @@ class Calendars:
 
     def __init__(self) -> None:
         self._named: dict[str, NamedDates] = {}
-        self._dates: dict[str, tuple[Dates, ...]] = {}
-        self._carried = 0
+        self._dates: dict[str, tuple[DateRange, ...]] = {}
+        self._copied_dates = 0
 
     @classmethod
     def of(cls, bodies: Iterable[CalendarBody]) -> Self:
@@ -54,30 +61,30 @@ class Calendars:
         if body.name in self._named:
             raise BadCalendar(index, ("name",), "it is defined twice; remove or rename one")
         if len(body.dates) > MAX_DATES:
-            words = f"{len(body.dates)} dates and ranges are too many; at most {MAX_DATES} are allowed: merge adjacent dates"
-            raise BadCalendar(index, ("dates",), words)
-        self._dates[body.name] = tuple(_date(index, i, text) for i, text in enumerate(body.dates))
+            message = f"{len(body.dates)} dates and ranges are too many; at most {MAX_DATES} are allowed: merge adjacent dates"
+            raise BadCalendar(index, ("dates",), message)
+        self._dates[body.name] = tuple(_parse_calendar_entry(index, i, text) for i, text in enumerate(body.dates))
         self._named[body.name] = NamedDates(body.name, body.dates)
 
-    def dates(self, names: Iterable[str]) -> dict[str, tuple[Dates, ...]]:
+    def dates(self, names: Iterable[str]) -> dict[str, tuple[DateRange, ...]]:
         """Return the parsed dates of the named calendars."""
         return {name: self._dates[name] for name in names}
 
-    def take(self, name: str, keys: Keys) -> NamedDates:
-        """Return a calendar and count its dates toward `MAX_CARRIED`; raises BadPolicy if undefined or over that."""
+    def copy_for_schedule(self, name: str, keys: Keys) -> NamedDates:
+        """Return a calendar and count its dates toward `MAX_COPIED_DATES`; raises BadPolicy if undefined or over that."""
         found = self._named.get(name)
         if found is None:
             near = get_close_matches(name[:SHOWN_CHARS], sorted(self._named), n=1)
-            right = f"did you mean {near[0]!r}?" if near else "define it in a [[calendar]] table"
-            raise BadPolicy(keys, f"there is no calendar {name[:SHOWN_CHARS]!r}; {right}")
-        self._carried += len(found.dates)
-        if self._carried > MAX_CARRIED:
-            words = f"with calendar {name!r} the schedules carry more than {MAX_CARRIED} dates, the limit for one apply"
-            raise BadPolicy(keys, f"{words}; split it, or join neighbouring dates into ranges")
+            hint = f"did you mean {near[0]!r}?" if near else "define it in a [[calendar]] table"
+            raise BadPolicy(keys, f"there is no calendar {name[:SHOWN_CHARS]!r}; {hint}")
+        self._copied_dates += len(found.dates)
+        if self._copied_dates > MAX_COPIED_DATES:
+            message = f"with calendar {name!r} the schedules carry more than {MAX_COPIED_DATES} dates, the limit for one apply"
+            raise BadPolicy(keys, f"{message}; split it, or join neighbouring dates into ranges")
         return found
 
 
-def trigger_of(body: ScheduleBody) -> TriggerSpec:
+def checked_trigger(body: ScheduleBody) -> TriggerSpec:
     """Return the trigger, checked in its time zone.
 
     Raises:
@@ -90,110 +97,110 @@ def trigger_of(body: ScheduleBody) -> TriggerSpec:
         _reject_settings(body, (*_CALENDAR_KEYS, "max_runs", "shadow"), "runs only manually")
         return Manual()
     if body.after is not None:
-        return _after(body, body.after)
+        return _after_trigger(body, body.after)
     if body.triggers is None:
         return _simple_trigger(TriggerBody(body.cron, body.every_s, body.at), body.timezone, ())
     if not 1 <= len(body.triggers) <= MAX_TRIGGERS:
         raise BadPolicy(("triggers",), f"{len(body.triggers)} triggers are out of range; use 1 to {MAX_TRIGGERS}")
     count = sum(len(each.at) for each in body.triggers if isinstance(each.at, tuple))
-    if count > MAX_INSTANTS:
-        words = f"{count} times in total are too many; at most {MAX_INSTANTS} are allowed: split the schedule"
-        raise BadPolicy(("triggers",), words)
+    if count > MAX_TIMESTAMPS:
+        message = f"{count} times in total are too many; at most {MAX_TIMESTAMPS} are allowed: split the schedule"
+        raise BadPolicy(("triggers",), message)
     parts = tuple(_simple_trigger(each, body.timezone, ("triggers", i)) for i, each in enumerate(body.triggers))
     return parts[0] if len(parts) == 1 else AnyOf(parts)
 
 
-def _after(body: ScheduleBody, after: str) -> After:
+def _after_trigger(body: ScheduleBody, after: str) -> After:
     """Return the trigger for running after another schedule; raise BadPolicy if calendar settings are used."""
     _reject_settings(body, _CALENDAR_KEYS, f"runs after {after!r}")
     check_trigger(found := After(after), body.timezone)
     return found
 
 
-def _reject_settings(body: ScheduleBody, keys: Iterable[str], instead: str) -> None:
-    """Raise `BadPolicy` if any of these time-based settings is used by a schedule that does `instead`."""
+def _reject_settings(body: ScheduleBody, keys: Iterable[str], description: str) -> None:
+    """Raise `BadPolicy` if any of these time-based settings is used by a schedule that does `description`."""
     defaults = ScheduleBody(namespace=body.namespace, name=body.name)
     for key in keys:
         if getattr(body, key) != getattr(defaults, key):
-            raise BadPolicy((key,), f"requires a time-based trigger, but this schedule {instead}; leave it out")
+            raise BadPolicy((key,), f"requires a time-based trigger, but this schedule {description}; leave it out")
 
 
-def span_of(body: ScheduleBody) -> tuple[int | None, int | None]:
+def checked_bounds(body: ScheduleBody) -> tuple[int | None, int | None]:
     """Return `start` and `end` in Unix milliseconds; raises BadPolicy if they are invalid or reversed."""
-    start_ms = None if body.start is None else _instant(body.start, body.timezone, ("start",), "start")
-    end_ms = None if body.end is None else _instant(body.end, body.timezone, ("end",), "end")
+    start_ms = None if body.start is None else _parse_timestamp(body.start, body.timezone, ("start",), "start")
+    end_ms = None if body.end is None else _parse_timestamp(body.end, body.timezone, ("end",), "end")
     if start_ms is not None and end_ms is not None and end_ms < start_ms:
         raise BadPolicy(("end",), f"end {body.end!r} is before start {body.start!r}; swap them, or leave one out")
     return start_ms, end_ms
 
 
-def excluded_of(body: ScheduleBody, calendars: Calendars) -> tuple[NamedDates, ...]:
+def referenced_calendars(body: ScheduleBody, calendars: Calendars) -> tuple[NamedDates, ...]:
     """Validate the exclusions and return the distinct calendars that they refer to; raises BadPolicy.
 
     Their dates count toward the request's limit in `calendars`.
     """
     if len(body.exclude) > MAX_ENTRIES:
-        words = (
+        message = (
             f"{len(body.exclude)} entries are too many; at most {MAX_ENTRIES} are allowed: put dates into a calendar"
         )
-        raise BadPolicy(("exclude",), words)
-    entries = [_with_key_path(("exclude", i), partial(entry, text)) for i, text in enumerate(body.exclude)]
+        raise BadPolicy(("exclude",), message)
+    entries = [_with_key_path(("exclude", i), partial(parse_exclusion, text)) for i, text in enumerate(body.exclude)]
     taken: dict[str, NamedDates] = {}
     for i, each in enumerate(entries):
-        if isinstance(each, Named) and each.name not in taken:
-            taken[each.name] = calendars.take(each.name, ("exclude", i))
-    _with_key_path(("exclude",), partial(exclusions, entries, calendars.dates(taken)))
+        if isinstance(each, CalendarRef) and each.name not in taken:
+            taken[each.name] = calendars.copy_for_schedule(each.name, ("exclude", i))
+    _with_key_path(("exclude",), partial(compile_exclusions, entries, calendars.dates(taken)))
     return tuple(taken.values())
 
 
-def _simple_trigger(body: TriggerBody, timezone: str, within: Keys) -> Simple:
+def _simple_trigger(body: TriggerBody, timezone: str, within: Keys) -> SimpleTrigger:
     """Build a validated trigger from exactly one of `cron`, `every` and `at`, or raise `BadPolicy`."""
     match (body.cron, body.every_s, body.at):
         case (str(expression), None, None):
-            return _checked(Cron(expression), timezone, (*within, "cron"))
+            return _validated(Cron(expression), timezone, (*within, "cron"))
         case (None, int(interval_s), None):
-            return _checked(Every(interval_s), timezone, (*within, "every_s"))
+            return _validated(Every(interval_s), timezone, (*within, "every_s"))
         case (None, None, str(text)):
-            return _checked(At((_instant(text, timezone, (*within, "at"), "at"),)), timezone, (*within, "at"))
+            return _validated(At((_parse_timestamp(text, timezone, (*within, "at"), "at"),)), timezone, (*within, "at"))
         case (None, None, tuple(texts)):
-            return _checked(At(_instants(texts, timezone, (*within, "at"))), timezone, (*within, "at"))
+            return _validated(At(_parse_timestamps(texts, timezone, (*within, "at"))), timezone, (*within, "at"))
         case _:
             raise BadPolicy(within, "write exactly one of cron, every and at")
 
 
-def _checked(trigger: Simple, timezone: str, keys: Keys) -> Simple:
+def _validated(trigger: SimpleTrigger, timezone: str, keys: Keys) -> SimpleTrigger:
     """Validate a trigger and return it; an error is reported at the key path `keys`."""
     _with_key_path(keys, partial(check_trigger, trigger, timezone))
     return trigger
 
 
-def _instants(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, ...]:
+def _parse_timestamps(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, ...]:
     """Parse and sort timestamps, rejecting duplicates."""
-    if not 1 <= len(texts) <= MAX_INSTANTS:
-        raise BadPolicy(keys, f"{len(texts)} times are out of range; use 1 to {MAX_INSTANTS}")
+    if not 1 <= len(texts) <= MAX_TIMESTAMPS:
+        raise BadPolicy(keys, f"{len(texts)} times are out of range; use 1 to {MAX_TIMESTAMPS}")
     found: dict[int, str] = {}
     for i, text in enumerate(texts):
-        at_ms = _instant(text, timezone, (*keys, i), "at")
+        at_ms = _parse_timestamp(text, timezone, (*keys, i), "at")
         if at_ms in found:
             raise BadPolicy((*keys, i), f"at {text!r} is the same time as {found[at_ms]!r}; remove one")
         found[at_ms] = text
     return tuple(sorted(found))
 
 
-def _instant(text: str, timezone: str, keys: Keys, key: Key) -> int:
+def _parse_timestamp(text: str, timezone: str, keys: Keys, key: Key) -> int:
     """Parse a timestamp to Unix milliseconds; an error is reported at the key path `keys`."""
     return _with_key_path(keys, partial(parse_timestamp_ms, text, timezone, key))
 
 
-def _date(index: int, place: int, text: str) -> Dates:
-    """Parse entry `place` of calendar `index` as a date or date range, or raise `BadCalendar`."""
+def _parse_calendar_entry(index: int, position: int, text: str) -> DateRange:
+    """Parse entry `position` of calendar `index` as a date or date range, or raise `BadCalendar`."""
     try:
-        found = entry(text)
-    except BadExpression as fault:
-        raise BadCalendar(index, ("dates", place), str(fault).removeprefix("exclude ")) from fault
-    if not isinstance(found, Dates):
-        words = f"{text[:SHOWN_CHARS]!r} is not a date; use forms like 2026-12-25 and 2026-12-24..2027-01-01"
-        raise BadCalendar(index, ("dates", place), words)
+        found = parse_exclusion(text)
+    except BadExpression as error:
+        raise BadCalendar(index, ("dates", position), str(error).removeprefix("exclude ")) from error
+    if not isinstance(found, DateRange):
+        message = f"{text[:SHOWN_CHARS]!r} is not a date; use forms like 2026-12-25 and 2026-12-24..2027-01-01"
+        raise BadCalendar(index, ("dates", position), message)
     return found
 
 
@@ -201,5 +208,5 @@ def _with_key_path(keys: Keys, check: Callable[[], T]) -> T:
     """Call a calendar function, converting its error to a BadPolicy at `keys`."""
     try:
         return check()
-    except BadExpression as fault:
-        raise BadPolicy(("timezone",) if fault.key == "timezone" else keys, str(fault)) from fault
+    except BadExpression as error:
+        raise BadPolicy(("timezone",) if error.key == "timezone" else keys, str(error)) from error

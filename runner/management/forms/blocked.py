@@ -29,35 +29,39 @@ _STATES: Final = {
 
 
 def blocked_form(
-    row: Schedule, freeze: Freeze | None, uncertain: Run | None, call: CallTrouble | None
+    row: Schedule, freeze: Freeze | None, uncertain: Run | None, problem: CallTrouble | None
 ) -> BlockedForm | None:
     """Return the first condition that blocks a schedule, or None.
 
     Args:
         uncertain: a blocking run with an unconfirmed outcome.
-        call: why workers cannot run its target.
+        problem: why workers cannot run its target.
     """
     if row.deleted_ms is not None:
         summary = f"deleted at {instant_text(row.deleted_ms)}"
-        return _form("deleted", Advice(summary, "restore it from its file with {}", "fencepost apply"))
+        return _form_from_advice("deleted", Advice(summary, "restore it from its file with {}", "fencepost apply"))
     if not row.enabled:
         until = "" if row.resume_ms is None else f" until {instant_text(row.resume_ms)}"
-        return _form("disabled", Advice(f"disabled{until}", "resume it with {}", f"fencepost enable {name_of(row)}"))
+        return _form_from_advice(
+            "disabled", Advice(f"disabled{until}", "resume it with {}", f"fencepost enable {schedule_name(row)}")
+        )
     if row.spec.shadow:
-        return _form("shadow", Advice("in shadow mode: occurrences are recorded but not run until `shadow` is removed"))
+        return _form_from_advice(
+            "shadow", Advice("in shadow mode: occurrences are recorded but not run until `shadow` is removed")
+        )
     if freeze is not None:
         summary = f"the cluster was frozen at {instant_text(freeze.since_ms)} by {freeze.by}"
-        return _form("frozen", Advice(summary, "resume with {}", "fencepost unfreeze"))
+        return _form_from_advice("frozen", Advice(summary, "resume with {}", "fencepost unfreeze"))
     if uncertain is not None:
-        return _form("blocked", describe_blocker(uncertain), uncertain.run_id)
+        return _form_from_advice("blocked", describe_blocker(uncertain), uncertain.run_id)
     return (
-        _form("no_task", Advice(describe_missing_worker(call), "see {}", "fencepost status"))
-        if call is not None and call.waits
+        _form_from_advice("no_task", Advice(describe_missing_worker(problem), "see {}", "fencepost status"))
+        if problem is not None and problem.waits
         else None
     )
 
 
-def _form(
+def _form_from_advice(
     why: Literal["deleted", "disabled", "shadow", "frozen", "blocked", "no_task"],
     advice: Advice,
     run_id: str | None = None,
@@ -65,7 +69,7 @@ def _form(
     return BlockedForm(why, run_id, str(advice), advice.summary, advice.command)
 
 
-def after_freeze(spec: ScheduleSpec) -> str:
+def describe_catch_up_after_freeze(spec: ScheduleSpec) -> str:
     """Describe how a schedule will catch up after a freeze."""
     late_s = window_ms(spec) // 1_000
     late = next(f"up to {late_s // size_s} {unit} late" for size_s, unit in _UNITS if late_s % size_s == 0)
@@ -81,12 +85,12 @@ def after_freeze(spec: ScheduleSpec) -> str:
     return f"waits for the unfreeze; then {then}; `fencepost unfreeze` ends the freeze"
 
 
-def describe_missing_worker(call: CallTrouble) -> str:
+def describe_missing_worker(problem: CallTrouble) -> str:
     """Explain that a schedule's runs wait because no worker can run its task."""
-    return f"{call.words}; its runs wait for a compatible worker"
+    return f"{problem.message}; its runs wait for a compatible worker"
 
 
-def name_of(row: Schedule) -> str:
+def schedule_name(row: Schedule) -> str:
     """Return NAMESPACE/NAME."""
     return f"{row.spec.namespace}/{row.spec.name}"
 

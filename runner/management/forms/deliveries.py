@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, SkipRange
-from fencepost.runner.checkpoint.states import endpoint as endpoints_of
+from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.ids import instant_text
 
 
@@ -21,17 +21,17 @@ def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint) -> 
         state=run.state.value,
         reason=run.reason,
         tries=len(attempts),
-        last_answer=_answer(ended[-1]) if ended else None,
-        next_try=_next_try(run, endpoint, was_tried=bool(attempts)),
+        last_answer=_response_summary(ended[-1]) if ended else None,
+        next_try=_next_attempt_at(run, endpoint, was_tried=bool(attempts)),
         deadline=instant_text(run.closes_ms - 1),
     )
 
 
-def _next_try(run: Run, endpoint: Endpoint, *, was_tried: bool) -> str | None:
+def _next_attempt_at(run: Run, endpoint: Endpoint, *, was_tried: bool) -> str | None:
     """Return the next attempt's timestamp; None if the run is not Pending, expires first or its endpoint is off."""
     if run.state is not RunState.PENDING or endpoint.off:
         return None
-    due_ms = endpoints_of.due_ms(run, endpoint, was_tried=was_tried)
+    due_ms = endpoint_states.due_ms(run, endpoint, was_tried=was_tried)
     next_ms = max(due_ms, endpoint.rests_until_ms or 0, run.created_ms)
     return instant_text(next_ms) if next_ms < run.closes_ms else None
 
@@ -48,6 +48,6 @@ def missed_form(row: SkipRange) -> MissedRangeForm:
     )
 
 
-def _answer(attempt: Attempt) -> str | None:
+def _response_summary(attempt: Attempt) -> str | None:
     """Return a delivery's result, such as `HTTP 503`, or the attempt's reason if there was no response."""
     return attempt.reason if attempt.http_status is None else f"HTTP {attempt.http_status}"

@@ -10,7 +10,7 @@ from fencepost.models.deliveries import EndpointForm
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
-from fencepost.runner.checkpoint.states.endpoint import PROBE_EVERY_MS, denial_reason, state_of
+from fencepost.runner.checkpoint.states.endpoint import PROBE_EVERY_MS, denial_reason, health_of
 from fencepost.runner.ids import instant_text
 from fencepost.worker.protocol import Value
 
@@ -22,12 +22,12 @@ def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
     return EndpointForm(
         namespace=row.namespace,
         name=row.name,
-        url=_host_of(row.spec.url),
+        url=_redact_url(row.spec.url),
         headers=sorted(row.spec.headers),
         sign_with=row.spec.sign_with,
         timeout_ms=row.spec.timeout_ms,
         places=row.places,
-        state=state_of(row),
+        state=health_of(row),
         failures=row.failures,
         http_status=row.http_status,
         under_way=row.held,
@@ -39,7 +39,7 @@ def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
     )
 
 
-def _host_of(url: Value) -> Value:
+def _redact_url(url: Value) -> Value:
     """Redact a URL to its scheme, host and port. A secret reference is returned unchanged."""
     if not isinstance(url, str):
         return url
@@ -53,7 +53,7 @@ def endpoint_body(row: Endpoint) -> EndpointBody:
     return EndpointBody(namespace=row.namespace, name=row.name, places=row.places, **asdict(row.spec))
 
 
-def held_back_by(row: Endpoint, now_ms: int) -> WaitingForm | None:
+def endpoint_waiting_reason(row: Endpoint, now_ms: int) -> WaitingForm | None:
     """Return why an endpoint delays its deliveries, or None."""
     name = f"{row.namespace}/{row.name}"
     match denial_reason(row, now_ms):
@@ -69,14 +69,14 @@ def held_back_by(row: Endpoint, now_ms: int) -> WaitingForm | None:
 def advice(row: Endpoint) -> str | None:
     """Describe an endpoint's problem and its fix; None if it is healthy."""
     name = f"{row.namespace}/{row.name}"
-    match state_of(row):
+    match health_of(row):
         case "well":
             return None
         case "off":
             return f"disabled after 410 responses to two runs; `fencepost endpoint enable {name}` resumes deliveries"
         case "failing":
-            how = "no response" if row.http_status is None else f"HTTP {row.http_status}"
-            problem = f"{row.failures} consecutive attempts failed (last: {how}); see `fencepost show {row.failed_run}`"
+            last_result = "no response" if row.http_status is None else f"HTTP {row.http_status}"
+            problem = f"{row.failures} consecutive attempts failed (last: {last_result}); see `fencepost show {row.failed_run}`"
             if row.rests_until_ms is None:
                 return problem
             return f"{problem}. It is probed every {_MINUTE}; `fencepost endpoint enable {name}` retries immediately"

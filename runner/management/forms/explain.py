@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState
-from fencepost.runner.checkpoint.states.attempt import PROVED
+from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.ids import instant_text
@@ -20,7 +20,7 @@ FIRST_ELECTION: Final = "the first election of a new cluster needs all its voter
 _CAPABILITIES: Final = {REMOTE: "reaches remote engines", POD: "has a [kubernetes] table in its configuration"}
 
 
-def uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
+def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
     """Explain each unconfirmed or attested outcome. Quoted evidence always has its own paragraph."""
     uncertain = [attempt for attempt in attempts if _is_uncertain(attempt)]
     if not uncertain:
@@ -38,13 +38,13 @@ def uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
     return [
         *(text for attempt in uncertain for text in _describe_attempt(run, attempt)),
         impact,
-        _next_step(run, uncertain),
+        _describe_next_step(run, uncertain),
     ]
 
 
 def unknown_because(run: Run, attempts: Sequence[Attempt]) -> str | None:
-    """Return `uncertainty` as one text, followed by the attest commands. Released clients split it at their lead-in."""
-    text = " ".join(uncertainty(run, attempts))
+    """Return `explain_uncertainty` as one text, followed by the attest commands. Released clients split it at their lead-in."""
+    text = " ".join(explain_uncertainty(run, attempts))
     commands = " and ".join(_attest_command(attempt) for attempt in attempts if _is_uncertain(attempt))
     return f"{text.removesuffix('.')}, then say so: {commands}" if commands else text or None
 
@@ -55,26 +55,26 @@ def why_uncertain(run: Run, attempt: Attempt) -> str:
         proof = " or a reboot of its host" if run.on_unknown == "prove" else ""
         resolved = "" if attempt.released else f": it needs an attestation{proof}"
         return f"its process is dead, and no report will come{resolved}"
-    lives = ", and the job was last reported alive" if attempt.last_word == ALIVE else ""
-    return loss_reason(attempt.reason) + lives
+    alive_note = ", and the job was last reported alive" if attempt.last_word == ALIVE else ""
+    return loss_reason(attempt.reason) + alive_note
 
 
-def waits_for(
+def waiting_reason(
     run: Run,
     *,
     slot_run_id: str | None,
-    first_in_line: str | None,
+    first_queued: str | None,
     pool: Pool | None,
     now_ms: int,
-    call: CallTrouble | None = None,
+    problem: CallTrouble | None = None,
     shared: bool = False,
 ) -> WaitingForm | None:
     """Return what a Pending run waits for; None for any other run.
 
     Args:
         slot_run_id: the run that owns the schedule's overlap slot.
-        first_in_line: the schedule's oldest Pending run.
-        call: why workers cannot run its target.
+        first_queued: the schedule's oldest Pending run.
+        problem: why workers cannot run its target.
         shared: another namespace plans work for the same pool.
     """
     if run.state is not RunState.PENDING:
@@ -83,36 +83,36 @@ def waits_for(
         return WaitingForm(
             "overlap", f"its turn: run {slot_run_id} of the same schedule is not finished", None, slot_run_id
         )
-    if slot_run_id is None and first_in_line not in {None, run.run_id}:
+    if slot_run_id is None and first_queued not in {None, run.run_id}:
         return WaitingForm(
-            "queued", f"its turn: run {first_in_line} of the same schedule comes first", None, first_in_line
+            "queued", f"its turn: run {first_queued} of the same schedule comes first", None, first_queued
         )
     if run.not_before_ms > now_ms:
         return WaitingForm("backoff", f"its next attempt, at {instant_text(run.not_before_ms)}")
     if pool is not None and pool.held >= pool.limit:
         return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
-    return WaitingForm("no_worker", _describe_needed_worker(run, call, shared=shared), "fencepost status")
+    return WaitingForm("no_worker", _describe_needed_worker(run, problem, shared=shared), "fencepost status")
 
 
 def waiting_text(waiting: WaitingForm) -> str:
-    """Return the `waits_for` field: the summary, followed by the command."""
+    """Return the `waiting_reason` field: the summary, followed by the command."""
     fix = "see {}" if waiting.code == "no_worker" else "resume with {}"
     return str(Advice(waiting.summary, fix if waiting.command else "", waiting.command))
 
 
-def _describe_needed_worker(run: Run, call: CallTrouble | None, *, shared: bool) -> str:
+def _describe_needed_worker(run: Run, problem: CallTrouble | None, *, shared: bool) -> str:
     """Describe the worker that a Pending run waits for; `shared` adds that the last free slot is reserved."""
-    if call is not None and call.waits:
-        return f"a worker that can take it: {call.words}"
-    what = "has a free slot" if run.endpoint is None else "sends webhooks and has a free slot"
+    if problem is not None and problem.waits:
+        return f"a worker that can take it: {problem.message}"
+    requirement = "has a free slot" if run.endpoint is None else "sends webhooks and has a free slot"
     if run.needs is not None:
-        has = _CAPABILITIES.get(run.needs, f"has the task {run.needs}")
-        what = f"{has}, and has a free slot"
+        capability = _CAPABILITIES.get(run.needs, f"has the task {run.needs}")
+        requirement = f"{capability}, and has a free slot"
     last = " (the last free slot is reserved for a namespace that has none)" if shared else ""
-    return f"a worker of pool {run.pool} that {what}{last}"
+    return f"a worker of pool {run.pool} that {requirement}{last}"
 
 
-def waits_for_unfreeze(freeze: Freeze) -> WaitingForm:
+def frozen_waiting_reason(freeze: Freeze) -> WaitingForm:
     """Return what every Pending run waits for while the checkpoint is frozen."""
     since = f"frozen since {instant_text(freeze.since_ms)} by {freeze.by}"
     return WaitingForm("frozen", f"the unfreeze: {since}", "fencepost unfreeze")
@@ -120,27 +120,27 @@ def waits_for_unfreeze(freeze: Freeze) -> WaitingForm:
 
 def _describe_quiesced(attempt: Attempt) -> list[str]:
     """Return sentences on how an attempt's stop was established, its permit, and that its result is unknown."""
-    who = "its host proved this" if attempt.reason == PROVED else "recovery staff attested to this"
+    proof = "its host proved this" if attempt.reason == PROVED_STOPPED else "recovery staff attested to this"
     return [
-        f"Attempt {attempt.n} has stopped: {who}.",
+        f"Attempt {attempt.n} has stopped: {proof}.",
         _describe_permit(attempt),
         "Its result and effects remain unknown.",
     ]
 
 
-def _next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
+def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     """Explain what can still resolve these attempts, and what to verify before attesting."""
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
         later = "Set `on_unknown` in the schedule to release future runs automatically."
         return f"{later} Verify that any external work started by the task has stopped."
-    sure = "verify on the worker's host that the job has stopped."
+    verification = "verify on the worker's host that the job has stopped."
     if run.needs == POD:
-        sure = "delete the pod so that it cannot start later, and verify on its node that the job has stopped."
+        verification = "delete the pod so that it cannot start later, and verify on its node that the job has stopped."
     if all(attempt.reason == RESTORED for attempt in uncertain):
-        return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {sure}"
+        return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {verification}"
     if all(_may_be_recovered(run, attempt) for attempt in uncertain):
-        return f"If its worker is down, restart it first: its report usually resolves this. Otherwise, {sure}"
-    return f"A report from its worker can still resolve this. Otherwise, {sure}"
+        return f"If its worker is down, restart it first: its report usually resolves this. Otherwise, {verification}"
+    return f"A report from its worker can still resolve this. Otherwise, {verification}"
 
 
 def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
@@ -171,12 +171,12 @@ def _is_uncertain(attempt: Attempt) -> bool:
 
 def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
     """Return sentences on an uncertain attempt: the cause, its permit, its launch and the evidence."""
-    wanted = (
+    status = (
         "was cancelled, and its stop is not confirmed" if attempt.state is AttemptState.CANCELLING else "is unknown"
     )
     where = f" on worker {attempt.worker} (incarnation {attempt.incarnation})" if attempt.incarnation else ""
     return [
-        f"Attempt {attempt.n}{where} {wanted}: {_with_full_stop(why_uncertain(run, attempt))}",
+        f"Attempt {attempt.n}{where} {status}: {_with_full_stop(why_uncertain(run, attempt))}",
         _describe_permit(attempt),
         *_describe_launch(attempt, has_ended=_ended_with_its_process(run, attempt)),
         *(f"Evidence: {_with_full_stop(report_sentence(each))}" for each in reports_of(attempt)),
@@ -185,9 +185,9 @@ def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
 
 def _attest_command(attempt: Attempt) -> str:
     """Return the `fencepost attest` command line for an attempt, with placeholders for the operator to fill in."""
-    words = "--attester NAME --statement TEXT --evidence TEXT"
+    options = "--attester NAME --statement TEXT --evidence TEXT"
     row = f"{attempt.run_id} {attempt.n} --row-revision {attempt.revision}"
-    return f"fencepost attest {row} --config DIR/recovery.toml {words}"
+    return f"fencepost attest {row} --config DIR/recovery.toml {options}"
 
 
 def _with_full_stop(text: str) -> str:

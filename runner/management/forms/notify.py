@@ -5,7 +5,7 @@ from msgspec import UNSET
 from fencepost.models.definitions import NotifyBody
 from fencepost.models.deliveries import NotifyForm
 from fencepost.runner.checkpoint.records import Endpoint, Schedule
-from fencepost.runner.checkpoint.states.endpoint import state_of
+from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, WebhookTarget
 
@@ -15,7 +15,7 @@ def notify_body(spec: ScheduleSpec) -> NotifyBody:
     assert isinstance(spec.trigger, OnNews), "a rule is triggered by events"
     trigger = spec.trigger
     home, endpoint = spec.namespace, spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None
-    namespace = "*" if trigger.all_namespaces else None if trigger.is_of_cluster else home
+    namespace = "*" if trigger.all_namespaces else None if trigger.is_cluster_rule else home
     secret_fields = spec.target.secret_fields if isinstance(spec.target, WebhookTarget) else None
     return NotifyBody(
         namespace=namespace,
@@ -53,8 +53,8 @@ def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: i
 def _delivery_problem(row: Schedule, endpoint: Endpoint | None, tried: int) -> str | None:
     """Describe why a rule's notifications are not arriving, or return None; `tried` counts undelivered ones."""
     name = f"{row.spec.namespace}/{row.spec.name}"
-    if endpoint is not None and state_of(endpoint) != "well":
-        return f"its endpoint is {state_of(endpoint)}; see `fencepost endpoints`"
+    if endpoint is not None and health_of(endpoint) != "well":
+        return f"its endpoint is {health_of(endpoint)}; see `fencepost endpoints`"
     if tried:
         return f"{tried} notification{'s' * (tried != 1)} undelivered; see `fencepost deliveries`"
     if row.troubled_by is not None:

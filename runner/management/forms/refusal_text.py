@@ -8,7 +8,7 @@ import msgspec
 from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.apply.jobs import MAX_JOB_BYTES, MAX_JOBS
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN

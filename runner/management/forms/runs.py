@@ -20,17 +20,17 @@ from fencepost.models.runs import (
     UnknownForm,
     WaitingForm,
 )
-from fencepost.runner.checkpoint.apply.new_runs.new_run import exit_codes
+from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.records import Attempt, Event, Run, SkipRange
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import idempotency_key, instant_text
-from fencepost.runner.management.forms.explain import uncertainty, unknown_because, waiting_text, why_uncertain
+from fencepost.runner.management.forms.explain import explain_uncertainty, unknown_because, waiting_text, why_uncertain
 from fencepost.runner.management.forms.fact_text import describe_event, describe_reports, evidence_lines
 from fencepost.runner.management.forms.schedules import retry_body
 from fencepost.runner.schedule_spec import Retry
 
 
-class _Occurrence(TypedDict):
+class _RunFields(TypedDict):
     namespace: str
     schedule: str
     schedule_id: str
@@ -48,7 +48,7 @@ class _Occurrence(TypedDict):
     endpoint: str | None
 
 
-class _Launch(TypedDict):
+class _AttemptFields(TypedDict):
     n: int
     state: str
     worker: str
@@ -64,7 +64,9 @@ class _Launch(TypedDict):
 
 def run_form(run: Run, attempts: Sequence[Attempt], timezone: str) -> RunForm:
     """Return a run as `runs` lists it."""
-    return RunForm(**_occurrence(run, timezone), attempts=[AttemptForm(**_launch(attempt)) for attempt in attempts])
+    return RunForm(
+        **_run_fields(run, timezone), attempts=[AttemptForm(**_attempt_fields(attempt)) for attempt in attempts]
+    )
 
 
 def range_form(row: SkipRange, timezone: str) -> RangeForm:
@@ -87,17 +89,17 @@ def show_form(
 ) -> ShowForm:
     """Return a run's details, with its attempts and events."""
     return ShowForm(
-        **_occurrence(run, timezone),
+        **_run_fields(run, timezone),
         not_before=instant_text(run.not_before_ms),
         attempts_allowed=run.attempts_allowed,
-        retry=_frozen_retry(run),
+        retry=_stored_retry_policy(run),
         holds_slot=run.holds_slot,
         created_at=instant_text(run.created_ms),
-        ended_at=_timestamp(run.ended_ms if run.state in TERMINAL else None),
+        ended_at=_optional_timestamp(run.ended_ms if run.state in TERMINAL else None),
         attempts=[_attempt_details(attempt) for attempt in attempts],
         events=events,
         unknown_because=unknown_because(run, attempts),
-        uncertainty=uncertainty(run, attempts),
+        uncertainty=explain_uncertainty(run, attempts),
         waits_for=None if waiting is None else waiting_text(waiting),
         waiting=waiting,
     )
@@ -109,7 +111,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         namespace=run.namespace,
         schedule=run.schedule,
         timezone=timezone,
-        scheduled_for=_timestamp(run.scheduled_for_ms),
+        scheduled_for=_optional_timestamp(run.scheduled_for_ms),
         run_id=run.run_id,
         run_state=run.state.value,
         attempt=attempt.n,
@@ -118,7 +120,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         superseded=deprecated.SUPERSEDED,
         worker=attempt.worker or None,
         incarnation=attempt.incarnation or None,
-        since=_timestamp(since_ms),
+        since=_optional_timestamp(since_ms),
         reason=attempt.reason,
         why=why_uncertain(run, attempt),
         permit=attempt.token,
@@ -148,21 +150,21 @@ def event_form(event: Event, schedule: tuple[str, str] | None, *, with_evidence:
     )
 
 
-def _frozen_retry(run: Run) -> RetryBody:
+def _stored_retry_policy(run: Run) -> RetryBody:
     """Return the retry policy stored on the run, in its API form."""
-    codes = exit_codes(run)
+    codes = retried_exit_codes(run)
     kept = None if codes is None else tuple(sorted(codes))
     return retry_body(Retry(run.attempts_allowed, run.backoff_ms, run.factor_milli, run.max_backoff_ms, kept))
 
 
-def _occurrence(run: Run, timezone: str) -> _Occurrence:
+def _run_fields(run: Run, timezone: str) -> _RunFields:
     """Return the identity, timing and state fields that the run forms share."""
     return {
         "namespace": run.namespace,
         "schedule": run.schedule,
         "schedule_id": run.schedule_id,
         "timezone": timezone,
-        "scheduled_for": _timestamp(run.scheduled_for_ms),
+        "scheduled_for": _optional_timestamp(run.scheduled_for_ms),
         "triggered_at": UNSET if run.triggered_ms is None else instant_text(run.triggered_ms),
         "run_id": run.run_id,
         "idempotency_key": idempotency_key(run.schedule_id, run.occurrence),
@@ -176,7 +178,7 @@ def _occurrence(run: Run, timezone: str) -> _Occurrence:
     }
 
 
-def _launch(attempt: Attempt) -> _Launch:
+def _attempt_fields(attempt: Attempt) -> _AttemptFields:
     """Return the fields that the attempt forms share."""
     return {
         "n": attempt.n,
@@ -186,8 +188,8 @@ def _launch(attempt: Attempt) -> _Launch:
         "epoch": attempt.epoch,
         "permit": attempt.token,
         "execution_id": attempt.execution_id,
-        "started_at": _timestamp(attempt.started_ms),
-        "ended_at": _timestamp(attempt.ended_ms),
+        "started_at": _optional_timestamp(attempt.started_ms),
+        "ended_at": _optional_timestamp(attempt.ended_ms),
         "exit_code": attempt.exit_code,
         "http_status": attempt.http_status,
     }
@@ -196,13 +198,13 @@ def _launch(attempt: Attempt) -> _Launch:
 def _attempt_details(attempt: Attempt) -> AttemptInFull:
     """Build the detailed view of an attempt, including its output tail and evidence."""
     return AttemptInFull(
-        **_launch(attempt),
+        **_attempt_fields(attempt),
         reason=attempt.reason,
         unresolved=attempt.unresolved,
         released=attempt.released,
         superseded=deprecated.SUPERSEDED,
         claimed_at=instant_text(attempt.claimed_ms),
-        admitted_at=_timestamp(attempt.admitted_ms),
+        admitted_at=_optional_timestamp(attempt.admitted_ms),
         tail=attempt.tail,
         evidence=evidence_lines(attempt),
         reports=describe_reports(attempt),
@@ -210,5 +212,5 @@ def _attempt_details(attempt: Attempt) -> AttemptInFull:
     )
 
 
-def _timestamp(ms: int | None) -> str | None:
+def _optional_timestamp(ms: int | None) -> str | None:
     return None if ms is None else instant_text(ms)

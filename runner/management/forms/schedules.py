@@ -14,7 +14,7 @@ from fencepost.models.schedules import BlockedForm, CalendarSize, PlannedForm, R
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.next_instants import next_form
+from fencepost.runner.management.forms.occurrence_lists import next_form
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -43,23 +43,23 @@ _timestamp: Final = lru_cache(maxsize=1_024)(instant_text)  # schedules are appl
 
 def body_of(spec: ScheduleSpec) -> ScheduleBody:
     """Convert a stored definition back to its apply body; the inverse of `definitions.schedule.spec_of`."""
-    delivers = isinstance(spec.target, WebhookTarget)
+    is_webhook = isinstance(spec.target, WebhookTarget)
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else ()
     after = spec.trigger.schedule if isinstance(spec.trigger, After) else None
-    simple = TriggerBody() if parts or isinstance(spec.trigger, After | Manual) else _trigger(spec.trigger)
-    alike = {name: getattr(spec, name) for name in _SHARED_FIELDS} | {
+    simple = TriggerBody() if parts or isinstance(spec.trigger, After | Manual) else _trigger_body(spec.trigger)
+    shared = {name: getattr(spec, name) for name in _SHARED_FIELDS} | {
         "retry": retry_body(spec.retry),
         "catch_up": CatchUpBody(spec.catch_up.window_s, spec.catch_up.policy, spec.catch_up.limit),
         "queue_limit": spec.queue_limit if spec.overlap == "queue_all" else None,
-        "deadline_s": spec.deadline_s if delivers else None,
+        "deadline_s": spec.deadline_s if is_webhook else None,
     }
-    if delivers:
-        alike |= dict.fromkeys(("catch_up", "overlap", "on_unknown"))
+    if is_webhook:
+        shared |= dict.fromkeys(("catch_up", "overlap", "on_unknown"))
     return ScheduleBody(
         cron=simple.cron,
         every_s=simple.every_s,
         at=simple.at,
-        triggers=tuple(_trigger(part) for part in parts) or None,
+        triggers=tuple(_trigger_body(part) for part in parts) or None,
         after=after,
         manual=isinstance(spec.trigger, Manual) or UNSET,
         start=None if spec.start_ms is None else instant_text(spec.start_ms),
@@ -69,7 +69,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
         call=spec.target if isinstance(spec.target, TaskTarget) else None,
         remote=spec.target if isinstance(spec.target, RemoteTarget) else None,
         pod=spec.target if isinstance(spec.target, PodTarget) else None,
-        **alike,
+        **shared,
     )
 
 
@@ -83,21 +83,21 @@ def schedule_form(
     row: Schedule,
     now_ms: int,
     blocked: BlockedForm | None,
-    ends: Sequence[RunEnd],
-    planner: Schedule,
+    latest_results: Sequence[RunEnd],
+    root: Schedule,
     recent: list[str] | UnsetType,
 ) -> ScheduleForm:
     """Return a schedule's settings and status, without its target.
 
     Args:
-        planner: the schedule whose trigger applies: `row` itself, unless it runs after another schedule.
+        root: the schedule whose trigger applies: `row` itself, unless it runs after another schedule.
     """
     spec, trigger = row.spec, row.spec.trigger
     parts = trigger.triggers if isinstance(trigger, AnyOf) else ()
-    simple = TriggerBody() if parts or isinstance(trigger, After | Manual) else _trigger(trigger)
+    simple = TriggerBody() if parts or isinstance(trigger, After | Manual) else _trigger_body(trigger)
     has_interval = simple.every_s is not None or Every in map(type, parts)
-    last = max(ends, key=attrgetter("run_id")) if ends else None
-    succeeded = [end.at_ms for end in ends if end.state is RunState.SUCCEEDED]
+    last = max(latest_results, key=attrgetter("run_id")) if latest_results else None
+    succeeded = [end.at_ms for end in latest_results if end.state is RunState.SUCCEEDED]
     return replace(
         _form_template(_shared_settings(spec)),
         namespace=spec.namespace,
@@ -105,7 +105,7 @@ def schedule_form(
         cron=simple.cron,
         every_s=simple.every_s,
         at=simple.at,
-        triggers=tuple(map(_trigger, parts)) if parts else None,
+        triggers=tuple(map(_trigger_body, parts)) if parts else None,
         after=trigger.schedule if isinstance(trigger, After) else None,
         manual=isinstance(trigger, Manual) or UNSET,
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
@@ -117,7 +117,7 @@ def schedule_form(
         disabled_until=UNSET if row.resume_ms is None else instant_text(row.resume_ms),
         anchor=_timestamp(row.anchor_ms) if has_interval else None,
         attempts=spec.retry.attempts,
-        next=_next(planner, now_ms) if blocked is None else None,
+        next=_next_occurrence_form(root, now_ms) if blocked is None else None,
         blocked=blocked,
         last=None if last is None else RunEndForm(last.run_id, last.state.value, _timestamp(last.at_ms)),
         last_success=_timestamp(succeeded[0]) if succeeded else None,
@@ -149,7 +149,7 @@ def _form_template(shared_settings: bytes) -> ScheduleForm:
     return ScheduleForm(**{**dict.fromkeys(_REQUIRED), **settings})
 
 
-def _trigger(trigger: TriggerSpec) -> TriggerBody:
+def _trigger_body(trigger: TriggerSpec) -> TriggerBody:
     """Convert a cron, interval or `at` trigger back to its request format. Other kinds are not accepted."""
     match trigger:
         case Cron(expression=expression):
@@ -164,7 +164,7 @@ def _trigger(trigger: TriggerSpec) -> TriggerBody:
             raise AssertionError("a union holds neither a union nor news, and a rule has a body of its own")
 
 
-def _next(row: Schedule, now_ms: int) -> PlannedForm | None:
+def _next_occurrence_form(row: Schedule, now_ms: int) -> PlannedForm | None:
     """Return the next occurrence that runs; None if there is none or this voter cannot compute it."""
     try:
         return next_form(row, max(row.watermark_ms, now_ms))

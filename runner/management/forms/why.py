@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.models.schedules import BlockedForm, ExplainedForm, WhyForm
-from fencepost.runner.checkpoint.apply.new_runs.backfill import no_backfill
+from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import (
     BEFORE_CREATION,
@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.blocked import describe_run, name_of
+from fencepost.runner.management.forms.blocked import describe_run, schedule_name
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import WebhookTarget
 
@@ -72,52 +72,56 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
         if skip.reason == NOT_SUCCEEDED:
             return WhyForm(form.at, skip.reason, skip.blocked_by, f"it runs after {other}, and that run {since}")
         return WhyForm(form.at, skip.reason, skip.blocked_by, f"blocked by a run that {since}")
-    says = form.because if form.skipped == skip.reason and form.because else None
+    message = form.because if form.skipped == skip.reason and form.because else None
     if endpoint is not None and skip.reason == MISSED_WINDOW:
         again = f"fencepost redeliver --endpoint {skip.namespace}/{endpoint} --since {form.at}"
-        says = f"its deadline passed before it was planned; `{again}` sends it and later undelivered webhooks"
-    return _without_run(form.at, skip.reason, says)
+        message = f"its deadline passed before it was planned; `{again}` sends it and later undelivered webhooks"
+    return _explain_without_run(form.at, skip.reason, message)
 
 
-def explain_before_dependency(form: ExplainedForm, row: Schedule, above: Schedule) -> WhyForm:
-    """Explain that an occurrence has no run because it predates the dependency of `row` on `above`."""
+def explain_before_dependency(form: ExplainedForm, row: Schedule, upstream: Schedule) -> WhyForm:
+    """Explain that an occurrence has no run because it predates the dependency of `row` on `upstream`."""
     since = instant_text(row.watermark_ms)
-    return WhyForm(form.at, BEFORE_CREATION, None, f"it runs after {name_of(above)} only for occurrences since {since}")
+    return WhyForm(
+        form.at, BEFORE_CREATION, None, f"it runs after {schedule_name(upstream)} only for occurrences since {since}"
+    )
 
 
-def explain_dependent(form: ExplainedForm, theirs: Run | SkipRange) -> WhyForm:
+def explain_dependent(form: ExplainedForm, upstream_record: Run | SkipRange) -> WhyForm:
     """Explain a dependent occurrence that has no run.
 
     Args:
-        theirs: the upstream schedule's record for the same time.
+        upstream_record: the upstream schedule's record for the same time.
     """
-    other = f"{theirs.namespace}/{theirs.schedule}"
-    if isinstance(theirs, SkipRange):
-        says = f"{other} did not run; `fencepost why {other} --from {form.at} --to {form.at}` says why"
-        return WhyForm(form.at, theirs.reason, None, says)
-    if theirs.state not in TERMINAL:
-        return WhyForm(form.at, "waits", theirs.run_id, f"waits for {other}: its run {describe_run(theirs)}")
-    says = f"the schedule was disabled or had reached `max_runs` when the run of {other} finished"
-    return WhyForm(form.at, "disabled", theirs.run_id, says)
+    other = f"{upstream_record.namespace}/{upstream_record.schedule}"
+    if isinstance(upstream_record, SkipRange):
+        message = f"{other} did not run; `fencepost why {other} --from {form.at} --to {form.at}` says why"
+        return WhyForm(form.at, upstream_record.reason, None, message)
+    if upstream_record.state not in TERMINAL:
+        return WhyForm(
+            form.at, "waits", upstream_record.run_id, f"waits for {other}: its run {describe_run(upstream_record)}"
+        )
+    message = f"the schedule was disabled or had reached `max_runs` when the run of {other} finished"
+    return WhyForm(form.at, "disabled", upstream_record.run_id, message)
 
 
-def never_planned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm:
+def explain_unplanned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm:
     """Return why planning passed an occurrence without recording it."""
     created_ms = coverage_of(row).created_ms
     if form.skipped is not None:
-        return _without_run(form.at, form.skipped, form.because)
+        return _explain_without_run(form.at, form.skipped, form.because)
     if at_ms <= created_ms:
-        says = f"the schedule was created at {instant_text(created_ms)}; another scheduler may have run earlier occurrences"
-        return WhyForm(form.at, BEFORE_CREATION, None, says)
+        message = f"the schedule was created at {instant_text(created_ms)}; another scheduler may have run earlier occurrences"
+        return WhyForm(form.at, BEFORE_CREATION, None, message)
     if row.defined_ms is not None and at_ms <= row.defined_ms:
-        says = f"the schedule was disabled, deleted or past its limits then; it was edited at {instant_text(row.defined_ms)}"
-        return WhyForm(form.at, BEFORE_CREATION, None, says)
+        message = f"the schedule was disabled, deleted or past its limits then; it was edited at {instant_text(row.defined_ms)}"
+        return WhyForm(form.at, BEFORE_CREATION, None, message)
     return WhyForm(
         form.at, *(("max_runs", None, _DISABLED_OR_MAX_RUNS) if row.has_run_out else ("disabled", None, _WAS_DISABLED))
     )
 
 
-def classified(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:
+def with_verdict(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:
     """Add to an explanation whether the occurrence launched. A doubt replaces any claim that it did not run.
 
     Args:
@@ -129,10 +133,10 @@ def classified(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tu
     """
     form, record = replace(form, launch=verdict.launch), verdict.record
     if verdict.reason in _DOUBTS:
-        says = _DOUBTS[verdict.reason].format(name=name_of(row))
+        message = _DOUBTS[verdict.reason].format(name=schedule_name(row))
         if verdict.reason == RESTORED and record is None and form.what == BEFORE_CREATION:
-            return replace(form, says=f"it predates this definition, but {says}"), None
-        return replace(form, what=verdict.reason, says=says), None
+            return replace(form, says=f"it predates this definition, but {message}"), None
+        return replace(form, what=verdict.reason, says=message), None
     if isinstance(record, Run) and record.state is not RunState.SKIPPED:
         if record.state is not RunState.SUCCEEDED and predates_restore(head, record):
             form = replace(
@@ -147,23 +151,25 @@ def classified(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tu
 def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
     """Return a backfill command with a `{span}` placeholder, or None if backfill does not apply."""
     record = verdict.record
-    can_run = row.deleted_ms is None and no_backfill(row, replays=True) is None
+    can_run = row.deleted_ms is None and backfill_unsupported_reason(row, replays=True) is None
     if verdict.launch is not Launch.NEVER or verdict.reason == BEFORE_CREATION or not can_run:
         return None
     if record is not None and isinstance(row.spec.target, WebhookTarget) and verdict.reason == MISSED_WINDOW:
         return None  # `redeliver` sends it
     replays = record is not None or isinstance(row.spec.trigger, After)
-    return f"fencepost backfill {name_of(row)} {{span}}{' --include-skipped' if replays else ''}"
+    return f"fencepost backfill {schedule_name(row)} {{span}}{' --include-skipped' if replays else ''}"
 
 
 def with_backfill_commands(rows: Iterable[tuple[WhyForm, str | None]]) -> list[WhyForm]:
     """Append the backfill command to each explanation; neighbours with the same explanation share one."""
     answer: list[WhyForm] = []
-    for (_, says, command), alike in groupby(rows, key=lambda each: (each[0].what, each[0].says, each[1])):
-        same = [form for form, _ in alike]
+    for (_, message, command), group in groupby(rows, key=lambda each: (each[0].what, each[0].says, each[1])):
+        same = [form for form, _ in group]
         if command is not None:
             filled = command.format(span=f"--from {same[0].at} --to {same[-1].at}")
-            same = [replace(each, says=f"{says}; `{filled}` would run {'them' if same[1:] else 'it'}") for each in same]
+            same = [
+                replace(each, says=f"{message}; `{filled}` would run {'them' if same[1:] else 'it'}") for each in same
+            ]
         answer += same
     return answer
 
@@ -187,6 +193,6 @@ def explain_future(form: ExplainedForm, row: Schedule, blocked: BlockedForm | No
     return WhyForm(form.at, "planned", None, form.because or "it will run")
 
 
-def _without_run(at: str, reason: str, says: str | None) -> WhyForm:
-    """Explain an occurrence that has no run, with `says` or else the standard text for `reason`."""
-    return WhyForm(at, reason, None, says or _SKIPPED.get(reason, reason))
+def _explain_without_run(at: str, reason: str, message: str | None) -> WhyForm:
+    """Explain an occurrence that has no run, with `message` or else the standard text for `reason`."""
+    return WhyForm(at, reason, None, message or _SKIPPED.get(reason, reason))

@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.instants import Instant, instants
+from fencepost.runner.calendar.fire_times import FireTime, cron_fire_times
 from tests.explore.calendar.oracle import Seen, Text, planned
 
 SINCE, UNTIL = datetime(1990, 1, 1, tzinfo=UTC), datetime(2041, 1, 1, tzinfo=UTC)
@@ -98,7 +98,7 @@ def disagreement(text: str, where: ZoneInfo, centre: datetime, policy: DstPolicy
     seen = planned(Text(text), where, start - MARGIN, end + MARGIN, gap=policy.gap, fold=policy.fold)
     after = start + timedelta(seconds=rng.randrange(int((end - start).total_seconds())))
     expected = {(each.at, each.what) for each in seen if after < each.at < end}
-    walk = instants(parse(text), where, int(after.timestamp()), policy)
+    walk = cron_fire_times(parse(text), where, int(after.timestamp()), policy)
     found = [_seen(each) for each in takewhile(lambda each: each.at_s < end.timestamp(), walk)]
     told = [(each.at, each.what) for each in found]
     if set(told) == expected and told == sorted(told) and len(told) == len(expected):
@@ -107,6 +107,6 @@ def disagreement(text: str, where: ZoneInfo, centre: datetime, policy: DstPolicy
     return f"{text!r} {where.key} after {after.isoformat()} {policy}: {[(at.isoformat(), what) for at, what in odd]}"
 
 
-def _seen(each: Instant) -> Seen:
+def _seen(each: FireTime) -> Seen:
     at = datetime.fromtimestamp(each.at_s, UTC)
-    return Seen(at, "skipped" if each.skipped else "gap" if each.made_up else "run")
+    return Seen(at, "skipped" if each.skipped else "gap" if each.replaces_gap else "run")

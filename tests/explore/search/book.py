@@ -152,13 +152,13 @@ class Book:
         self._db.execute(f"UPDATE runs SET {passes} = {PAST_MS} WHERE run_id = ?", (run_id,))
         moved = write_run.history_of(queries.run(self._db, run_id), look.attempts[run_id])
         if queries.run(self._db, run_id).state is RunState.PENDING:
-            self._db.execute("UPDATE runs SET closing_ms = ? WHERE run_id = ?", (runs_of.closing_ms(moved), run_id))
+            self._db.execute("UPDATE runs SET closing_ms = ? WHERE run_id = ?", (runs_of.expiry_ms(moved), run_id))
         return self._back()
 
     def closing_ms(self, book: int, run_id: str) -> int | None:
         """Return a run's closing instant."""
         look = self.look(book)
-        return runs_of.closing_ms(write_run.history_of(look.runs[run_id], look.attempts[run_id]))
+        return runs_of.expiry_ms(write_run.history_of(look.runs[run_id], look.attempts[run_id]))
 
     def _apply(self, book: int, number: int, epoch: int) -> Change:
         op: ops.Op = self.numbered[number]

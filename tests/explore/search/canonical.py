@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from fencepost.runner.checkpoint.states.attempt import PROVED
+from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, NOT_STARTED
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 
@@ -12,7 +12,7 @@ CLOSING = {"closes_ms", "closing_ms", "deadline_ms"}
 KEPT = {"scheduled_for_ms", "watermark_ms", "anchor_ms", "first_ms", "last_ms", "pruned_before_ms", "restored_ms"}
 KEPT |= {"backoff_ms", "max_backoff_ms"}
 TELLING = {
-    PROVED,
+    PROVED_STOPPED,
     NOT_CONSUMED,
     NOT_STARTED,
     RESTORED,

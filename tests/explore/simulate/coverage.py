@@ -46,7 +46,7 @@ def _attempt_state(record: Any) -> str:
 
 
 def _run_state(record: Any) -> str:
-    return run.conclude(record).state.value
+    return run.derive_status(record).state.value
 
 
 def tables() -> tuple[set[Pair], set[Pair]]:

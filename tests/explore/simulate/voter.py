@@ -27,8 +27,8 @@ from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from fencepost.runner.admission.routes import admission_routes
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS
-from fencepost.runner.credentials import SharedCredentials
-from fencepost.runner.management.api.ports import Terms
+from fencepost.runner.credentials import CredentialSync
+from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import join_route, management_routes, relay_handler
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.runner import Runner
@@ -138,7 +138,7 @@ class Voter:
     def _wire(self) -> None:
         world = self.world
         self.bearers = Bearers(world.credentials)
-        self.shared = SharedCredentials(node=self.node, memory=self.machine, clock=self.clock, bearers=self.bearers)
+        self.shared = CredentialSync(node=self.node, memory=self.machine, clock=self.clock, bearers=self.bearers)
         management = Management(
             name=self.name,
             node=self.node,
@@ -149,7 +149,7 @@ class Voter:
             randomness=self.random,
             timing={**dataclasses.asdict(world.timing.raft), **dataclasses.asdict(world.timing.owner)},
             bearers=self.bearers,
-            terms=Terms(world.urls),
+            join_config=JoinConfig(world.urls),
         )
         admission = Admission(
             runner=self.runner,

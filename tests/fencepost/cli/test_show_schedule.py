@@ -14,7 +14,7 @@ from fencepost.models.definitions import ApplyBody, CalendarBody, ScheduleBody
 from fencepost.process.line_commands import LineCommands, LineResponse
 from fencepost.process.line_splitter import Line
 from fencepost.process.local_transport import LocalTransport
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.schedule_file import load_schedules
 from tests.rigs.live_management import change, live_cluster
@@ -63,7 +63,7 @@ DEFINITIONS: dict[str, dict[str, Any]] = {
 
 async def said(voter: Voter, line: str) -> LineResponse:
     desk = LineCommands(
-        LocalTransport(voter.node.name, LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms
+        LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
     )
     answer = await asyncio.to_thread(desk.execute, Line(1, line.encode()))
     assert answer.problem is None, answer.problem

@@ -17,7 +17,7 @@ from fencepost.cluster.http.auth import Bearers
 from fencepost.config.invitation import Invitation
 from fencepost.console.context import PageContext
 from fencepost.console.sessions import Session
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 from tests.rigs import night
 from tests.rigs.console import Console, console
 from tests.rigs.management import OPERATOR, TOKENS, VIEWER
@@ -112,7 +112,7 @@ async def test_a_session_ends_with_its_credential() -> None:
     async with console((owner, follower)) as site:
         await site.sign_in()
         others = Bearers([(who, token) for who, token in TOKENS.items() if who != OPERATOR])
-        site.voters.ends.update({each.node.name: LocalEnd(each.management, others) for each in (owner, follower)})
+        site.voters.ends.update({each.node.name: StdinHandler(each.management, others) for each in (owner, follower)})
         async with site.http.get(f"{site.url}?live=1") as stream:
             assert stream.status == 401, "an open page asks its reader to sign in"
         assert not site.site.auth.sessions._by_digest

@@ -24,7 +24,7 @@ from fencepost.process.line_commands import LineCommands
 from fencepost.process.local_transport import LocalTransport
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 from tests.rigs.live_management import TICK, change, live_cluster
 from tests.rigs.management import (
     BEARERS,
@@ -54,7 +54,7 @@ def _configurations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @asynccontextmanager
 async def agent(voter: Voter, *, allow_changes: bool = False, recovery: str | None = None) -> AsyncIterator[Client]:
     """Connect a client to what `fencepost mcp --config olga.toml` serves."""
-    way = LocalTransport(voter.node.name, LocalEnd(voter.management, BEARERS))
+    way = LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS))
     lines = LineCommands(lambda named: way.client(named or Path("olga.toml")), voter.clock.wall_ms)
     tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
     desk = Dispatcher(lines, parser(), tools, None if recovery is None else Path(recovery))

@@ -22,7 +22,7 @@ from fencepost.config.layout import ADMISSION_OFFSET, MANAGEMENT_OFFSET, Layout
 from fencepost.process import runner_process
 from fencepost.runner import refusals
 from fencepost.runner.authorization import LISTENERS, MANAGEMENT, ROLES
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.worker.protocol import VERSION
 from tests.rigs.configuration import CLUSTER, numbers
 from tests.rigs.management import cluster
@@ -284,7 +284,7 @@ async def test_a_right_token_under_a_foreign_name_changes_nothing(house: House) 
 async def test_who_was_refused_is_on_the_trail_for_whom_it_concerns(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(refusals, "EVERY_S", 0.05)
+    monkeypatch.setattr(refusals, "SUMMARY_INTERVAL_S", 0.05)
     marker = "marker-of-a-secret"
     assert (await house.ask("management", "GET", f"/v1/{marker}?a={marker}", marker))[0] == 401
     for _ in range(2):
@@ -370,7 +370,7 @@ async def test_a_worker_is_given_work_of_its_namespaces_and_pools_alone(house: H
 async def test_standard_input_may_what_the_table_says() -> None:
     voter, _ = cluster()
     refused: list[Refusal] = []
-    end = LocalEnd(voter.management, Bearers([]), refused.append)
+    end = StdinHandler(voter.management, Bearers([]), refused.append)
     for (method, path), access in MANAGEMENT.items():
         reply = await end.answer(method, path.replace("{", "").replace("}", ""), b"", {})
         assert (reply.status != 403) == access.stdin, path

@@ -27,7 +27,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled, Trigger
 from fencepost.runner.management.api.permissions import LOCAL
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 from tests.rigs.live_management import TICK, change, live_cluster
 from tests.rigs.management import (
     BEARERS,
@@ -57,7 +57,7 @@ def _configurations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 async def said(voter: Voter, line: str | Mapping[str, object], number: int = 1) -> LineResponse:
     text = line if isinstance(line, str) else json.dumps(line)
     desk = LineCommands(
-        LocalTransport(voter.node.name, LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms
+        LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
     )
     return await asyncio.to_thread(desk.execute, Line(number, text.encode()))
 
@@ -377,7 +377,9 @@ async def test_an_attestation_is_repeated_about_the_row_that_it_was_about() -> N
 async def test_a_line_in_trouble_is_answered_and_nothing_of_it_is_done() -> None:
     voter, _ = cluster()
     for trouble in LineDefect:
-        desk = LineCommands(LocalTransport("node1", LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms)
+        desk = LineCommands(
+            LocalTransport("node1", StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
+        )
         answer = await asyncio.to_thread(desk.execute, Line(7, b"cancel r1", trouble))
         assert (answer.line, answer.certainty) == (7, "not_done")
     assert voter.owner.ops == []

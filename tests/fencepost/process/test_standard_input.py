@@ -17,7 +17,7 @@ from fencepost.process.line_splitter import MAX_LINE_BYTES
 from fencepost.process.local_transport import LocalTransport
 from fencepost.process.standard_input import StandardInput
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.management.api.routes import LocalEnd
+from fencepost.runner.management.api.routes import StdinHandler
 from tests.rigs.management import BEARERS, FakeOwner, Voter, cluster
 
 
@@ -56,7 +56,7 @@ class StuckOwner(FakeOwner):
 def shell(ends: FakeEnds, voter: Voter | None = None) -> StandardInput:
     voter = voter or cluster()[0]
     return StandardInput(
-        LocalTransport(voter.node.name, LocalEnd(voter.management, BEARERS)), voter.clock.wall_ms, ends
+        LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS)), voter.clock.wall_ms, ends
     )
 
 

@@ -19,8 +19,8 @@ from fencepost.models.definitions import (
 )
 from fencepost.runner.calendar.duration import parse_duration_ms
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES
-from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
-from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
+from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
+from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL_LIMIT
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
@@ -29,7 +29,7 @@ from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT, DEFAULT_QUEUED
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.spelling import FILE_KEYS
-from fencepost.runner.management.definitions.triggers import MAX_CARRIED, Calendars
+from fencepost.runner.management.definitions.triggers import MAX_COPIED_DATES, Calendars
 from fencepost.schedules.calendar_files import CalendarForm
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.engine.record import Limits
@@ -170,7 +170,7 @@ def test_the_numbers_of_the_page_are_those_of_the_code() -> None:
     assert f"with a limit of {DEFAULT_POOL_LIMIT};" in PAGE
     assert f"at most {MAX_TARGET_BYTES >> 10} KiB" in PAGE
     assert f"SIGKILL {Limits().stop_grace_s:.0f} s later" in PAGE
-    assert f"up to {MAX_INSTANTS:,} timestamps" in PAGE
+    assert f"up to {MAX_TIMESTAMPS:,} timestamps" in PAGE
     assert f"up to {MAX_TRIGGERS} [triggers]" in PAGE
     assert f"up to {MAX_ENTRIES:,} [exclusions]" in PAGE
     dependencies = (ROOT / "docs" / "how-to" / "dependencies.md").read_text()
@@ -178,7 +178,7 @@ def test_the_numbers_of_the_page_are_those_of_the_code() -> None:
     assert f"at most {MAX_DEPENDANTS} direct dependants" in dependencies
     assert f"Up to {MAX_DATES:,} dates and ranges" in PAGE
     assert f"at most {MAX_CALENDARS} calendars" in PAGE
-    assert f"at most {MAX_CARRIED:,} dates in total" in PAGE
+    assert f"at most {MAX_COPIED_DATES:,} dates in total" in PAGE
     assert rows("## `[[schedule]]`")["max_concurrent"][0] == str(DEFAULT_CONCURRENT)
     assert rows("## `[[schedule]]`")["queue_limit"][0] == str(DEFAULT_QUEUED)
     assert (MAX_WAITING, MAX_WINDOW_S, MAX_JITTER_MS) == (1_000, 30 * 86_400, 24 * 3_600_000)

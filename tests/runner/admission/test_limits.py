@@ -10,8 +10,8 @@ from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission import listing, service
 from fencepost.runner.admission.listing import Listing
-from fencepost.runner.admission.service import MAX_WAITING_OF_ONE
-from fencepost.runner.workers.registry import FEW_HELD, IncarnationRefused
+from fencepost.runner.admission.service import MAX_QUEUED_PER_CREDENTIAL
+from fencepost.runner.workers.registry import HELD_CHECK_THRESHOLD, IncarnationRefused
 from fencepost.worker.protocol import (
     MAX_ITEMS,
     Answers,
@@ -93,7 +93,7 @@ def test_one_credential_never_fills_the_queue_of_all_whatever_copies_it_names() 
             async with asyncio.TaskGroup() as group:
                 asked = [
                     group.create_task(one.admission.reports(greedy[n].principal, Reports(1, n, list(words(MAX_ITEMS)))))
-                    for n in range(MAX_WAITING_OF_ONE // MAX_ITEMS)
+                    for n in range(MAX_QUEUED_PER_CREDENTIAL // MAX_ITEMS)
                 ]
                 await asyncio.sleep(0.1)
                 one_more = Reports(1, 9, list(words(1)))
@@ -104,7 +104,7 @@ def test_one_credential_never_fills_the_queue_of_all_whatever_copies_it_names() 
                 one.node.flowing.set()
             assert [len(task.result().items) for task in asked] == [MAX_ITEMS, MAX_ITEMS, MAX_ITEMS, 1]
             assert (await one.admission.fences(greedy[0].principal, Fences(1, 10, []))) is not None
-            assert one.admission._waiting == {}
+            assert one.admission._queued_by_credential == {}
 
     simulate(story)
 
@@ -130,7 +130,9 @@ def test_the_voters_own_work_goes_between_the_long_lists_of_one_credential(monke
         async with running(one):
             monkeypatch.setattr(service, "listing_of", listing_of)
             monkeypatch.setattr(one.node, "read", read_at_once)
-            rows = {(f"r{n}", 1): Held(f"r{n}", 1, "accepted", observable=True) for n in range(FEW_HELD + 1)}
+            rows = {
+                (f"r{n}", 1): Held(f"r{n}", 1, "accepted", observable=True) for n in range(HELD_CHECK_THRESHOLD + 1)
+            }
             copies = [FakeWorker(one, f"w1/{n:08x}", held=rows) for n in range(20)]
             working = asyncio.create_task(own_work())
             await asyncio.gather(*(copy.poll() for copy in copies))

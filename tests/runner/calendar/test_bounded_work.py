@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fencepost.runner.calendar import instants, wall
+from fencepost.runner.calendar import fire_times, wall
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.wall import EPOCH_ORDINAL, SEARCH_DAYS, matching_day
+from fencepost.runner.calendar.wall import EPOCH_ORDINAL, SEARCH_DAYS, next_matching_day
 from fencepost.runner.schedule_spec import Cron
 from tests.explore.calendar.oracle import Text
 from tests.rigs.calendar import next_after
@@ -33,7 +33,7 @@ def test_the_search_by_months_finds_what_a_walk_by_days_finds(
 ) -> None:
     text = f"0 0 {day} {month} {weekday}"
     try:
-        found = matching_day(parse(text), from_day)
+        found = next_matching_day(parse(text), from_day)
     except ValueError:
         found = None
     assert found == next(_walk(Text(text), from_day), None)
@@ -58,7 +58,7 @@ def _walk(text: Text, from_day: int) -> Iterator[int]:
 )
 def test_leap_days_are_found_across_the_year_that_has_none(text: str, after: str, expected: list[str]) -> None:
     after_s = int(datetime.fromisoformat(after).replace(tzinfo=UTC).timestamp())
-    found = instants.instants(parse(text), ZoneInfo("UTC"), after_s)
+    found = fire_times.cron_fire_times(parse(text), ZoneInfo("UTC"), after_s)
     assert [datetime.fromtimestamp(next(found).at_s, UTC).date().isoformat() for _ in expected] == expected
 
 
@@ -76,7 +76,7 @@ def test_a_rare_date_costs_a_step_for_each_month_that_could_hold_it(
 
     original = wall._days_in_month
     monkeypatch.setattr(wall, "_days_in_month", length)
-    assert matching_day(parse(text), 20_000) is not None
+    assert next_matching_day(parse(text), 20_000) is not None
     assert 0 < len(looked_at) <= months
 
 
@@ -87,12 +87,12 @@ def test_what_the_clock_always_jumps_over_is_given_up_after_48_years(
     """The last Sunday of March has no 02:xx in Berlin, and a wildcard job is not made up for: it never comes."""
     stretches: list[int] = []
 
-    def cut(zone: ZoneInfo, from_s: int) -> tuple[instants.OffsetPeriod, ...]:
+    def cut(zone: ZoneInfo, from_s: int) -> tuple[fire_times.OffsetPeriod, ...]:
         stretches.append(from_s)
         return original(zone, from_s)
 
-    original = instants.offset_periods
-    monkeypatch.setattr(instants, "offset_periods", cut)
+    original = fire_times.offset_periods
+    monkeypatch.setattr(fire_times, "offset_periods", cut)
     assert next_after(Cron(text), "Europe/Berlin", 0, NOW_MS) is None
     assert len(stretches) <= 49 * 5, "a few days around each of the 48 dates"
     planned = next_after(Cron(text), "UTC", 0, NOW_MS)
@@ -100,7 +100,7 @@ def test_what_the_clock_always_jumps_over_is_given_up_after_48_years(
 
 
 def test_reach_is_counted_from_the_last_instant_not_from_the_question() -> None:
-    leap = instants.instants(parse("0 0 29 2 */7"), ZoneInfo("UTC"), 0)
+    leap = fire_times.cron_fire_times(parse("0 0 29 2 */7"), ZoneInfo("UTC"), 0)
     found = [datetime.fromtimestamp(next(leap).at_s, UTC) for _ in range(10)]
     assert found[-1] - found[0] > timedelta(days=SEARCH_DAYS), "one walk goes on past 48 years"
     assert all((at.month, at.day, at.isoweekday()) == (2, 29, 7) for at in found)

@@ -80,7 +80,7 @@ def test_a_schedule_file_takes_every_expression_today(tmp_path: Path, cron: str)
 def test_limits_are_the_codes() -> None:
     limits = TEXT.partition("## Limits")[2]
     assert f"at most {MAX_CHARS:,} characters" in limits
-    assert f"at most {jitter.LONGEST_MS // 3_600_000} h" in limits
+    assert f"at most {jitter.MAX_JITTER_MS // 3_600_000} h" in limits
     assert f"{exclusions.MAX_ENTRIES:,} entries of at most {exclusions.MAX_CHARS} characters" in limits
     assert f"{exclusions.MAX_DATES:,} dates" in limits
     assert f"years {exclusions.YEARS[0]} to {exclusions.YEARS[-1]}" in limits

@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.runner.calendar import BadExpression, Timing, check_timing
 from fencepost.runner.calendar.dst import DstPolicy
-from fencepost.runner.calendar.exclusions import exclusions_of
+from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, TriggerSpec
 
 
@@ -85,6 +85,6 @@ def test_an_end_before_which_all_is_skipped_leaves_nothing() -> None:
     only = Timing(Cron("30 2 29 3 *"), "Europe/Berlin", policy=DstPolicy(gap="skip"), end_ms=ms("2026-03-30T00:00:00Z"))
     with pytest.raises(BadExpression, match="dst_gap"):
         check_timing(only, NOON)
-    days = exclusions_of(("2026-01-10..2026-03-01",))
+    days = parse_exclusions(("2026-01-10..2026-03-01",))
     with pytest.raises(BadExpression, match="exclude"):
         check_timing(Timing(Every(60), "UTC", NOON, exclusions=days, end_ms=ms("2026-03-01T23:59:59Z")), NOON)

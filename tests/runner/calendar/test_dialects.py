@@ -12,7 +12,7 @@ import pytest
 
 from fencepost.runner.calendar import BadExpression, Timing, occurrences, parse_timestamp_ms
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fields import HOUR, MONTH, WEEKDAY, values
+from fencepost.runner.calendar.fields import HOUR, MONTH, WEEKDAY, expand_field
 from fencepost.runner.schedule_spec import Cron
 
 NOW_MS = 1_767_225_600_000  # Thursday, 2026-01-01
@@ -43,8 +43,8 @@ def test_every_wrapping_range_continues_past_the_end_of_its_field(field):
     for first, last, step in product(range(field.low, field.high + 1), range(field.low, field.high), (1, 2, 3)):
         if last < first:
             with pytest.raises(BadExpression) as caught:
-                values(field, f"{first}-{last}" + (f"/{step}" if step > 1 else ""))
-            suggested = values(field, str(caught.value).partition("write ")[2])
+                expand_field(field, f"{first}-{last}" + (f"/{step}" if step > 1 else ""))
+            suggested = expand_field(field, str(caught.value).partition("write ")[2])
             expected = range(first, last + field.size + 1, step)
             assert {each % field.size for each in suggested} == {each % field.size for each in expected}
 

@@ -6,7 +6,7 @@ from itertools import islice, takewhile
 import pytest
 
 from fencepost.runner.calendar import BadExpression, Timing, next_run, occurrences
-from fencepost.runner.calendar.dst import DstPolicy, dst_policy
+from fencepost.runner.calendar.dst import DstPolicy, parse_dst_policy
 from fencepost.runner.schedule_spec import Cron, Every
 
 SPRING = ("2026-03-28T12:00Z", "2026-03-30T12:00Z")  # Berlin jumps from 02:00 to 03:00 on the 29th, 01:00Z
@@ -45,7 +45,7 @@ def told(expression: str, policy: DstPolicy, span: tuple[str, str], zone: str = 
     ],
 )
 def test_a_reading_that_is_jumped_over(expression: str, gap: str, expected: list[str]) -> None:
-    assert told(expression, dst_policy(gap, "first"), SPRING) == expected
+    assert told(expression, parse_dst_policy(gap, "first"), SPRING) == expected
 
 
 @pytest.mark.parametrize(
@@ -65,13 +65,13 @@ def test_a_reading_that_is_jumped_over(expression: str, gap: str, expected: list
     ],
 )
 def test_a_reading_that_comes_twice(expression: str, fold: str, expected: list[str]) -> None:
-    assert told(expression, dst_policy("next", fold), AUTUMN) == expected
+    assert told(expression, parse_dst_policy("next", fold), AUTUMN) == expected
 
 
 def test_the_last_pass_is_found_across_midnight_and_from_anywhere() -> None:
     span = ("2010-11-06T12:00Z", "2010-11-08T02:00Z")  # St John's: 00:01 of the 7th is 23:01 of the 6th again
-    assert told("30 23 * * *", dst_policy("next", "last"), span, "America/St_Johns") == ["07T03:00 fold"]
-    timing = Timing(Cron("30 23 * * *"), "America/St_Johns", policy=dst_policy("next", "last"))
+    assert told("30 23 * * *", parse_dst_policy("next", "last"), span, "America/St_Johns") == ["07T03:00 fold"]
+    timing = Timing(Cron("30 23 * * *"), "America/St_Johns", policy=parse_dst_policy("next", "last"))
     for after in ("2010-11-07T01:59Z", "2010-11-07T02:00Z", "2010-11-07T02:31Z", "2010-11-07T02:59:59Z"):
         found = next_run(timing, ms(after))
         assert found is not None
@@ -81,7 +81,7 @@ def test_the_last_pass_is_found_across_midnight_and_from_anywhere() -> None:
 @pytest.mark.parametrize("fold", ["first", "last", "both"])
 def test_where_one_asks_from_makes_no_difference(fold: str) -> None:
     """Whole days are looked at from where one asks; their edges fall everywhere about the change."""
-    timing = Timing(Cron("10,50 2 * * *"), "Europe/Berlin", policy=dst_policy("next", fold))
+    timing = Timing(Cron("10,50 2 * * *"), "Europe/Berlin", policy=parse_dst_policy("next", fold))
     asked = range(ms("2026-10-24T01:05Z"), ms("2026-10-26T00:00Z"), 13 * 60_000)
     whole = [each.at_ms for each in islice(occurrences(timing, ms("2026-10-20T12:00Z")), 20)]
     for after_ms in asked:
@@ -93,11 +93,11 @@ def test_where_one_asks_from_makes_no_difference(fold: str) -> None:
 def test_a_jump_of_three_hours_is_a_correction_that_neither_makes_up_nor_skips() -> None:
     span = ("2011-12-29T20:00Z", "2011-12-31T20:00Z")  # Apia left out the whole 30 December
     for gap in ("next", "skip"):
-        assert told("30 9 * * *", dst_policy(gap, "first"), span, "Pacific/Apia") == ["30T19:30", "31T19:30"]
+        assert told("30 9 * * *", parse_dst_policy(gap, "first"), span, "Pacific/Apia") == ["30T19:30", "31T19:30"]
 
 
 def test_elapsed_time_knows_no_policy() -> None:
-    timing = Timing(Every(3_600), "Europe/Berlin", ms("2026-03-28T00:00Z"), policy=dst_policy("skip", "last"))
+    timing = Timing(Every(3_600), "Europe/Berlin", ms("2026-03-28T00:00Z"), policy=parse_dst_policy("skip", "last"))
     walked = list(takewhile(lambda each: each.at_ms < ms(SPRING[1]), occurrences(timing, ms(SPRING[0]))))
     assert len(walked) == 47
     assert {(each.rule, each.skipped) for each in walked} == {(None, None)}
@@ -112,5 +112,5 @@ def test_elapsed_time_knows_no_policy() -> None:
 )
 def test_other_words_are_refused(gap: str, fold: str, key: str, words: str) -> None:
     with pytest.raises(BadExpression, match=words) as caught:
-        dst_policy(gap, fold)
+        parse_dst_policy(gap, fold)
     assert caught.value.key == key

@@ -2,12 +2,12 @@ from datetime import timedelta
 
 import pytest
 
-from fencepost.runner.calendar.duration import LONGEST_MS, BadDuration, parse_duration_ms
+from fencepost.runner.calendar.duration import MAX_DURATION_MS, BadDuration, parse_duration_ms
 
 
 @pytest.mark.parametrize(
     ("text", "right"),
-    [("1ms", 1), ("30s", 30_000), ("5m", 300_000), ("2h", 7_200_000), ("3650d", LONGEST_MS), ("007s", 7_000)],
+    [("1ms", 1), ("30s", 30_000), ("5m", 300_000), ("2h", 7_200_000), ("3650d", MAX_DURATION_MS), ("007s", 7_000)],
 )
 def test_a_number_and_a_unit(text: str, right: int) -> None:
     assert parse_duration_ms(text) == right

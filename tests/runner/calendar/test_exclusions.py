@@ -17,16 +17,16 @@ from fencepost.runner.calendar import (
     next_run,
     occurrences,
 )
-from fencepost.runner.calendar.dst import dst_policy
+from fencepost.runner.calendar.dst import parse_dst_policy
 from fencepost.runner.calendar.exclusions import (
     MAX_ENTRIES,
-    Dates,
+    CalendarRef,
+    DateRange,
     Exclusions,
-    Named,
-    Window,
-    entry,
-    exclusions,
-    exclusions_of,
+    WeeklyWindow,
+    compile_exclusions,
+    parse_exclusion,
+    parse_exclusions,
 )
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import Cron, Every
@@ -45,7 +45,7 @@ def day(text: str) -> int:
 
 
 def timing(cron: str, *exclude: str, zone: str = "UTC") -> Timing:
-    return Timing(Cron(cron), zone, exclusions=exclusions_of(exclude))
+    return Timing(Cron(cron), zone, exclusions=parse_exclusions(exclude))
 
 
 def runs(when: Timing, after: str, until: str) -> list[str]:
@@ -56,19 +56,19 @@ def runs(when: Timing, after: str, until: str) -> list[str]:
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("2026-12-25", Dates(day("2026-12-25"), day("2026-12-25"))),
-        ("2026-12-24..2027-01-01", Dates(day("2026-12-24"), day("2027-01-01"))),
-        ("sat,sun", Window((0, 6), 0, 1440)),
-        ("Fri-Sun", Window((0, 5, 6), 0, 1440)),
-        ("1-5 22:00-06:00", Window((1, 2, 3, 4, 5), 1320, 360)),
-        ("mon 08:00-24:00", Window((1,), 480, 1440)),
-        ("mon 08:00-00:00", Window((1,), 480, 1440)),
-        ("7  00:00-00:01", Window((0,), 0, 1)),
-        ("calendar:holidays", Named("holidays")),
+        ("2026-12-25", DateRange(day("2026-12-25"), day("2026-12-25"))),
+        ("2026-12-24..2027-01-01", DateRange(day("2026-12-24"), day("2027-01-01"))),
+        ("sat,sun", WeeklyWindow((0, 6), 0, 1440)),
+        ("Fri-Sun", WeeklyWindow((0, 5, 6), 0, 1440)),
+        ("1-5 22:00-06:00", WeeklyWindow((1, 2, 3, 4, 5), 1320, 360)),
+        ("mon 08:00-24:00", WeeklyWindow((1,), 480, 1440)),
+        ("mon 08:00-00:00", WeeklyWindow((1,), 480, 1440)),
+        ("7  00:00-00:01", WeeklyWindow((0,), 0, 1)),
+        ("calendar:holidays", CalendarRef("holidays")),
     ],
 )
 def test_what_may_be_written(text: str, expected: object) -> None:
-    assert entry(text) == expected
+    assert parse_exclusion(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ def test_what_may_be_written(text: str, expected: object) -> None:
 )
 def test_what_may_not_be_written_is_refused_with_what_is_right(text: str, words: str) -> None:
     with pytest.raises(BadExpression) as caught:
-        entry(text)
+        parse_exclusion(text)
     assert words in str(caught.value)
     assert caught.value.key == "exclude"
     assert len(str(caught.value)) < 250
@@ -110,7 +110,7 @@ def test_what_may_not_be_written_is_refused_with_what_is_right(text: str, words:
 )
 def test_lists_that_cannot_be_meant(texts: tuple[str, ...], words: str) -> None:
     with pytest.raises(BadExpression, match="exclude") as caught:
-        exclusions((entry(text) for text in texts), {"holidays": ()})
+        compile_exclusions((parse_exclusion(text) for text in texts), {"holidays": ()})
     assert words in str(caught.value)
 
 
@@ -137,7 +137,10 @@ def test_windows_follow_the_wall_clock_through_its_changes() -> None:
 
 
 def test_a_named_calendar_is_its_dates() -> None:
-    found = exclusions([Named("shut"), entry("2026-12-28")], {"shut": (Dates(day("2026-12-24"), day("2026-12-26")),)})
+    found = compile_exclusions(
+        [CalendarRef("shut"), parse_exclusion("2026-12-28")],
+        {"shut": (DateRange(day("2026-12-24"), day("2026-12-26")),)},
+    )
     when = Timing(Cron("0 9 * * *"), "UTC", exclusions=found)
     assert runs(when, "2026-12-23T00:00Z", "2026-12-30T00:00Z") == ["23T09:00", "27T09:00", "29T09:00"]
 
@@ -153,7 +156,7 @@ def test_what_is_excluded_is_told_and_not_lost() -> None:
 
 
 def test_elapsed_time_is_excluded_by_the_wall_clock_too() -> None:
-    when = Timing(Every(6 * 3600), "UTC", NOON, exclusions=exclusions_of(("2026-12-24", "fri 00:00-12:00")))
+    when = Timing(Every(6 * 3600), "UTC", NOON, exclusions=parse_exclusions(("2026-12-24", "fri 00:00-12:00")))
     assert runs(when, "2026-12-23T12:00Z", "2026-12-26T00:00Z") == ["23T18:00", "25T12:00", "25T18:00"]
 
 
@@ -231,7 +234,7 @@ def test_a_full_excluded_stretch_is_jumped_over(
         return original(self, reading_s)
 
     monkeypatch.setattr(Exclusions, "covering", covering)
-    found = next_run(Timing(trigger, "Europe/Berlin", exclusions=exclusions_of(texts)), NOON)
+    found = next_run(Timing(trigger, "Europe/Berlin", exclusions=parse_exclusions(texts)), NOON)
     assert found is None or found.skipped is None
     assert len(asked) < 40
 
@@ -257,7 +260,7 @@ def test_a_jump_to_the_end_of_a_range_passes_no_run(cron: str, name: str, text: 
     [
         (timing("0 23 * * *", "mon-sun 22:00-06:00"), "exclude"),
         (timing("0 0 29 2 *", "mon-sun 00:00-23:59"), "exclude"),
-        (Timing(Cron("30 2 * 3 7L"), "Europe/Berlin", policy=dst_policy("skip", "first")), "dst_gap"),
+        (Timing(Cron("30 2 * 3 7L"), "Europe/Berlin", policy=parse_dst_policy("skip", "first")), "dst_gap"),
         (Timing(Cron("* 2 25-31 3 */7"), "Europe/Berlin"), "cron"),
     ],
 )

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.runner.calendar import BadExpression, check_trigger
-from fencepost.runner.calendar.dates import kind_index
+from fencepost.runner.calendar.dates import month_kind_index
 from fencepost.runner.calendar.expression import MAX_CHARS, parse
 from fencepost.runner.calendar.zones import names, zone
 from fencepost.runner.schedule_spec import Cron, Every
@@ -36,7 +36,7 @@ def days(expression: str, month: str) -> list[int]:
     year, number = (int(part) for part in month.split("-"))
     first = date(year, number, 1)
     length = calendar.monthrange(year, number)[1]
-    return list(parse(expression).days[kind_index(length, first.isoweekday() % 7)])
+    return list(parse(expression).days[month_kind_index(length, first.isoweekday() % 7)])
 
 
 @pytest.mark.parametrize(

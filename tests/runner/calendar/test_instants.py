@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.instants import instants
+from fencepost.runner.calendar.fire_times import cron_fire_times
 from fencepost.runner.calendar.zones import names, zone
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.explore.calendar.drawing import POLICIES, SINCE, UNTIL, disagreement
@@ -68,7 +68,7 @@ def _utc(day: str) -> datetime:
 )
 def test_special_days_agree_with_cronsim(text: str) -> None:
     start = datetime(2024, 1, 1, 12, 34, tzinfo=UTC)
-    found = islice(instants(parse(text), zone("UTC"), int(start.timestamp())), 100)
+    found = islice(cron_fire_times(parse(text), zone("UTC"), int(start.timestamp())), 100)
     assert [each.at_s for each in found] == [int(at.timestamp()) for at in islice(CronSim(text, start), 100)]
 
 
@@ -77,7 +77,7 @@ def test_special_days_agree_with_cronsim(text: str) -> None:
 def test_agrees_with_cronsim(expression: str, name: str) -> None:
     start = datetime(2025, 1, 1, 12, 34, tzinfo=UTC)
     reference = islice(CronSim(expression, start.astimezone(zone(name))), 400)
-    found = islice(instants(parse(expression), zone(name), int(start.timestamp())), 400)
+    found = islice(cron_fire_times(parse(expression), zone(name), int(start.timestamp())), 400)
     assert [each.at_s for each in found] == [int(at.timestamp()) for at in reference]
 
 
@@ -85,10 +85,10 @@ def test_agrees_with_cronsim(expression: str, name: str) -> None:
 def test_starting_anywhere_gives_the_same_instants(name: str) -> None:
     for text in ("30 2 * * *", "*/30 * * * *", "15 0 */3 * *"):
         start_s = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp())
-        walked = list(islice(instants(parse(text), zone(name), start_s), 60))
+        walked = list(islice(cron_fire_times(parse(text), zone(name), start_s), 60))
         for before, each in pairwise(walked):
-            assert next(instants(parse(text), zone(name), before.at_s)) == each
-            assert next(instants(parse(text), zone(name), each.at_s - 1)) == each
+            assert next(cron_fire_times(parse(text), zone(name), before.at_s)) == each
+            assert next(cron_fire_times(parse(text), zone(name), each.at_s - 1)) == each
 
 
 def test_the_rule_that_applied_is_named() -> None:
@@ -145,5 +145,5 @@ def test_the_ends_of_time_are_an_answer(after_s: int, name: str) -> None:
 )
 def test_the_corners_that_chance_seldom_finds(expression: str, name: str, after: str, expected: list[str]) -> None:
     after_s = int(datetime.fromisoformat(after).timestamp())
-    found = islice(instants(parse(expression), zone(name), after_s), len(expected))
+    found = islice(cron_fire_times(parse(expression), zone(name), after_s), len(expected))
     assert [each.at_s for each in found] == [int(datetime.fromisoformat(at).timestamp()) for at in expected]

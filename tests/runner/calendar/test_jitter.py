@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.runner.calendar import BadExpression, Timing, next_run
-from fencepost.runner.calendar.jitter import check_jitter, start_ms
+from fencepost.runner.calendar.jitter import check_jitter, jittered_start_ms
 from fencepost.runner.schedule_spec import Cron, Every
 
 ONE, OTHER = "019ad000-0000-7000-8000-000000000001", "019ad000-0000-7000-8000-000000000002"
@@ -24,7 +24,7 @@ def starts(
         assert at is not None
         after = next_run(timing, at.at_ms)
         assert after is not None
-        start = start_ms(schedule_id, at.at_ms, longest_ms, next_ms=after.at_ms, window_ms=window_ms)
+        start = jittered_start_ms(schedule_id, at.at_ms, longest_ms, next_ms=after.at_ms, window_ms=window_ms)
         found.append((at.at_ms, start))
         at = after
     return found
@@ -51,7 +51,7 @@ def test_c28_no_drift_and_each_schedule_its_own_offsets_whoever_asks() -> None:
 def test_the_offset_is_what_the_page_says() -> None:
     text = f"jitter/{ONE}/2026-12-25T09:00:00Z"
     drawn = int(hashlib.sha256(text.encode()).hexdigest(), 16) % 600_001
-    assert start_ms(ONE, 1_798_189_200_000, 600_000, next_ms=None, window_ms=HOUR) == 1_798_189_200_000 + drawn
+    assert jittered_start_ms(ONE, 1_798_189_200_000, 600_000, next_ms=None, window_ms=HOUR) == 1_798_189_200_000 + drawn
 
 
 @given(
@@ -64,7 +64,7 @@ def test_never_before_its_instant_nor_past_any_edge(
     planned_ms: int, longest_ms: int, until_next_ms: int | None, window_ms: int
 ) -> None:
     next_ms = None if until_next_ms is None else planned_ms + until_next_ms
-    start = start_ms(ONE, planned_ms, longest_ms, next_ms=next_ms, window_ms=window_ms)
+    start = jittered_start_ms(ONE, planned_ms, longest_ms, next_ms=next_ms, window_ms=window_ms)
     assert planned_ms <= start <= planned_ms + min(longest_ms, window_ms)
     assert next_ms is None or start < next_ms
 
@@ -75,7 +75,7 @@ def test_occurrences_keep_their_order_where_the_jitter_is_longer_than_the_interv
 
 
 def test_no_jitter_is_none() -> None:
-    assert start_ms(ONE, HOUR, 0, next_ms=None, window_ms=HOUR) == HOUR
+    assert jittered_start_ms(ONE, HOUR, 0, next_ms=None, window_ms=HOUR) == HOUR
 
 
 @pytest.mark.parametrize("longest_ms", [-1, 86_400_001])

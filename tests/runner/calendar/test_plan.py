@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from fencepost.runner.calendar import Plan, Timing
 from fencepost.runner.calendar import plan as plan_of
-from fencepost.runner.calendar.exclusions import exclusions_of
+from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, Missed
 from tests.rigs.calendar import next_after, plan
 
@@ -88,7 +88,7 @@ def test_c21_what_a_downtime_leaves_runs_as_the_policy_says() -> None:
 
 def test_the_newest_are_counted_across_what_is_excluded() -> None:
     """Every ten minutes but not from 12:20 to 12:40: of 12:10, 12:40 and 12:50 two run; 12:20 and 12:30 say why not."""
-    ten = Timing(Cron("*/10 * * * *"), "UTC", exclusions=exclusions_of(("sat 12:20-12:40",)))
+    ten = Timing(Cron("*/10 * * * *"), "UTC", exclusions=parse_exclusions(("sat 12:20-12:40",)))
     now_ms = NOON + 55 * MINUTE
     found = plan_of(ten, CatchUp(policy="all", limit=2), NOON, now_ms)
     excluded = Missed(NOON + 20 * MINUTE, NOON + 30 * MINUTE, 2, "excluded")

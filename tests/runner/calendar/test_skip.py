@@ -5,7 +5,7 @@ import pytest
 from fencepost.runner.calendar import Plan, Timing
 from fencepost.runner.calendar import plan as plan_of
 from fencepost.runner.calendar import skip as skip_of
-from fencepost.runner.calendar.exclusions import exclusions_of
+from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.calendar.planning import MAX_COUNTED, MAX_RANGES, MAX_SPAN_MS, ForcedSkip
 from fencepost.runner.schedule_spec import AnyOf, CatchUp, Cron, Every, Missed, TriggerSpec
 from tests.rigs.calendar import plan
@@ -57,7 +57,7 @@ def test_where_nothing_fell_due_the_watermark_moves_alone(trigger: Cron | Every)
 
 
 def test_skips_of_many_reasons_in_turn_are_taken_in_bounded_steps() -> None:
-    odd_hours = exclusions_of(tuple(f"mon-sun {hour:02d}:00-{hour:02d}:30" for hour in range(1, 24, 2)))
+    odd_hours = parse_exclusions(tuple(f"mon-sun {hour:02d}:00-{hour:02d}:30" for hour in range(1, 24, 2)))
     timing = Timing(Cron("0 * * * *"), "UTC", exclusions=odd_hours)
     watermark_ms, ranges = 0, []
     while watermark_ms < 60 * 24 * HOUR_MS:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from fencepost.runner.calendar import Occurrence, Timing, occurrences, tally
 from fencepost.runner.calendar.dst import DstPolicy
-from fencepost.runner.calendar.exclusions import exclusions_of
+from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.tally import Tally, tallies
 from fencepost.runner.calendar.wall import count_wall_times, wall_times
@@ -52,7 +52,7 @@ def test_counting_finds_what_walking_finds(
     trigger: Cron | Every | At, zone: str, policy: object, texts: list[str], place: str, reach_ms: tuple[int, int]
 ) -> None:
     anchor_ms = ms("2010-01-01T00:00Z") + 250
-    timing = Timing(trigger, zone, anchor_ms, policy=policy, exclusions=exclusions_of(tuple(texts)))
+    timing = Timing(trigger, zone, anchor_ms, policy=policy, exclusions=parse_exclusions(tuple(texts)))
     after_ms, until_ms = ms(place) - reach_ms[0], ms(place) + reach_ms[1]
     assert list(tallies(timing, after_ms, until_ms)) == walked(timing, after_ms, until_ms)
 
@@ -76,7 +76,7 @@ def test_thirty_days_of_seconds_are_counted_without_a_walk(
     monkeypatch.setattr(tally, "occurrences", forbidden)
     began = datetime(2026, 11, 1, tzinfo=UTC)
     after_ms, until_ms = (int((began + timedelta(days=days)).timestamp() * 1000) - 1 for days in (0, 30))
-    found = list(tallies(Timing(trigger, "UTC", exclusions=exclusions_of(texts)), after_ms, until_ms))
+    found = list(tallies(Timing(trigger, "UTC", exclusions=parse_exclusions(texts)), after_ms, until_ms))
     assert sum(each.count for each in found) == 30 * 86_400
     assert len(found) == (10 if texts else 1)
     assert sum(each.count for each in found if each.skipped) == (9 * 86_400 if texts else 0)
@@ -115,14 +115,14 @@ def test_readings_are_counted_as_they_are_listed(text: str, from_s: int, length_
 
 @pytest.mark.parametrize("texts", [(), ("sat",)])
 def test_intervals_end_at_the_millisecond_and_begin_after_their_anchor(texts: tuple[str, ...]) -> None:
-    timing = Timing(Every(1), "UTC", 10_250, exclusions=exclusions_of(texts))
+    timing = Timing(Every(1), "UTC", 10_250, exclusions=parse_exclusions(texts))
     assert list(tallies(timing, 5_000, 14_249)) == [Tally(11_250, 13_250, 3, None)]
     assert list(tallies(timing, 12_250, 14_250)) == [Tally(13_250, 14_250, 2, None)]
 
 
 def test_an_empty_time_and_one_beyond_the_calendar_hold_nothing() -> None:
     for trigger in (Cron("* * * * *"), Every(1)):
-        timing = Timing(trigger, "UTC", exclusions=exclusions_of(("sat",)))
+        timing = Timing(trigger, "UTC", exclusions=parse_exclusions(("sat",)))
         assert list(tallies(timing, 5_000, 5_000)) == []
         assert list(tallies(timing, 5_000, 4_000)) == []
         assert list(tallies(timing, 253_399_999_000_000, 253_400_000_000_000)) == []

@@ -12,12 +12,12 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, ClusterTrouble, Delete, SetEnabled
 from fencepost.runner.checkpoint.ops.versions import version_of
-from fencepost.runner.checkpoint.states.endpoint import state_of
-from fencepost.runner.checkpoint.tables import queries, watched
+from fencepost.runner.checkpoint.states.endpoint import health_of
+from fencepost.runner.checkpoint.tables import queries, schedule_health
 from fencepost.runner.checkpoint.tables.notifications import Draft, uncovered_namespaces
-from fencepost.runner.management.api.apply import check
+from fencepost.runner.management.api.apply import check_request
 from fencepost.runner.management.api.permissions import protect_global_rules
-from fencepost.runner.management.definitions.notify import rule_of
+from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of
@@ -40,7 +40,7 @@ def body(**changes):
 
 
 def with_rule(book, **changes):
-    result = book.apply(rule_of(body(**changes), RULE_ID), endpoints=(rows.endpoint("chat", namespace="ops"),))
+    result = book.apply(rule_spec(body(**changes), RULE_ID), endpoints=(rows.endpoint("chat", namespace="ops"),))
     assert result.kind == "done"
     return book
 
@@ -81,7 +81,7 @@ def test_uncovered_namespaces(changes, uncovered):
 
 def test_a_restricted_credential_cannot_write_silence_or_redirect_a_global_rule():
     with pytest.raises(Problem, match="all namespaces"):
-        check(ApplyBody(notify=(body(endpoint="demo/ledger"),)), TENANT)
+        check_request(ApplyBody(notify=(body(endpoint="demo/ledger"),)), TENANT)
     book = with_rule(delivering(), endpoint="demo/ledger")
     operation = book.operation()
     for op in (
@@ -100,10 +100,10 @@ def test_a_restricted_credential_cannot_write_silence_or_redirect_a_global_rule(
     "changes", [{}, PAGERDUTY, COMMAND | {"run_in": "ops"}, {"namespace": "ops", "endpoint": "chat", "body": "teams"}]
 )
 def test_new_settings_round_trip_and_need_cluster_version_2(changes):
-    rule = rule_of(body(**changes))
+    rule = rule_spec(body(**changes))
     assert notify_body(rule) == body(**changes)
     assert version_of(rule) == 2
-    assert version_of(rule_of(body(namespace="ops", endpoint="chat"))) == 1
+    assert version_of(rule_spec(body(namespace="ops", endpoint="chat"))) == 1
 
 
 def test_an_exported_webhook_omits_unset_fields():
@@ -126,7 +126,7 @@ def test_an_exported_webhook_omits_unset_fields():
 )
 def test_conflicting_settings_name_the_fix(changes, fix):
     with pytest.raises(BadPolicy, match=fix):
-        rule_of(body(**changes))
+        rule_spec(body(**changes))
 
 
 @pytest.mark.parametrize("version", [1, 2])
@@ -136,7 +136,7 @@ def test_one_run_marks_an_endpoint_failing_and_notifies_from_version_2(version, 
     run_id = book.a_run()
     for n in range(1, 10):
         attempt(book, run_id, n, 405)
-        assert [*map(state_of, queries.endpoints(book.db, troubled=True))] == ["failing"] * (n >= 5)
+        assert [*map(health_of, queries.endpoints(book.db, troubled=True))] == ["failing"] * (n >= 5)
         assert book.db.execute("SELECT count FROM notices").fetchall() == [(1,)] * (n >= 5 and version == 2)
 
 
@@ -179,7 +179,7 @@ def test_pagerduty_events_are_ordered_per_subject_across_retries():
 @pytest.mark.parametrize("service", ["discord", "teams", "pagerduty"])
 def test_the_largest_notification_fits_and_carries_no_mention_or_header(service):
     hostile = "@everyone <!here>\nBcc: x".ljust(64, "x")
-    trigger = rule_of(body(**(PAGERDUTY if service == "pagerduty" else {"body": service}))).trigger
+    trigger = rule_spec(body(**(PAGERDUTY if service == "pagerduty" else {"body": service}))).trigger
     for kind in TYPES:
         news = [News(kind, "n" * 64, "s" * 64, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
         message = json.loads(
@@ -198,7 +198,7 @@ def test_the_last_duration_is_that_of_the_newest_finished_run():
     book, last_ms = delivering(spec()), None
     for due_ms, duration_ms, succeeded in ((10_000, 2_500, True), (20_000, 700, False), (30_000, 40, True)):
         run_id = book.admitted(due_ms)
-        assert watched.by_name(book.db, None, ("", ""), 1)[0].duration_ms == last_ms
+        assert schedule_health.by_name(book.db, None, ("", ""), 1)[0].duration_ms == last_ms
         book.now_ms += duration_ms
         book.finish(run_id, succeeded=succeeded)
         last_ms = duration_ms

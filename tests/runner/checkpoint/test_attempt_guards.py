@@ -80,7 +80,7 @@ def test_every_guard_of_the_table_is_tested_here() -> None:
 def test_a_host_s_proof_does_not_stand_for_a_human_s_word_unless_the_schedule_says_so() -> None:
     unknown = pairs.in_state(AttemptState.UNKNOWN)
     assert kept(unknown, pairs.quiet()) is Reason.HELD
-    after, _ = step(unknown, pairs.quiet(), replace(pairs.facts(), proof_counts=True), now_ms=pairs.NOW_MS)
+    after, _ = step(unknown, pairs.quiet(), replace(pairs.facts(), accepts_host_proof=True), now_ms=pairs.NOW_MS)
     assert after is not None
     assert (after.state, after.reason) == (AttemptState.QUIESCED, "proved_quiet")
 

@@ -17,7 +17,7 @@ EXPIRED_MS = 80_000  # no permit of these stories may be used any more
 
 
 def listed(book: Book, worker: str = "w1", incarnation: str = "a") -> tuple[AttestedRow, ...]:
-    rows = attestable.attestable(book.db, worker, incarnation, 100)
+    rows = attestable.of_incarnation(book.db, worker, incarnation, 100)
     return tuple(AttestedRow(each.run_id, each.n, each.revision) for each in rows)
 
 
@@ -176,7 +176,7 @@ def test_what_sql_lists_is_what_the_table_lets_attest() -> None:
         columns = [row[1] for row in book.db.execute("PRAGMA table_info(attempts)")]
         values = {**{name: getattr(attempt, name) for name in columns}, "run_id": run_id, "state": attempt.state.value}
         book.db.execute(f"INSERT INTO attempts VALUES ({', '.join('?' * len(columns))})", [values[c] for c in columns])
-    may = {(each.state, each.unresolved) for each in attestable.each_attestable(book.db)}
+    may = {(each.state, each.unresolved) for each in attestable.iter_attestable(book.db)}
     assert may == {(AttemptState.UNKNOWN, False), (AttemptState.CANCELLING, True)}
     plan = book.db.execute(
         "EXPLAIN QUERY PLAN SELECT * FROM attempts WHERE (state = 'Unknown' OR (state = 'Cancelling' AND unresolved = 1))"

@@ -23,7 +23,7 @@ def due(book: Book, *instants_ms: int) -> OpResult:
 
 
 def slot(book: Book) -> str | None:
-    return queries.slot_of(book.db, SCHEDULE)
+    return queries.slot_holder_id(book.db, SCHEDULE)
 
 
 def why(book: Book, run_id: str) -> list[tuple[str, str, str | None]]:

@@ -45,14 +45,14 @@ def join(book: Book, digest: str = FIRST, invitation: str = "1" * 64, host: str 
 
 
 def row(book: Book, name: str = "web3") -> Credential:
-    found = credentials.named(book.db, name)
+    found = credentials.by_name(book.db, name)
     assert found is not None
     return found
 
 
 def accepted(book: Book) -> set[str]:
     """Return the digests whose holders a voter takes for a worker now."""
-    known = principals_by_digest(credentials.listed(book.db), book.now_ms)
+    known = principals_by_digest(credentials.list_all(book.db), book.now_ms)
     return {digest.hex() for digest, who in known.items() if who.role == "worker"}
 
 
@@ -111,7 +111,7 @@ def test_a_revoked_credential_is_gone_with_its_invitation(book: Book) -> None:
     join(book)
     rotate(book)
     assert revoke(book).detail["open_attempts"] == 0
-    assert principals_by_digest(credentials.listed(book.db), book.now_ms) == {}
+    assert principals_by_digest(credentials.list_all(book.db), book.now_ms) == {}
     assert join(book, SECOND, "2" * 64).reason == "no_such_invitation"
     assert revoke(book).reason == "no_such_credential"
     assert add(book).kind == "done", "the name is free again"
@@ -128,7 +128,7 @@ def test_whoever_is_revoked_does_not_come_back_through_what_they_handed_out(book
     assert book.do(RotateCredential(book.operation(principal="boss"), "web3", "4" * 64, OPERATORS)).kind == "done"
     assert book.do(RotateCredential(book.operation(principal="boss"), "boss", "5" * 64, OPERATORS)).kind == "done"
     detail = revoke(book, "boss").detail
-    assert credentials.named(book.db, "boss") is None
+    assert credentials.by_name(book.db, "boss") is None
     assert (detail["uninvited"], detail["let_in"]) == (["back", "web3"], ["back2", "web3"])
     tries = ("back", "2" * 64), ("web3", "4" * 64)
     for name, invitation in tries:

@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import deliverable as looks
-from fencepost.runner.checkpoint.tables.claimable import Served
+from fencepost.runner.checkpoint.tables.claimable import ServedScopes
 from fencepost.runner.schedule_spec import PoolSpec
 from tests.rigs.checkpoint import Book, delivering, hook
 from tests.rigs.rows import endpoint
@@ -30,7 +30,7 @@ def waiting() -> Book:
     return book
 
 
-def seen(book: Book, served: Served) -> list[str]:
+def seen(book: Book, served: ServedScopes) -> list[str]:
     found, after = looks.deliverable(book.db, served, book.now_ms, None, ROOM)
     while after is not None:
         more, after = looks.deliverable(book.db, served, book.now_ms, after, ROOM)

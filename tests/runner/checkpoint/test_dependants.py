@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner import ids
-from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult

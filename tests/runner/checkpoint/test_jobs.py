@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
-from fencepost.runner.checkpoint.tables import claimable, jobs, queries, schedule_lists, watched
+from fencepost.runner.checkpoint.tables import claimable, jobs, queries, schedule_health, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
 from fencepost.runner.ids import job_name
@@ -131,7 +131,7 @@ def test_retention_counts_from_the_finish_and_leaves_no_rows(book, cancelled):
     def usage():
         tables = ("schedules", "runs", "attempts", "payloads", "events")
         counts = [book.db.execute(f"SELECT COUNT(*) FROM {table}").fetchone() for table in tables]
-        return counts, queries.stored(book.db, "demo"), jobs.usage(book.db, "demo"), queries.counts(book.db)
+        return counts, queries.quota_usage(book.db, "demo"), jobs.usage(book.db, "demo"), queries.counts(book.db)
 
     before, op = usage(), submission(book, delay_ms=DAY_MS if cancelled else 0)
     book.do(op)
@@ -158,7 +158,7 @@ def test_unresolved_jobs_are_never_removed(book):
     assert [job(book, each).state for each in ("Order-42", "released", "pending")] == ["Unknown", "Unknown", "Pending"]
     book.attest(run_id)
     turn(book, 401 * DAY_MS)
-    assert jobs.named(book.db, "demo", job_name("Order-42")) is None
+    assert jobs.by_name(book.db, "demo", job_name("Order-42")) is None
 
 
 def test_restore_never_launches_a_task_that_may_have_run(book):
@@ -209,10 +209,10 @@ def test_failed_job_notifies_but_has_no_listing_or_metrics():
     submit(book)
     book.finish(launch(book), succeeded=False)
     book.machine.committed()
-    assert queries.open_runs(book.db, rule.schedule_id) == 1
+    assert queries.count_open_runs(book.db, rule.schedule_id) == 1
     assert [each.spec.name for each in schedule_lists.page(book.db)] == ["tick"]
-    assert [each.name for each in watched.by_name(book.db, None, ("", ""), 10)] == ["tick"]
-    assert (watched.schedules(book.db, None), watched.unhealthy(book.db, None, 10)) == (1, [])
+    assert [each.name for each in schedule_health.by_name(book.db, None, ("", ""), 10)] == ["tick"]
+    assert (schedule_health.count_schedules(book.db, None), schedule_health.unhealthy(book.db, None, 10)) == (1, [])
     assert not book.machine.run_counts()
 
 

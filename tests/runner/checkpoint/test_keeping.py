@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner.checkpoint.apply import expired
-from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
+from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
@@ -136,7 +136,7 @@ def test_a_manual_run_does_not_count_and_is_kept_by_age() -> None:
     runs = ran_each_second(book, 2)
     pruned(book)
     assert kept(book) == [manual, runs[1]]
-    book.now_ms = START_MS + KEPT_MS + 1
+    book.now_ms = START_MS + RESULT_RETENTION_MS + 1
     pruned(book)
     assert manual in kept(book), "its key is free, and its retention has not passed"
     book.now_ms = START_MS + 8 * DAY_MS + 1

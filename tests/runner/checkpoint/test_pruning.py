@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
+from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Prune, SetEnabled
@@ -145,7 +145,7 @@ def test_the_answer_of_an_operation_key_outlives_its_run() -> None:
     key = key_at(START_MS)
     first = trigger(book, key)
     book.cancel(first.detail["run_id"])
-    book.now_ms = START_MS + KEPT_MS
+    book.now_ms = START_MS + RESULT_RETENTION_MS
     assert pruned(book).detail["runs"] == 0, "the key is still taken: its run is what keeps it from launching again"
     assert trigger(book, key).detail == trigger(book, key, principal="bob").detail == first.detail
     book.now_ms += 1
@@ -162,7 +162,7 @@ def test_a_key_minted_ahead_keeps_its_run_for_as_long_as_it_is_taken() -> None:
     book = retained()
     ahead = trigger(book, key_at(START_MS + HOUR_MS))
     book.cancel(ahead.detail["run_id"])
-    book.now_ms = START_MS + HOUR_MS + KEPT_MS
+    book.now_ms = START_MS + HOUR_MS + RESULT_RETENTION_MS
     assert pruned(book).detail["runs"] == 0
     book.now_ms += 1
     assert pruned(book).detail["runs"] == 1

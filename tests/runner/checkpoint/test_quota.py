@@ -46,7 +46,7 @@ def held(book: Book) -> tuple[int, int]:
         " WHERE namespace = 'demo' UNION ALL SELECT 1, LENGTH(spec) FROM endpoints WHERE namespace = 'demo')"
     )
     living, size = book.db.execute(counted).fetchone()
-    assert queries.stored(book.db, "demo") == (living or 0, size or 0)
+    assert queries.quota_usage(book.db, "demo") == (living or 0, size or 0)
     return living or 0, size or 0
 
 

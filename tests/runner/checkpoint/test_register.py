@@ -6,7 +6,7 @@ import pytest
 from fencepost.cluster.errors import FailStop
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
+from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, CloseOp, FenceOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, ForgetOperations
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled, Trigger
@@ -187,20 +187,20 @@ def key_at(ms: int) -> str:
 
 def test_a_kept_result_is_forgotten_only_when_its_key_is_refused() -> None:
     book = owned_book()
-    book.now_ms = 10 * KEPT_MS
+    book.now_ms = 10 * RESULT_RETENTION_MS
     ahead_ms = book.now_ms + HOUR_MS  # the client's clock runs an hour ahead
     for key in (key_at(book.now_ms), key_at(ahead_ms), "short"):
         assert book.do(CancelOp(operation=book.operation(key), run_id="x")).reason == "no_such_run"
     forget = ForgetOperations(before_ms=1 << 40, limit=10)
-    book.now_ms += KEPT_MS
+    book.now_ms += RESULT_RETENTION_MS
     book.do(forget)
-    assert queries.stored_result(book.db, key_at(book.now_ms - KEPT_MS)) is not None
+    assert queries.stored_result(book.db, key_at(book.now_ms - RESULT_RETENTION_MS)) is not None
     book.now_ms += 1
     assert book.do(forget).detail == {"forgotten": 2}
-    late = CancelOp(operation=book.operation(key_at(10 * KEPT_MS)), run_id="x")
+    late = CancelOp(operation=book.operation(key_at(10 * RESULT_RETENTION_MS)), run_id="x")
     assert book.do(late).reason == "key_too_old"
     assert queries.stored_result(book.db, key_at(ahead_ms)) is not None
-    book.now_ms = ahead_ms + KEPT_MS + 1
+    book.now_ms = ahead_ms + RESULT_RETENTION_MS + 1
     assert book.do(msgspec.structs.replace(forget, limit=-1)).detail == {"forgotten": 0}
     assert book.do(forget).detail == {"forgotten": 1}
     assert book.do(CancelOp(operation=book.operation("k" * 65), run_id="x")).reason == "bad_key"

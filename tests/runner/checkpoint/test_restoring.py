@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, Served, claimable
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, ServedScopes, claimable
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.forms.fact_text import evidence_lines
@@ -190,7 +190,7 @@ def tried(book: Book, run_id: str) -> int:
 
 
 def candidates(book: Book) -> list[Claimable]:
-    served: Served = {"default": None}
+    served: ServedScopes = {"default": None}
     sent, _ = deliverable(book.db, served, book.now_ms, None, {"default": 10})
     return [*claimable(book.db, served, book.now_ms, ScanCursor())[0], *sent]
 

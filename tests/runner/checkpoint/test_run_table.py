@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt_commands as words
 from fencepost.runner.checkpoint.states import run as runs
 from fencepost.runner.checkpoint.states.attempt import step as attempt_step
-from fencepost.runner.checkpoint.states.run import COMMANDS, RunHistory, RunStatus, closing_ms, conclude, step
+from fencepost.runner.checkpoint.states.run import COMMANDS, RunHistory, RunStatus, derive_status, expiry_ms, step
 from tests.rigs import pairs
 
 A = AttemptState
@@ -117,7 +117,7 @@ STANDINGS = [
 
 @pytest.mark.parametrize(("stands", "state", "reason"), STANDINGS)
 def test_a_state_is_a_function_of_attempts_and_decisions(stands: RunHistory, state: R, reason: str | None) -> None:
-    assert conclude(stands) == RunStatus(state, reason)
+    assert derive_status(stands) == RunStatus(state, reason)
 
 
 def test_pending_claim_active() -> None:
@@ -148,10 +148,10 @@ def test_no_retry_follows_a_cancelled_run() -> None:
 
 
 def test_closing_instant() -> None:
-    assert closing_ms(case()) == CLOSES_MS
-    assert closing_ms(case(pairs.in_state(A.NOT_LAUNCHED), forfeited(2))) == CLOSES_MS
-    assert closing_ms(case(failed())) is None
-    assert closing_ms(delivery()) == closing_ms(delivery(failed(), lost(2))) == CLOSES_MS
+    assert expiry_ms(case()) == CLOSES_MS
+    assert expiry_ms(case(pairs.in_state(A.NOT_LAUNCHED), forfeited(2))) == CLOSES_MS
+    assert expiry_ms(case(failed())) is None
+    assert expiry_ms(delivery()) == expiry_ms(delivery(failed(), lost(2))) == CLOSES_MS
 
 
 @pytest.mark.parametrize("command", [words.Fence(why="claim_deadline", worker=None)])
@@ -234,7 +234,7 @@ def test_what_is_reopened_begins_anew_and_only_once_nothing_of_it_is_uncertain()
     ended = delivery(won(succeeded=False), cancelled=True)
     after, standing = moved(ended, runs.Reopen(99 * CLOSES_MS))
     assert standing.state is R.PENDING
-    assert closing_ms(after) == 99 * CLOSES_MS
+    assert expiry_ms(after) == 99 * CLOSES_MS
     claimed, standing = moved(after, runs.Start(pairs.in_state(A.CLAIMED, 2)))
     assert standing.state is R.ACTIVE
     assert moved(claimed, runs.Cancel())[1].state is R.FAILED, "nothing was launched since: it stands as it did"
@@ -253,14 +253,14 @@ def test_only_a_delivery_that_was_never_sent_is_opened_again() -> None:
 def test_only_a_named_exit_code_is_tried_again(reason: str, exit_code: int | None, retried: bool) -> None:
     attempt = pairs.after(pairs.admit(), pairs.finish(succeeded=False, reason=reason, exit_code=exit_code))
     named = case(attempt, attempts_allowed=3, retried_codes=frozenset({75, -9}))
-    assert conclude(named) == (RunStatus(R.PENDING) if retried else RunStatus(R.FAILED, reason))
-    assert conclude(replace(named, retried_codes=None)) == RunStatus(R.PENDING), "without names, any failure is"
-    assert conclude(replace(named, retried_codes=frozenset())).state is R.FAILED
+    assert derive_status(named) == (RunStatus(R.PENDING) if retried else RunStatus(R.FAILED, reason))
+    assert derive_status(replace(named, retried_codes=None)) == RunStatus(R.PENDING), "without names, any failure is"
+    assert derive_status(replace(named, retried_codes=frozenset())).state is R.FAILED
 
 
 def test_named_exit_codes_are_for_failures_of_the_work_alone() -> None:
-    assert conclude(case(forfeited(), retried_codes=frozenset({75}))).state is R.PENDING
-    assert conclude(case(pairs.in_state(A.NOT_LAUNCHED), retried_codes=frozenset({75}))).state is R.PENDING
+    assert derive_status(case(forfeited(), retried_codes=frozenset({75}))).state is R.PENDING
+    assert derive_status(case(pairs.in_state(A.NOT_LAUNCHED), retried_codes=frozenset({75}))).state is R.PENDING
 
 
 EXAMPLES = {
@@ -306,7 +306,7 @@ MOVED: dict[R, dict[type[runs.Command], R]] = {
 @pytest.mark.parametrize("kind", COMMANDS)
 def test_every_pair_moves_or_is_refused(state: R, kind: type[runs.Command]) -> None:
     before = EXAMPLES[state]
-    assert conclude(before).state is state
+    assert derive_status(before).state is state
     made = pairs.in_state(A.CLAIMED, len(before.attempts) + 1)
     by_kind: dict[type[runs.Command], runs.Command] = {
         runs.Start: runs.Start(made),
@@ -327,4 +327,4 @@ def test_every_pair_moves_or_is_refused(state: R, kind: type[runs.Command]) -> N
 def test_cancelled_rerun_of_an_attested_attempt_is_quiesced(strict, expected):
     attempts = pairs.in_state(A.QUIESCED, 1), pairs.in_state(A.CANCELLED, 2)
     for decision in ({"cancelled": True, "reopened_after": 1}, {"given_up": "superseded", "reopened_after": 2}):
-        assert conclude(case(*attempts, strict_cancel=strict, **decision)).state is expected
+        assert derive_status(case(*attempts, strict_cancel=strict, **decision)).state is expected

@@ -130,8 +130,8 @@ def lists(book: Book) -> None:
         queries.events(book.db, run_id=run_id, limit=50)
         queries.events(book.db, run_id=run_id, limit=50, before=EventCursor(9, 1))
     queries.counts(book.db)
-    queries.open_runs(book.db, SCHEDULE)
-    schedule_lists.recent(book.db, SCHEDULE, 20)
+    queries.count_open_runs(book.db, SCHEDULE)
+    schedule_lists.recent_states(book.db, SCHEDULE, 20)
     slot_queue.queued_runs(book.db, SCHEDULE)
     queries.attempts(book.db, "r")
 
@@ -151,7 +151,7 @@ def test_what_people_ask_for_is_found_by_index_however_many_runs_are_kept() -> N
 
 def test_what_other_schedules_wait_for_is_found_by_index() -> None:
     book = owned_book()
-    waits = plans(book, lambda: queries.planned_and_open(book.db, SCHEDULE, 0, 5))
+    waits = plans(book, lambda: queries.open_scheduled_runs(book.db, SCHEDULE, 0, 5))
     follows = plans(book, lambda: queries.dependants(book.db, "demo"))
     for (plan,), index in (
         (waits.values(), "runs_of_schedule (schedule_id=? AND state=?"),
@@ -212,10 +212,10 @@ def test_a_column_that_is_missing_is_added_where_a_new_file_has_it(monkeypatch: 
     last = "since_ms INTEGER NOT NULL, PRIMARY KEY"  # of the cluster's troubles
     later = [each.replace(last, last.replace("PRIMARY", "later INTEGER, PRIMARY")) for each in schema.STATEMENTS]
     monkeypatch.setattr(schema, "STATEMENTS", later)
-    schema.wanted.cache_clear()
+    schema.expected_objects.cache_clear()
     schema.complete(old.db)
     assert shapes(old.db) == shapes(Book().db)
-    schema.wanted.cache_clear()
+    schema.expected_objects.cache_clear()
 
 
 def test_every_row_is_written_by_the_names_of_its_columns_since_a_later_program_may_have_added_some() -> None:

@@ -41,7 +41,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 )
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
-from fencepost.runner.checkpoint.states.run import TERMINAL, conclude
+from fencepost.runner.checkpoint.states.run import TERMINAL, derive_status
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.worker.protocol import (
@@ -224,7 +224,7 @@ def _recover(draw: Any, book: Book) -> ops.Op:
     """What recovery staff and operators do in an incident, mostly about what there is."""
     where, operation = draw(about(book.db)), draw(OPERATIONS)
     worker, life = draw(WORKERS), draw(LIVES)
-    left = attestable.attestable(book.db, worker, life, 100)
+    left = attestable.of_incarnation(book.db, worker, life, 100)
     rows = tuple(AttestedRow(each.run_id, each.n, each.revision) for each in left)
     words = {"attester": draw(TEXTS), "statement": draw(TEXTS), "evidence": draw(TEXTS)}
     made: tuple[ops.Op, ...] = (
@@ -299,7 +299,7 @@ def check(book: Book, allowed: Counter[str]) -> None:
         if not hasattr(run, "run_id"):
             continue
         attempts = queries.attempts(book.db, run.run_id)
-        status = conclude(history_of(run, attempts))
+        status = derive_status(history_of(run, attempts))
         assert (status.state, status.reason) == (run.state, run.reason)
         assert (run.ended_ms is not None) == (run.state in TERMINAL)
         assert run.endpoint is None or run.state not in {RunState.UNKNOWN, RunState.QUIESCED}, "a delivery needs nobody"

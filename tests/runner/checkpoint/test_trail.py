@@ -105,7 +105,7 @@ def test_each_kind_of_change_is_on_the_trail_with_who_asked_for_it() -> None:
     one, _ = lost(book, "other", "w1/a"), lost(book, "third", "w2/b")
     book.now_ms = 100_000  # no permit may be used any more
     words, other = ("Rita", "gone", "ticket 7"), ("demo", "other")
-    (row,) = attestable.attestable(book.db, "w2", "b", 9)
+    (row,) = attestable.of_incarnation(book.db, "w2", "b", 9)
     schedule = queries.schedule_named(book.db, *other)
     assert schedule is not None
     changes: tuple[Callable[[Operation], ops.Change], ...] = (

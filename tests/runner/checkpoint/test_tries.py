@@ -44,7 +44,7 @@ def test_a_lost_try_stays_until_its_time_is_over(state: A, becomes: A, lost: wor
 @pytest.mark.parametrize("proof_counts", [False, True])
 def test_a_host_s_proof_ends_a_try_at_once(*, proof_counts: bool) -> None:
     after, _ = step(
-        pairs.delivery_attempt(A.ACCEPTED), pairs.quiet(), pairs.facts(proof_counts=proof_counts), now_ms=1_001
+        pairs.delivery_attempt(A.ACCEPTED), pairs.quiet(), pairs.facts(accepts_host_proof=proof_counts), now_ms=1_001
     )
     assert after is not None
     assert (after.state, after.reason) == (A.FAILED, "no_answer")

@@ -25,7 +25,7 @@ def many(book: Book, count: int, *, namespace: str = "demo", pool: str = "defaul
         book.send(*triggers[at : at + 500])
 
 
-def seen(book: Book, served: waiting.Served, looks: int) -> list[list[Claimable]]:
+def seen(book: Book, served: waiting.ServedScopes, looks: int) -> list[list[Claimable]]:
     found, walk = [], ScanCursor()
     for _ in range(looks):
         one, walk = claimable(book.db, served, book.now_ms, walk)
@@ -149,7 +149,7 @@ def test_calls_that_no_program_can_make_hide_no_other_work() -> None:
     book.send(*(Trigger(book.operation(), "demo", name) for name in names))
 
     def offered(*does: str) -> set[tuple[str, str | None]]:
-        found, _ = claimable(book.db, {"default": None}, book.now_ms, ScanCursor(), room=2, does=does)
+        found, _ = claimable(book.db, {"default": None}, book.now_ms, ScanCursor(), free_slots=2, does=does)
         return {(book.run(one.run_id).schedule, one.needs) for one in found}
 
     assert offered("", "close") == {("close", "close"), ("command", None)}
@@ -175,6 +175,6 @@ def test_arguments_that_no_program_takes_hide_no_other_work(
         return b"month" in (run.call or b"")
 
     found, _ = claimable(
-        book.db, {"default": None}, book.now_ms, ScanCursor(), room=1, does=("close",), is_taken=is_taken
+        book.db, {"default": None}, book.now_ms, ScanCursor(), free_slots=1, does=("close",), is_taken=is_taken
     )
     assert [book.run(one.run_id).schedule for one in found] == ["new"]

@@ -10,7 +10,7 @@ from fencepost.models.common import MAX_POOLS
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, SetEnabled, Trigger
-from fencepost.runner.management.api.service import CHANGES_AT_ONCE
+from fencepost.runner.management.api.service import CHANGE_BURST
 from fencepost.runner.schedule_spec import Cron, Every, PoolSpec
 from tests.rigs.management import (
     KEY,
@@ -410,9 +410,9 @@ async def test_a_tenant_who_repeats_a_change_is_slowed_down_and_most_where_disks
         assert (reply.status, decoded(reply).get("certainty")) in {(200, None), (429, "not_done")}
         return reply.headers.get("Retry-After")
 
-    assert {await refused(principal=TENANT) for _ in range(CHANGES_AT_ONCE)} == {None}
+    assert {await refused(principal=TENANT) for _ in range(CHANGE_BURST)} == {None}
     assert await refused(principal=TENANT) == "1"
     assert await refused() is None, "another credential goes on"
     voter.node.disks_low = True
     assert await refused(principal=TENANT) == "10"
-    assert len(voter.owner.ops) == CHANGES_AT_ONCE + 1
+    assert len(voter.owner.ops) == CHANGE_BURST + 1

@@ -27,7 +27,7 @@ async def test_each_span_says_what_its_instants_came_to() -> None:
 @pytest.mark.slow
 async def test_it_tells_the_same_where_runs_are_too_many_to_read_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     whole = await asked()
-    monkeypatch.setattr(history, "MANY", 20)
+    monkeypatch.setattr(history, "MAX_ROWS_READ", 20)
     assert await asked() == whole
 
 

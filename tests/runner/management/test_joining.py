@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.http.auth import INVITED, Principal
 from fencepost.cluster.http.listener import Reply
-from fencepost.runner.management.api.service import CHANGES_AT_ONCE
+from fencepost.runner.management.api.service import CHANGE_BURST
 from tests.rigs.live_management import change, live_cluster
 from tests.rigs.management import TOKENS, Voter, decoded
 
@@ -57,7 +57,7 @@ async def test_whoever_has_a_used_invitation_does_not_slow_down_the_holder(invit
     owner, _, _ = live_cluster()
     await add(owner, invitation)
     assert (await join(owner, 2)).status == 200
-    statuses = [(await join(owner, n, SECOND)).status for n in range(3, CHANGES_AT_ONCE + 4)]
+    statuses = [(await join(owner, n, SECOND)).status for n in range(3, CHANGE_BURST + 4)]
     assert (statuses[0], statuses[-1]) == (409, 429)
     assert (await change(owner, "/v1/freeze", {}, 3_000, principal=HOLDER)).status == 200
 

@@ -8,7 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock
-from fencepost.runner.checkpoint.tables import queries, watched
+from fencepost.runner.checkpoint.tables import queries, schedule_health
 from fencepost.runner.workers.registry import WorkerContact
 from tests.rigs.live_management import NAME, TICK, change, live_cluster
 from tests.rigs.management import (
@@ -212,8 +212,8 @@ def test_what_is_watched_is_found_by_seeks(namespaces: frozenset[str] | None) ->
     put_watched(voter.db)
     said: list[str] = []
     voter.db.set_trace_callback(said.append)
-    watched.by_name(voter.db, namespaces, ("", ""), 10)
-    watched.unhealthy(voter.db, namespaces, 10)
+    schedule_health.by_name(voter.db, namespaces, ("", ""), 10)
+    schedule_health.unhealthy(voter.db, namespaces, 10)
     voter.db.set_trace_callback(None)
     assert len(said) == 2
     for statement in said:

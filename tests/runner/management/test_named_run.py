@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.management.api import named_run
+from fencepost.runner.management.api import run_reference
 from tests.rigs.management import NOW_MS, OPERATOR, TENANT, Voter, cluster, decoded, put_run, put_schedule, spec
 
 ENDED = "01a281d5-c440-8111-92d6-d7e144518eb0"
@@ -31,7 +31,7 @@ def owner() -> Voter:
 async def test_the_last_digits_do_however_many_runs_there_are(
     owner: Voter, monkeypatch: pytest.MonkeyPatch, at_once: int
 ) -> None:
-    monkeypatch.setattr(named_run, "AT_ONCE", at_once)
+    monkeypatch.setattr(run_reference, "BATCH_SIZE", at_once)
     for n in range(5):
         put_run(owner.db, f"01a281d4-0000-8000-8000-00000000000{n}", spec(), NOW_MS - 1 - n)
     for named in (ENDED, "44518eb0", "44518EB0", "d7e144518eb0", "92d6-d7e144518eb0"):

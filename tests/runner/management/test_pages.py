@@ -104,7 +104,7 @@ async def test_what_comes_between_two_pages_moves_none_of_the_rows_behind_them()
 async def test_events_go_on_after_the_mark_and_a_tenant_pages_through_what_it_may_not_see(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("fencepost.runner.management.api.resources.events.MOST_ROWS", 4)
+    monkeypatch.setattr("fencepost.runner.management.api.resources.events.MAX_ROWS", 4)
     voter, _ = cluster()
     filled(voter)
     parts = await pages(voter, "/v1/events", limit="3")
@@ -117,7 +117,7 @@ async def test_events_go_on_after_the_mark_and_a_tenant_pages_through_what_it_ma
 
 
 async def test_no_page_of_what_a_human_may_attest_looks_at_more_than_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fencepost.runner.management.api.resources.recovery.MOST_ROWS", 4)
+    monkeypatch.setattr("fencepost.runner.management.api.resources.recovery.MAX_ROWS", 4)
     voter, _ = cluster()
     filled(voter)
     for n in range(12):
@@ -188,20 +188,20 @@ def test_a_tenants_list_costs_no_query_per_schedule_and_no_walk_over_the_others(
 
 @pytest.mark.parametrize("mark", [RunCursor(-5, 0, "s1"), RunCursor(NOW_MS, 1, run_id(NOW_MS)), EventCursor(7, 3)])
 def test_a_mark_is_read_as_it_was_written(mark: RunCursor | EventCursor) -> None:
-    assert type(mark).read(str(mark)) == mark
+    assert type(mark).parse(str(mark)) == mark
 
 
 @pytest.mark.parametrize("text", ["", "1", "1.2.3", "1.0.", "x.0.s", "1.0.s'; --", "1.0.s\n", "9" * 30 + ".0.s"])
 def test_no_other_text_is_a_mark(text: str) -> None:
     with pytest.raises(InvalidCursor):
-        RunCursor.read(text)
+        RunCursor.parse(text)
     if text not in {"1", "1.2.3"}:
         with pytest.raises(InvalidCursor):
-            EventCursor.read(text)
+            EventCursor.parse(text)
 
 
 def test_a_revision_alone_stands_before_all_that_it_did() -> None:
-    assert EventCursor.read("7") == EventCursor(7, 0)
+    assert EventCursor.parse("7") == EventCursor(7, 0)
 
 
 @pytest.mark.parametrize("path", ["/v1/status", "/metrics", "/v1/notify"])
@@ -240,7 +240,7 @@ async def test_runs_of_a_span_of_time_are_those_due_within_it() -> None:
 
 
 async def test_runs_of_a_worker_are_those_that_it_had_an_attempt_of(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fencepost.runner.management.api.resources.runs.MOST_ROWS", 5)
+    monkeypatch.setattr("fencepost.runner.management.api.resources.runs.MAX_ROWS", 5)
     voter, _ = cluster()
     filled(voter)
     for n, worker in ((1, "w1"), (2, "w2"), (7, "w1/2"), (9, "w1")):

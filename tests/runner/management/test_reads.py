@@ -8,7 +8,7 @@ from fencepost.cluster.api.relay import ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.runner.management.api import service
 from fencepost.runner.management.api.request_kinds import Page
-from fencepost.runner.management.forms import next_instants
+from fencepost.runner.management.forms import occurrence_lists
 from fencepost.runner.schedule_spec import Cron
 from tests.rigs.management import (
     NOW_MS,
@@ -27,7 +27,7 @@ from tests.rigs.management import (
 )
 from tests.rigs.night import a_bad_night, voters
 
-ROWS_AT_ONCE = Page((), None).at_once
+ROWS_AT_ONCE = Page((), None).rows_per_step
 
 
 def filled(voter: Voter, runs: int = 2) -> None:
@@ -289,7 +289,7 @@ async def test_an_owner_that_cannot_confirm_that_it_leads_says_stale(fault: Exce
 
 async def test_an_owner_without_a_quorum_answers_in_bounded_time(monkeypatch: pytest.MonkeyPatch) -> None:
     owner, follower = cluster()
-    monkeypatch.setattr(service, "BARRIER_S", 0.0)
+    monkeypatch.setattr(service, "BARRIER_TIMEOUT_S", 0.0)
     owner.node.barrier_hangs = True
     assert (await owner.ask("GET", "/v1/runs")).headers == {"Fencepost-Stale": "40"}
     assert (await follower.ask("GET", "/v1/runs")).headers == {"Fencepost-Stale": "40"}
@@ -395,8 +395,8 @@ async def test_a_long_list_of_schedules_is_worked_out_in_slices(monkeypatch: pyt
         looked.append(None)
         return original(*asked)
 
-    original = next_instants.next_run
-    monkeypatch.setattr(next_instants, "next_run", counted)
+    original = occurrence_lists.next_run
+    monkeypatch.setattr(occurrence_lists, "next_run", counted)
     beats: list[int] = []
 
     def beat() -> None:

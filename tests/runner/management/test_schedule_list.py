@@ -1,7 +1,7 @@
 """List entries share cached parts, which must not leak between schedules."""
 
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.management.forms.next_instants import next_form
+from fencepost.runner.management.forms.occurrence_lists import next_form
 from fencepost.runner.schedule_spec import Cron, Retry, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget
 from tests.rigs.live_management import change, live_cluster

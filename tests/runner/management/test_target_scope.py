@@ -215,7 +215,7 @@ async def test_limits_are_stored_audited_and_survive_rotation(api):
     await api.done("/v1/credentials/add", ADD | {"targets": ["task"], "rate_limit": 900})
     await api.done("/v1/credentials/rotate", {"name": "app", "invitation": "b" * 64})
     api.owner.commit(JoinCredential(Operation("app", key(99), "d"), "b" * 64, "c" * 64, "host"))
-    principal = principals_by_digest(credentials.listed(api.voter.db), NOW_MS)[b"\xcc" * 32]
+    principal = principals_by_digest(credentials.list_all(api.voter.db), NOW_MS)[b"\xcc" * 32]
     assert (principal.targets, principal.rate_limit) == (("task",), 900)
     assert b"targets task, rate limit 900/s" in (await api.voter.ask("GET", "/v1/events")).body
 

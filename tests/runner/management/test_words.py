@@ -3,7 +3,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.forms.explain import unknown_because, waits_for
+from fencepost.runner.management.forms.explain import unknown_because, waiting_reason
 from fencepost.runner.management.forms.fact_text import LOSS_REASONS
 from fencepost.runner.schedule_spec import POD, REMOTE
 from tests.rigs.management import NOW_MS, cluster, put_attempt, put_run, put_schedule, spec
@@ -77,14 +77,14 @@ def test_what_a_pending_run_waits_for() -> None:
     full, free = Pool("default", 2, 2), Pool("default", 2, 1)
 
     def waits(run: Run = pending, slot: str | None = "r1", first: str = "r1", pool: Pool | None = free) -> str:
-        told = waits_for(run, slot_run_id=slot, first_in_line=first, pool=pool, now_ms=NOW_MS)
+        told = waiting_reason(run, slot_run_id=slot, first_queued=first, pool=pool, now_ms=NOW_MS)
         return told.summary if told else "nothing"
 
     assert waits(slot="r0") == "its turn: run r0 of the same schedule is not finished"
     assert waits(slot=None, first="r0") == "its turn: run r0 of the same schedule comes first"
     assert waits(slot=None).startswith("a worker of pool default that has a free slot")
     assert waits(pool=None).startswith("a worker of pool default that has a free slot")
-    told = waits_for(pending, slot_run_id="r1", first_in_line="r1", pool=free, now_ms=NOW_MS, shared=True).summary
+    told = waiting_reason(pending, slot_run_id="r1", first_queued="r1", pool=free, now_ms=NOW_MS, shared=True).summary
     assert "that has a free slot (the last free slot is reserved for a namespace that has none)" in told
     assert waits(pool=full) == "a slot in pool default: 2 of 2 are in use"
     later = replace(pending, not_before_ms=NOW_MS + 1_000)

@@ -155,7 +155,7 @@ def test_a_thousand_schedules_that_run_each_second_are_kept_up_with() -> None:
     """Counted in turns, as the owner takes them: 1,000 runs a second are forgotten with half of the turns to spare."""
     schedules = [f"s{n:04d}" for n in range(1_000)]
     surplus, most, sweep = dict.fromkeys(schedules, 0), 0, RetentionScan(60.0)
-    sweep.made.update(surplus)
+    sweep.new_runs.update(surplus)
     for second in range(60):
         for schedule_id in schedules:
             surplus[schedule_id] += 1

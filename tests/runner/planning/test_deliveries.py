@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from fencepost.runner.calendar.planning import MAX_ALL
+from fencepost.runner.calendar.planning import MAX_ENUMERATED
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning.due_schedules import Cutoff, NextFireTime, due, next_fire_time_of
 from fencepost.runner.schedule_spec import Cron, Every
@@ -24,7 +24,7 @@ def all_due(row: Schedule, now_ms: int, *bars: Cutoff) -> tuple[list[int], list[
     fire_time: NextFireTime | None = next_fire_time_of(row)
     while fire_time is not None and (planned := due([row], {"s1": fire_time}, now_ms, 10, bars)):
         ((op, fire_time),) = planned
-        assert len(op.due) <= MAX_ALL
+        assert len(op.due) <= MAX_ENUMERATED
         runs += op.due
         ranges += [(each.count, each.reason) for each in op.missed]
         row = replace(row, watermark_ms=op.until_ms)

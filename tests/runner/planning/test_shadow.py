@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.runner.calendar import Timing, plan, shadowed
-from fencepost.runner.calendar.exclusions import entry, exclusions
+from fencepost.runner.calendar.exclusions import compile_exclusions, parse_exclusion
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.runner.planning.due_schedules import due, next_fire_time_of
@@ -98,7 +98,7 @@ def test_a_trigger_runs_in_the_shadow() -> None:
     "trigger", [Cron("*/7 * * * *"), Every(420), At((NOON_MS + 1, NOON_MS + HOUR_MS)), AnyOf((Every(60), Every(90)))]
 )
 def test_the_shadow_has_the_instants_that_would_run_and_the_calendar_s_own_skips(trigger: TriggerSpec) -> None:
-    free = exclusions([entry("sun 13:00-14:00")], {})  # the day of `NOON_MS` is a Sunday
+    free = compile_exclusions([parse_exclusion("sun 13:00-14:00")], {})  # the day of `NOON_MS` is a Sunday
     when = Timing(trigger, "UTC", NOON_MS, exclusions=free)
     until_ms = NOON_MS + 3 * HOUR_MS
     real, shadow = plan(when, UNLIMITED, NOON_MS, until_ms), shadowed(when, NOON_MS, until_ms)

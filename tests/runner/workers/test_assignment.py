@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool
-from fencepost.runner.checkpoint.tables.claimable import Claimable, Served
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ServedScopes
 from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.assignment import WorkerCapacity, match, taken_by, worker_capacities
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
@@ -36,7 +36,7 @@ def done_by(*contacts: Contact) -> frozenset[str]:
     return run_filters(roomy(*contacts), {"default": pool()})["command"].does
 
 
-def served(*contacts: Contact, pools: Mapping[str, Pool]) -> Served:
+def served(*contacts: Contact, pools: Mapping[str, Pool]) -> ServedScopes:
     return run_filters(roomy(*contacts), pools)["command"].served
 
 

@@ -5,7 +5,7 @@ from base64 import b64encode
 
 import pytest
 
-from fencepost.runner.workers.output_requests import ANSWER_S, MAX_OPEN, NotRead, OutputRequests
+from fencepost.runner.workers.output_requests import MAX_PENDING, RESPONSE_TIMEOUT_S, OutputRequests, OutputUnavailable
 from fencepost.worker.protocol import VERSION, OutputPiece, Outputs, OutputWanted
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, triggered, voter
@@ -44,13 +44,13 @@ def test_a_worker_that_is_away_or_does_not_answer_is_named() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
-            with pytest.raises(NotRead, match="w1 is out of contact"):
+            with pytest.raises(OutputUnavailable, match="w1 is out of contact"):
                 await one.runner.read_output("w1", ("r1", 1), "out", 0)
             await FakeWorker(one).poll()
             asked_s = elapsed_s()
-            with pytest.raises(NotRead, match="w1 did not respond"):
+            with pytest.raises(OutputUnavailable, match="w1 did not respond"):
                 await one.runner.read_output("w1", ("r1", 1), "out", 0)
-            assert elapsed_s() - asked_s == pytest.approx(ANSWER_S, abs=0.1)
+            assert elapsed_s() - asked_s == pytest.approx(RESPONSE_TIMEOUT_S, abs=0.1)
 
     simulate(story)
 
@@ -60,13 +60,13 @@ def test_so_many_readers_wait_at_once_and_no_more() -> None:
         requests = OutputRequests()
         woken: list[str] = []
         reading = [
-            asyncio.ensure_future(requests.read("w1", 1, ("r1", 1), "out", 0, woken.append)) for _ in range(MAX_OPEN)
+            asyncio.ensure_future(requests.read("w1", 1, ("r1", 1), "out", 0, woken.append)) for _ in range(MAX_PENDING)
         ]
         await asyncio.sleep(0)
-        with pytest.raises(NotRead, match="too many"):
+        with pytest.raises(OutputUnavailable, match="too many"):
             await requests.read("w1", 1, ("r1", 1), "out", 0, woken.append)
-        requests.answered("w1", [piece(each) for each in requests.take_unsent("w1")])
-        assert len(await asyncio.gather(*reading)) == MAX_OPEN == len(woken)
+        requests.deliver("w1", [piece(each) for each in requests.take_unsent("w1")])
+        assert len(await asyncio.gather(*reading)) == MAX_PENDING == len(woken)
         assert not requests.has_unsent("w1")
 
     simulate(story)

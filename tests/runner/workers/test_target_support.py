@@ -61,7 +61,7 @@ def test_a_run_waits_for_an_upgraded_worker_and_shows_why(monkeypatch, target, f
                 await triggered(one)
             await poll_without_claims(old)
             (run_id,) = one.log.db.execute("SELECT MIN(run_id) FROM runs WHERE state = 'Pending'").fetchone()
-            shown = runs.show(one.log.db, OPERATOR, run_id, calls=partial(one.runner.call_trouble, drained=()))
+            shown = runs.show_run(one.log.db, OPERATOR, run_id, calls=partial(one.runner.call_trouble, drained=()))
             assert f"supports {kind_of(target)}.{field}: upgrade Fencepost on worker w1" in shown.waits_for
 
             claim = await FakeWorker(one, "w2", "i2", "l2", slots=2, tasks=TASKS).claim()

@@ -37,7 +37,7 @@ def test_what_some_take_and_others_do_not_waits_for_nobody() -> None:
     both = check_call(call, [old, new])
     assert both is not None
     assert (both.refused, both.waits) == (False, False)
-    assert "1 of the 2 workers" in both.words
+    assert "1 of the 2 workers" in both.message
     assert check_call(call, [contact("plain"), new]) is None
     alone = check_call(call, [old])
     assert alone is not None
@@ -45,7 +45,7 @@ def test_what_some_take_and_others_do_not_waits_for_nobody() -> None:
     drained = check_call(call, [old, new], {"web"})
     assert drained is not None
     assert (drained.refused, drained.waits) == (False, True)
-    assert drained.words == "task close: all eligible workers are drained: web/new"
+    assert drained.message == "task close: all eligible workers are drained: web/new"
     nobody = check_call(call, [contact("plain")])
     assert nobody is not None
     assert (nobody.refused, nobody.waits) == (False, True)

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Backlog, Head, Run, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.attempt_numbers import forced_base
+from fencepost.runner.checkpoint.states.attempt_numbers import forced_backfill_base_number
 from fencepost.runner.checkpoint.states.occurrence import (
     BEFORE_CREATION,
     EARLIER_DEFINITION,
@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     UNPLANNED,
     Verdict,
     is_pruned,
-    lost_history,
+    lost_history_reason,
     may_backfill,
 )
 from fencepost.runner.checkpoint.states.run import Reopen
@@ -65,28 +65,34 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
     Selected occurrences are removed from their skip ranges, and Skipped runs are reopened.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
-    reason = NO_SUCH_SCHEDULE if schedule is None else _refusal(commit, schedule, op)
+    reason = NO_SUCH_SCHEDULE if schedule is None else _refusal_reason(commit, schedule, op)
     if schedule is None or reason is not None:
         return OpResult("refused", reason)
-    has_rules = commit.version >= OCCURRENCE_RULES
-    selection = (select if has_rules else select_v1)(commit.tables, commit.head, schedule, op)
+    has_occurrence_rules = commit.version >= OCCURRENCE_RULES
+    selection = (select_occurrences if has_occurrence_rules else select_occurrences_v1)(
+        commit.tables, commit.head, schedule, op
+    )
     chosen, cause = selection.chosen, Cause(op.operation.principal, "backfill")
-    skip_ranges.remove(commit, schedule, chosen, op.slices or (), cause)
-    _redefine(commit, schedule, chosen)
-    made: list[str] = []
+    skip_ranges.remove_occurrences(commit, schedule, chosen, op.slices or (), cause)
+    _update_skipped_definitions(commit, schedule, chosen)
+    created: list[str] = []
     for at_ms, verdict in chosen.items():
         if op.force and verdict.launch is Launch.POSSIBLE:
-            made.append(enqueue(commit, schedule, at_ms, "forced", replace(cause, fact=Fact("forced", verdict.reason))))
+            created.append(
+                enqueue_past_run(commit, schedule, at_ms, "forced", replace(cause, fact=Fact("forced", verdict.reason)))
+            )
         else:
-            made.append(enqueue(commit, schedule, at_ms, "backfill" if has_rules else None, cause))
-    if made:
+            created.append(
+                enqueue_past_run(commit, schedule, at_ms, "backfill" if has_occurrence_rules else None, cause)
+            )
+    if created:
         commit.mark_changed(f"schedule:{schedule.schedule_id}")
         if is_pruned(schedule, min(chosen)):
             commit.db.execute(_COUNT_FORCED, (schedule.schedule_id,))
-    return OpResult("done", detail={"schedule_id": schedule.schedule_id, "runs": made, **selection.report})
+    return OpResult("done", detail={"schedule_id": schedule.schedule_id, "runs": created, **selection.report})
 
 
-def select(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
+def select_occurrences(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
     """Classify each occurrence of a backfill, and choose those that its options permit. Writes nothing."""
     shifted, sliced = frozenset(op.shifted or ()), {at_ms for each in op.slices or () for at_ms in each.instants}
     verdicts = {
@@ -95,53 +101,58 @@ def select(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill)
     }
     options = {"include_skipped": bool(op.include_skipped), "force": bool(op.force)}
     chosen = {at_ms: each for at_ms, each in verdicts.items() if may_backfill(each, schedule, **options)}
-    left = {at_ms: each for at_ms, each in verdicts.items() if at_ms not in chosen}
-    reasons = {at_ms: each.reason for at_ms, each in left.items()}
+    omitted = {at_ms: each for at_ms, each in verdicts.items() if at_ms not in chosen}
+    reasons = {at_ms: each.reason for at_ms, each in omitted.items()}
     if not (op.include_skipped or op.force):  # the owner compared no skip range with the calendar
         reasons |= {
             at_ms: each.record.reason
-            for at_ms, each in left.items()
+            for at_ms, each in omitted.items()
             if isinstance(each.record, SkipRange) and each.reason == EARLIER_DEFINITION
         }
     optional = {
         "before_creation": sum(each.reason == BEFORE_CREATION for each in chosen.values()),
-        "unresolved": skip_ranges.unresolved(db, schedule, op.instants, op.slices or ()) if op.include_skipped else [],
+        "unresolved": skip_ranges.ranges_with_unknown_times(db, schedule, op.instants, op.slices or ())
+        if op.include_skipped
+        else [],
     }
-    report = {"left": _listed(op, reasons)}
+    report = {"left": _list_omitted(op, reasons)}
     return Selection(chosen, report | {key: value for key, value in optional.items() if value})
 
 
-def select_v1(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
+def select_occurrences_v1(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
     """Choose as cluster version 1 does: every occurrence without a record, unless it was pruned or restored."""
-    left: dict[int, str] = {}
+    omitted: dict[int, str] = {}
     for at_ms in op.instants:
-        lost, found = lost_history(head, schedule, at_ms), queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
+        lost, found = (
+            lost_history_reason(head, schedule, at_ms),
+            queries.run_or_skip_at(db, schedule.schedule_id, at_ms),
+        )
         if lost is not None or found is not None:
-            left[at_ms] = lost or (found.reason if isinstance(found, SkipRange) else HAS_RUN)
-    chosen = {at_ms: Verdict(Launch.NEVER, UNPLANNED) for at_ms in op.instants if at_ms not in left}
-    return Selection(chosen, {"left": _listed(op, left)})
+            omitted[at_ms] = lost or (found.reason if isinstance(found, SkipRange) else HAS_RUN)
+    chosen = {at_ms: Verdict(Launch.NEVER, UNPLANNED) for at_ms in op.instants if at_ms not in omitted}
+    return Selection(chosen, {"left": _list_omitted(op, omitted)})
 
 
-def _listed(op: Backfill, reasons: Mapping[int, str]) -> list[dict[str, str]]:
+def _list_omitted(op: Backfill, reasons: Mapping[int, str]) -> list[dict[str, str]]:
     """List the occurrences that a backfill does not run, each with its reason, in time order."""
-    left = sorted([*((each.at_ms, each.why) for each in op.unplanned), *reasons.items()])
-    return [{"scheduled_for": instant_text(at_ms), "why": why} for at_ms, why in left]
+    omitted = sorted([*((each.at_ms, each.why) for each in op.unplanned), *reasons.items()])
+    return [{"scheduled_for": instant_text(at_ms), "why": why} for at_ms, why in omitted]
 
 
-def enqueue(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | None, cause: Cause) -> str:
+def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | None, cause: Cause) -> str:
     """Queue the run of a past occurrence regardless of the overlap policy, and return its id.
 
     An existing Skipped run is reopened. Queued runs that a backfill overtakes no longer expire.
     """
-    delivers = isinstance(schedule.spec.target, WebhookTarget)
-    if backlog is not None and not delivers and not commit.cache.line(schedule.schedule_id).backfilled:
-        _delay_waiting(commit, schedule)
+    is_webhook = isinstance(schedule.spec.target, WebhookTarget)
+    if backlog is not None and not is_webhook and not commit.cache.line(schedule.schedule_id).backfilled:
+        _exempt_queued_from_expiry(commit, schedule)
     current = commit.cache.schedule(schedule.schedule_id)
     placement = NewRunPlacement(
         skipped=None,
-        holds_slot=current is not None and current.slot_run_id is None and not delivers,
-        beside=delivers,
-        apart=delivers,
+        holds_slot=current is not None and current.slot_run_id is None and not is_webhook,
+        beside=is_webhook,
+        apart=is_webhook,
         counts_from_ms=commit.now_ms,
         backlog=backlog,
     )
@@ -154,12 +165,12 @@ def enqueue(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | N
         assert result.kind == "done", "only a Skipped run is selected"
         return run.run_id
     if is_pruned(schedule, at_ms):
-        run = replace(run, reopened_after=forced_base(commit.head, schedule.forced_backfills or 0))
+        run = replace(run, reopened_after=forced_backfill_base_number(commit.head, schedule.forced_backfills or 0))
     insert_run(commit, run, cause)
     return run.run_id
 
 
-def _delay_waiting(commit: Commit, schedule: Schedule) -> None:
+def _exempt_queued_from_expiry(commit: Commit, schedule: Schedule) -> None:
     """Keep the live runs in line from expiring: older, backfilled runs are about to overtake them."""
     for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id):
         run = commit.cache.run(run_id)
@@ -170,7 +181,7 @@ def _delay_waiting(commit: Commit, schedule: Schedule) -> None:
             commit.mark_changed(f"run:{run_id}")
 
 
-def _redefine(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict]) -> None:
+def _update_skipped_definitions(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict]) -> None:
     """Give Skipped runs the current definition, so that one backfill never mixes an old command with its fix.
 
     Payloads that this leaves unused are deleted.
@@ -182,7 +193,7 @@ def _redefine(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict])
             payloads.delete_unused(commit.db, old.digest)
 
 
-def no_backfill(schedule: Schedule, *, replays: bool = False) -> str | None:
+def backfill_unsupported_reason(schedule: Schedule, *, replays: bool = False) -> str | None:
     """Return why a schedule cannot be backfilled, or None.
 
     Args:
@@ -200,31 +211,33 @@ def backfillable_until_ms(schedule: Schedule, now_ms: int) -> int:
     return now_ms if isinstance(schedule.spec.trigger, After) else min(schedule.watermark_ms, now_ms)
 
 
-def _refusal(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
+def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
     """Return the reason code for refusing the whole backfill, or None if it may proceed."""
     if schedule.deleted_ms is not None:
         return DELETED
-    against = no_backfill(schedule, replays=bool(op.include_skipped or op.force))
-    if against is not None:
-        return against
+    reason = backfill_unsupported_reason(schedule, replays=bool(op.include_skipped or op.force))
+    if reason is not None:
+        return reason
     if commit.head.frozen:
         return FROZEN
     if op.schedule_revision != schedule.definition_revision:
         return "stale_plan"
     planned_ms = backfillable_until_ms(schedule, commit.now_ms)
-    fault = _fault(op.instants, planned_ms) or _fault([each.at_ms for each in op.unplanned], planned_ms)
-    return fault or skip_ranges.fault(commit.tables, schedule, op.slices or ())
+    error = _invalid_times_reason(op.instants, planned_ms) or _invalid_times_reason(
+        [each.at_ms for each in op.unplanned], planned_ms
+    )
+    return error or skip_ranges.stale_slice_reason(commit.tables, schedule, op.slices or ())
 
 
-def _fault(instants: Sequence[int], planned_ms: int) -> str | None:
+def _invalid_times_reason(times_ms: Sequence[int], planned_ms: int) -> str | None:
     """Return a reason code if the times are too many, not ascending, negative or after `planned_ms`; else None."""
-    if len(instants) > MAX_WAITING:
+    if len(times_ms) > MAX_WAITING:
         return "too_many"
-    if any(later <= earlier for earlier, later in pairwise(instants)):
+    if any(later <= earlier for earlier, later in pairwise(times_ms)):
         return "malformed_plan"
-    if any(at_ms < 0 for at_ms in instants):
+    if any(at_ms < 0 for at_ms in times_ms):
         return "out_of_range"  # run ids encode times from 1970
-    return "not_yet" if any(at_ms > planned_ms for at_ms in instants) else None
+    return "not_yet" if any(at_ms > planned_ms for at_ms in times_ms) else None
 
 
 CHANGES: Final[Handlers] = {Backfill: backfill}

@@ -2,13 +2,13 @@
 
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply.new_runs.backfill import enqueue
+from fencepost.runner.checkpoint.apply.new_runs.backfill import enqueue_past_run
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.overlap import Displaced, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState, Schedule
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, lost_history
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, lost_history_reason
 from fencepost.runner.checkpoint.tables import coverage, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
@@ -27,13 +27,13 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
         for schedule_id in commit.cache.dependants(run.namespace, run.schedule):
             schedule = commit.cache.schedule(schedule_id)
             assert schedule is not None, "it was listed a moment ago"
-            follows = _scheduled_ms(run) > schedule.watermark_ms or run.backlog in BACKFILLED
-            if schedule.enabled and follows and not schedule.has_run_out:
-                cancelled += _decide(commit, schedule, run)
+            is_eligible = _scheduled_ms(run) > schedule.watermark_ms or run.backlog in BACKFILLED
+            if schedule.enabled and is_eligible and not schedule.has_run_out:
+                cancelled += _record_dependent_occurrence(commit, schedule, run)
     return tuple(cancelled)
 
 
-def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
+def _record_dependent_occurrence(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
     """Record a dependent occurrence as a run or a skip, once. Return the runs cancelled for it.
 
     A skip for an unsuccessful upstream run is deleted and decided again once that run has succeeded.
@@ -49,16 +49,16 @@ def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
     if not succeeded:
         insert_skip(commit, schedule, (at_ms, at_ms, 1), NOT_SUCCEEDED, run.run_id)
         return ()
-    against = "shadow" if schedule.spec.shadow else lost_history(commit.head, schedule, at_ms)
-    if against is not None:
-        insert_skip(commit, schedule, (at_ms, at_ms, 1), against)
+    reason = "shadow" if schedule.spec.shadow else lost_history_reason(commit.head, schedule, at_ms)
+    if reason is not None:
+        insert_skip(commit, schedule, (at_ms, at_ms, 1), reason)
         return ()
     fact = Fact("after", run_id=run.run_id)
     if run.backlog in BACKFILLED:
-        enqueue(commit, schedule, at_ms, "backfill", Cause(commit.voter, "after", fact=fact))
+        enqueue_past_run(commit, schedule, at_ms, "backfill", Cause(commit.voter, "after", fact=fact))
         _count_toward_max_runs(commit, schedule)
         return ()
-    return _place(commit, schedule, at_ms, fact, delayed=run.backlog is not None)
+    return _create_or_skip_run(commit, schedule, at_ms, fact, delayed=run.backlog is not None)
 
 
 def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
@@ -69,7 +69,9 @@ def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool
     return verdict.launch is Launch.POSSIBLE or (verdict.record is not None and verdict.reason != NOT_SUCCEEDED)
 
 
-def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delayed: bool) -> tuple[str, ...]:
+def _create_or_skip_run(
+    commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delayed: bool
+) -> tuple[str, ...]:
     """Create or skip a dependent run under the overlap policy, with its window from now; return cancelled runs.
 
     It never cancels a later run, nor any run while the cluster is frozen.
@@ -78,24 +80,24 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delaye
     schedule_id, slot = schedule.schedule_id, slot_state_of(commit, schedule, at_ms, delayed=delayed)
     cancelled: tuple[str, ...] = ()
     if slot.stops_others:
-        stays = commit.head.frozen or slot_queue.has_later(commit.tables, schedule_id, at_ms)
+        keeps_previous = commit.head.frozen or slot_queue.has_later_open_run(commit.tables, schedule_id, at_ms)
         displaced = (
             Displaced(schedule.slot_run_id)
-            if stays
+            if keeps_previous
             else cancel_previous(commit, schedule, commit.voter, Fact("superseded", run_id=fact.run_id))
         )
         slot, cancelled = slot.cleared(displaced), displaced.cancelled
-    place = slot.place(caught_up=False)
-    if place.skipped is not None:
-        insert_skip(commit, schedule, (at_ms, at_ms, 1), place.skipped, blocking_run(commit, schedule_id))
+    decision = slot.place(caught_up=False)
+    if decision.skipped is not None:
+        insert_skip(commit, schedule, (at_ms, at_ms, 1), decision.skipped, blocking_run(commit, schedule_id))
         return cancelled
     placement = NewRunPlacement(
         skipped=None,
-        holds_slot=place.holds_slot,
-        beside=place.beside,
-        apart=place.apart,
+        holds_slot=decision.holds_slot,
+        beside=decision.beside,
+        apart=decision.apart,
         counts_from_ms=commit.now_ms,
-        backlog=place.backlog,
+        backlog=decision.backlog,
     )
     insert_run(commit, planned_run(commit, schedule, at_ms, placement), Cause(commit.voter, "after", fact=fact))
     _count_toward_max_runs(commit, schedule)

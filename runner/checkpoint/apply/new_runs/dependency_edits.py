@@ -8,26 +8,26 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 
-def skip_awaited(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
+def skip_waiting_occurrences(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
     """Skip the occurrences that wait for upstream runs, unless the new definition keeps waiting.
 
     One command records a bounded number; the watermark prevents the rest from running.
     """
     trigger = stored.spec.trigger
-    if not isinstance(trigger, After) or keeps_waiting(spec, stored) or not stored.enabled or stored.has_run_out:
+    if not isinstance(trigger, After) or keeps_upstream(spec, stored) or not stored.enabled or stored.has_run_out:
         return
-    above = queries.schedule_named(commit.tables, stored.spec.namespace, trigger.schedule)
-    assert above is not None, "a schedule stays while another one runs after it"
+    upstream = queries.schedule_named(commit.tables, stored.spec.namespace, trigger.schedule)
+    assert upstream is not None, "a schedule stays while another one runs after it"
     reason = "shadow" if stored.spec.shadow else REDEFINED
-    most = max(0, commit.displaceable)
-    for run in queries.planned_and_open(commit.tables, above.schedule_id, stored.watermark_ms, most):
+    limit = max(0, commit.displace_budget)
+    for run in queries.open_scheduled_runs(commit.tables, upstream.schedule_id, stored.watermark_ms, limit):
         at_ms = run.scheduled_for_ms
         if at_ms is not None and queries.run_or_skip_at(commit.tables, stored.schedule_id, at_ms) is None:
             insert_skip(commit, stored, (at_ms, at_ms, 1), reason, None if stored.spec.shadow else run.run_id)
-            commit.displaceable -= 1
+            commit.displace_budget -= 1
 
 
-def keeps_waiting(spec: ScheduleSpec, stored: Schedule) -> bool:
+def keeps_upstream(spec: ScheduleSpec, stored: Schedule) -> bool:
     """Return whether an edit keeps the same upstream schedule and does not leave shadow mode.
 
     Occurrences from the shadow period belong to the other scheduler and must not also run here.

@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
-from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import keeps_waiting
+from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import keeps_upstream
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Head, Schedule
-from fencepost.runner.checkpoint.states.occurrence import keeps_times
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -25,7 +25,7 @@ AT_HAS_PASSED: Final = "at_has_passed"
 TOO_MANY_INSTANTS: Final = "too_many_instants"
 
 
-class Planning(NamedTuple):
+class PlanningStart(NamedTuple):
     """The columns of `Schedule` that determine where its calendar continues."""
 
     watermark_ms: int
@@ -33,7 +33,7 @@ class Planning(NamedTuple):
     defined_ms: int | None
 
 
-def planning_of(spec: ScheduleSpec, stored: Schedule | None, head: Head, version: int) -> Planning:
+def planning_start(spec: ScheduleSpec, stored: Schedule | None, head: Head, version: int) -> PlanningStart:
     """Return the watermark, interval anchor and definition time for a definition applied now.
 
     From cluster version 2, an edit that leaves the calendar alone keeps the stored values.
@@ -41,10 +41,10 @@ def planning_of(spec: ScheduleSpec, stored: Schedule | None, head: Head, version
     anchor_ms = -(-head.now_ms // 1000) * 1000
     if stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger:
         if version >= OCCURRENCE_RULES and _keeps_unplanned(spec, stored):
-            return Planning(stored.watermark_ms, stored.anchor_ms, stored.defined_ms)
+            return PlanningStart(stored.watermark_ms, stored.anchor_ms, stored.defined_ms)
         if version >= OCCURRENCE_RULES or isinstance(spec.trigger, Every):
             anchor_ms = stored.anchor_ms
-    return Planning(watermark_ms(spec, stored, head), anchor_ms, head.now_ms)
+    return PlanningStart(watermark_ms(spec, stored, head), anchor_ms, head.now_ms)
 
 
 def _keeps_unplanned(spec: ScheduleSpec, stored: Schedule) -> bool:
@@ -54,12 +54,12 @@ def _keeps_unplanned(spec: ScheduleSpec, stored: Schedule) -> bool:
     """
     old = stored.spec
     same_bounds = not stored.enabled or (old.start_ms, old.end_ms) == (spec.start_ms, spec.end_ms)
-    return keeps_times(spec, stored) and same_bounds and old.shadow == spec.shadow and not stored.has_run_out
+    return has_same_times(spec, stored) and same_bounds and old.shadow == spec.shadow and not stored.has_run_out
 
 
-def past_instants(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
+def new_past_times(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
     """Return the past times that `at` names for the first time and that an apply would launch, oldest first."""
-    return [] if spec.shadow else [at_ms for at_ms in _new_instants(spec, stored, head) if at_ms <= head.now_ms]
+    return [] if spec.shadow else [at_ms for at_ms in _new_at_times(spec, stored, head) if at_ms <= head.now_ms]
 
 
 def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
@@ -69,10 +69,10 @@ def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int
     watermark goes just before it, and `Schedule.defined_ms` holds back any recurring triggers. An `after` schedule
     keeps its watermark, because its occurrences arrive late and out of order, unless it leaves shadow mode.
     """
-    if stored is not None and keeps_waiting(spec, stored):
+    if stored is not None and keeps_upstream(spec, stored):
         return stored.watermark_ms
     reached_ms = head.now_ms if stored is None else max(stored.watermark_ms, head.now_ms)
-    late_ms = min(_new_instants(spec, stored, head), default=None)
+    late_ms = min(_new_at_times(spec, stored, head), default=None)
     return reached_ms if late_ms is None else min(reached_ms, late_ms - 1)
 
 
@@ -82,37 +82,37 @@ def all_times_passed(spec: ScheduleSpec, stored: Schedule | None, head: Head) ->
     Such a time is outside the catch-up window, or already planned, pruned or lost to a restore.
     """
     is_new = stored is None or stored.deleted_ms is not None or stored.spec.trigger != spec.trigger
-    parts = _parts(spec.trigger)
+    parts = _trigger_parts(spec.trigger)
     if not is_new or not all(isinstance(part, At) for part in parts):
         return False
-    floor_ms = _floor_ms(spec, stored, head)
+    floor_ms = _unplannable_until_ms(spec, stored, head)
     return all(at_ms <= floor_ms for at_ms in _at_times(spec.trigger))
 
 
-def names_too_many(spec: ScheduleSpec) -> bool:
+def has_too_many_times(spec: ScheduleSpec) -> bool:
     """Return whether `at` lists more times than one plan can hold."""
     return sum(1 for _ in _at_times(spec.trigger)) > MAX_WAITING
 
 
-def _new_instants(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
+def _new_at_times(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
     """Return the times that `at` names for the first time and that would still be planned."""
-    floor_ms = _floor_ms(spec, stored, head)
-    gone = stored is None or stored.deleted_ms is not None
-    known = frozenset() if stored is None or gone else frozenset(_at_times(stored.spec.trigger))
+    floor_ms = _unplannable_until_ms(spec, stored, head)
+    is_absent = stored is None or stored.deleted_ms is not None
+    known = frozenset() if stored is None or is_absent else frozenset(_at_times(stored.spec.trigger))
     return sorted({at_ms for at_ms in _at_times(spec.trigger) if at_ms > floor_ms and at_ms not in known})
 
 
-def _parts(trigger: TriggerSpec) -> tuple[Cron | Every | At | After | Manual | OnNews, ...]:
+def _trigger_parts(trigger: TriggerSpec) -> tuple[Cron | Every | At | After | Manual | OnNews, ...]:
     """Return the members of an AnyOf trigger, or else the trigger alone."""
     return trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
 
 
 def _at_times(trigger: TriggerSpec) -> Iterator[int]:
     """Return the timestamps, in ms, of all `at` parts of a trigger."""
-    return (at_ms for part in _parts(trigger) if isinstance(part, At) for at_ms in part.instants_ms)
+    return (at_ms for part in _trigger_parts(trigger) if isinstance(part, At) for at_ms in part.instants_ms)
 
 
-def _floor_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
+def _unplannable_until_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
     """Return the time up to which a schedule can no longer plan."""
     floors_ms = [head.now_ms - window_ms(spec) - 1, head.restored_ms or 0]
     if stored is not None:

@@ -4,7 +4,7 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, manual_occurrence, notice_occurrence, run_id
+from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, manual_occurrence, notification_occurrence, run_id
 from fencepost.runner.schedule_spec import needs_of, window_ms
 from fencepost.worker.protocol import WebhookTarget
 
@@ -33,29 +33,31 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
     backlog: Backlog | None = None
 
 
-def planned_run(commit: Commit, schedule: Schedule, instant_ms: int, placement: NewRunPlacement) -> Run:
+def planned_run(commit: Commit, schedule: Schedule, at_ms: int, placement: NewRunPlacement) -> Run:
     """Build the run of a scheduled occurrence, without storing it."""
-    return _run(commit, schedule, instant_text(instant_ms), instant_ms, placement, scheduled_for_ms=instant_ms)
+    return _build_run(commit, schedule, instant_text(at_ms), at_ms, placement, scheduled_for_ms=at_ms)
 
 
 def manual_run(commit: Commit, schedule: Schedule, trigger_id: str, placement: NewRunPlacement) -> Run:
     """Build a manually triggered run, without storing it. It never replaces a scheduled occurrence."""
-    return _run(commit, schedule, manual_occurrence(trigger_id), commit.now_ms, placement, trigger_id=trigger_id)
+    return _build_run(commit, schedule, manual_occurrence(trigger_id), commit.now_ms, placement, trigger_id=trigger_id)
 
 
-def notice_run(commit: Commit, rule: Schedule, notice_id: str, placement: NewRunPlacement) -> Run:
+def notification_run(commit: Commit, rule: Schedule, notification_id: str, placement: NewRunPlacement) -> Run:
     """Build a notification run, triggered now, without storing it."""
-    return _run(commit, rule, notice_occurrence(notice_id), commit.now_ms, placement, trigger_id=notice_id)
+    return _build_run(
+        commit, rule, notification_occurrence(notification_id), commit.now_ms, placement, trigger_id=notification_id
+    )
 
 
-def exit_codes(run: Run) -> frozenset[int] | None:
+def retried_exit_codes(run: Run) -> frozenset[int] | None:
     """Return the exit codes that a run retries; None for any failure."""
     if run.on_exit_codes is None:
         return None
     return frozenset(int(code) for code in run.on_exit_codes.split(",") if code)
 
 
-def _run(
+def _build_run(
     commit: Commit,
     schedule: Schedule,
     occurrence: str,

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redel
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states import run as runs_of
+from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import instant_text
@@ -29,21 +29,21 @@ def redeliver(commit: Commit, op: Redeliver) -> OpResult:
     if len(op.run_ids) + sum(len(each.instants) for each in op.missed) > MAX_WAITING:
         return OpResult("refused", "too_many")
     runs: list[str] = []
-    left: list[dict[str, str]] = []
+    omitted: list[dict[str, str]] = []
     for run_id in op.run_ids:
         refused = _reopen_delivery(commit, op, run_id)
         if refused is None:
             runs.append(run_id)
         else:
-            left.append(refused)
+            omitted.append(refused)
     for each in op.missed:
-        made = _create_missed_runs(commit, op, each)
-        runs += made
-        left += [] if made else [{"schedule_id": each.schedule_id, "why": "stale_plan"}]
-    if left and not runs:
-        why, about = left[0]["why"], {key: value for key, value in left[0].items() if key != "why"}
-        return OpResult("refused", why, detail=about)
-    return OpResult("done", detail={"runs": runs, "left": left})
+        created = _create_missed_runs(commit, op, each)
+        runs += created
+        omitted += [] if created else [{"schedule_id": each.schedule_id, "why": "stale_plan"}]
+    if omitted and not runs:
+        why, detail = omitted[0]["why"], {key: value for key, value in omitted[0].items() if key != "why"}
+        return OpResult("refused", why, detail=detail)
+    return OpResult("done", detail={"runs": runs, "left": omitted})
 
 
 def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
@@ -55,68 +55,73 @@ def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, st
     endpoint = commit.cache.endpoint(run.namespace, run.endpoint or "")
     if endpoint is not None and endpoint.off and commit.version >= OCCURRENCE_RULES:
         return {"run_id": run_id, "state": run.state.value, "why": "endpoint_disabled"}
-    against = {
+    violations = {
         "no_delivery": run.endpoint is None,
         "not_ended": run.ended_ms is None,
         "has_succeeded": run.state is RunState.SUCCEEDED and not op.succeeded,
         NO_SUCH_ENDPOINT: endpoint is None,
     }
-    why = next((why for why, holds in against.items() if holds), None)
+    why = next((why for why, applies in violations.items() if applies), None)
     if why is not None:
         return {"run_id": run_id, "state": run.state.value, "why": why}
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     until_ms = commit.now_ms + window_ms(schedule.spec) + 1
     cause = Cause(op.operation.principal, "redeliver", fact=Fact("redelivered", until=instant_text(until_ms - 1)))
-    result = reopen_run(commit, run, history, runs_of.Reopen(until_ms), cause)
+    result = reopen_run(commit, run, history, run_states.Reopen(until_ms), cause)
     assert result.kind == "done", "a delivery that has ended can be opened again"
     return None
 
 
-def _create_missed_runs(commit: Commit, op: Redeliver, each: MissedInstants) -> list[str]:
+def _create_missed_runs(commit: Commit, op: Redeliver, missed: MissedInstants) -> list[str]:
     """Replace missed occurrences in a skip range with runs; return their IDs, or none if the plan is stale."""
-    schedule, skip = commit.cache.schedule(each.schedule_id), _missed_range(commit, each)
-    if schedule is None or skip is None or not _may_run(schedule, each) or not _covers(skip, each):
+    schedule, skip = commit.cache.schedule(missed.schedule_id), _missed_range(commit, missed)
+    if (
+        schedule is None
+        or skip is None
+        or not _can_redeliver(schedule, missed)
+        or not _accounts_for_range(skip, missed)
+    ):
         return []
-    if any(commit.cache.has_run(each.schedule_id, at_ms) for at_ms in each.instants):
+    if any(commit.cache.has_run(missed.schedule_id, at_ms) for at_ms in missed.instants):
         return []  # a forced backfill put a run inside the range
     cause = Cause(op.operation.principal, "redeliver")
-    skip_ranges.replace_range(commit, skip, _remainder(each), cause)
-    made = []
-    for at_ms in each.instants:
+    skip_ranges.replace_range(commit, skip, _remainder(missed), cause)
+    created = []
+    for at_ms in missed.instants:
         placement = NewRunPlacement(
             skipped=None, holds_slot=False, beside=True, apart=True, counts_from_ms=commit.now_ms
         )
         run = planned_run(commit, schedule, at_ms, placement)
         insert_run(commit, run, cause)
-        made.append(run.run_id)
-    return made
+        created.append(run.run_id)
+    return created
 
 
-def _missed_range(commit: Commit, each: MissedInstants) -> SkipRange | None:
-    """Return the missed-window skip range that starts exactly at `each.first_ms`, or None."""
-    found = queries.run_or_skip_at(commit.tables, each.schedule_id, each.first_ms)
-    is_missed = isinstance(found, SkipRange) and found.first_ms == each.first_ms
-    return found if is_missed and isinstance(found, SkipRange) and found.reason == runs_of.MISSED_WINDOW else None
+def _missed_range(commit: Commit, missed: MissedInstants) -> SkipRange | None:
+    """Return the missed-window skip range that starts exactly at `missed.first_ms`, or None."""
+    found = queries.run_or_skip_at(commit.tables, missed.schedule_id, missed.first_ms)
+    is_missed = isinstance(found, SkipRange) and found.first_ms == missed.first_ms
+    return found if is_missed and isinstance(found, SkipRange) and found.reason == run_states.MISSED_WINDOW else None
 
 
-def _may_run(schedule: Schedule, each: MissedInstants) -> bool:
+def _can_redeliver(schedule: Schedule, missed: MissedInstants) -> bool:
     """Return whether this is a live webhook schedule at the expected revision, with none of the times pruned."""
-    is_current = schedule.definition_revision == each.schedule_revision and schedule.deleted_ms is None
+    is_current = schedule.definition_revision == missed.schedule_revision and schedule.deleted_ms is None
     floor_ms = schedule.pruned_before_ms
-    is_kept = floor_ms is None or all(at_ms > floor_ms for at_ms in each.instants)
+    is_kept = floor_ms is None or all(at_ms > floor_ms for at_ms in missed.instants)
     return is_current and is_kept and isinstance(schedule.spec.target, WebhookTarget)
 
 
-def _covers(skip: SkipRange, each: MissedInstants) -> bool:
+def _accounts_for_range(skip: SkipRange, missed: MissedInstants) -> bool:
     """Return whether the selected occurrences and the remainder add up to exactly the range."""
-    parts = sorted([*((at_ms, at_ms, 1) for at_ms in each.instants), *_remainder(each)])
-    return bool(each.instants) and skip_ranges.covers(skip, parts)
+    parts = sorted([*((at_ms, at_ms, 1) for at_ms in missed.instants), *_remainder(missed)])
+    return bool(missed.instants) and skip_ranges.is_partition(skip, parts)
 
 
-def _remainder(each: MissedInstants) -> list[skip_ranges.Part]:
+def _remainder(missed: MissedInstants) -> list[skip_ranges.Part]:
     """Return the parts of a skip range that stay skipped after redelivery, as (first_ms, last_ms, count)."""
-    return [(part.first_ms, part.last_ms, part.count) for part in each.left]
+    return [(part.first_ms, part.last_ms, part.count) for part in missed.left]
 
 
 CHANGES: Final[Handlers] = {Redeliver: redeliver}

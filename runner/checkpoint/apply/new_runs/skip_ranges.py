@@ -23,16 +23,16 @@ Part = tuple[int, int, int]
 """First time, last time and count."""
 
 
-def fault(db: sqlite3.Connection, schedule: Schedule, slices: Iterable[SkipSlice]) -> str | None:
+def stale_slice_reason(db: sqlite3.Connection, schedule: Schedule, slices: Iterable[SkipSlice]) -> str | None:
     """Return `stale_plan` if a slice no longer fits its range, for example after a concurrent backfill."""
     for each in slices:
         skip = queries.skip_at(db, schedule.schedule_id, each.first_ms)
-        if skip is None or not covers(skip, _parts(skip, each)):
+        if skip is None or not is_partition(skip, _split_at_slice(skip, each)):
             return "stale_plan"
     return None
 
 
-def remove(
+def remove_occurrences(
     commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict], slices: Iterable[SkipSlice], cause: Cause
 ) -> None:
     """Shrink, split or delete stored skip ranges so that they no longer count the chosen occurrences."""
@@ -40,8 +40,8 @@ def remove(
     for skip in dict.fromkeys(each.record for each in chosen.values() if isinstance(each.record, SkipRange)):
         if (sliced := by_range.get(skip.first_ms)) is not None:
             taken = {at_ms for at_ms in sliced.instants if at_ms in chosen}
-            groups = groupby(_parts(skip, sliced), key=lambda part: part[0] in taken)
-            rest = [_joined(list(group)) for is_taken, group in groups if not is_taken]
+            groups = groupby(_split_at_slice(skip, sliced), key=lambda part: part[0] in taken)
+            rest = [_merge_parts(list(group)) for is_chosen, group in groups if not is_chosen]
         else:
             count = skip.count - len({skip.first_ms, skip.last_ms} & chosen.keys())
             rest = [(skip.first_ms, skip.last_ms, count)] if count > 0 else []
@@ -60,8 +60,8 @@ def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause:
         if n:
             first = instant_text(first_ms)
             fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=first, count=count)
-            line = commit.event(replace(cause, fact=fact), to_state=RunState.SKIPPED.value)
-            rest = replace(rest, line_revision=commit.revision, line_ordinal=line)
+            ordinal = commit.event(replace(cause, fact=fact), to_state=RunState.SKIPPED.value)
+            rest = replace(rest, line_revision=commit.revision, line_ordinal=ordinal)
         commit.cache.insert_skip(rest)
         commit.mark_changed(f"skip:{skip.schedule_id}.{first_ms}")
     # The next skip starts a new range, so that it cannot extend this one across the new runs.
@@ -69,15 +69,15 @@ def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause:
     commit.mark_changed(f"schedule:{skip.schedule_id}")
 
 
-def unresolved(
-    db: sqlite3.Connection, schedule: Schedule, instants: Sequence[int], slices: Iterable[SkipSlice]
+def ranges_with_unknown_times(
+    db: sqlite3.Connection, schedule: Schedule, times_ms: Sequence[int], slices: Iterable[SkipSlice]
 ) -> list[dict[str, object]]:
     """List the ranges around these times that hold skipped occurrences whose original times are unknown."""
-    if not instants:
+    if not times_ms:
         return []
     sliced = {each.first_ms for each in slices}
     listed: list[dict[str, object]] = []
-    for skip in coverage.skips_within(db, schedule.schedule_id, instants[0], instants[-1], MAX_WAITING):
+    for skip in coverage.skips_within(db, schedule.schedule_id, times_ms[0], times_ms[-1], MAX_WAITING):
         if skip.reason in REPLAYABLE and skip.first_ms not in sliced:
             ends = (queries.run_or_skip_at(db, skip.schedule_id, at_ms) for at_ms in {skip.first_ms, skip.last_ms})
             count = skip.count - sum(not isinstance(each, Run) for each in ends)
@@ -86,7 +86,7 @@ def unresolved(
     return listed
 
 
-def _parts(skip: SkipRange, sliced: SkipSlice) -> list[Part]:
+def _split_at_slice(skip: SkipRange, sliced: SkipSlice) -> list[Part]:
     """Return a range as the part before a slice, each occurrence of the slice, and the part after it."""
     later = skip.count - sliced.offset - len(sliced.instants)
     before = [] if sliced.previous_ms is None else [(skip.first_ms, sliced.previous_ms, sliced.offset)]
@@ -94,13 +94,13 @@ def _parts(skip: SkipRange, sliced: SkipSlice) -> list[Part]:
     return [*before, *((at_ms, at_ms, 1) for at_ms in sliced.instants), *after]
 
 
-def _joined(parts: Sequence[Part]) -> Part:
+def _merge_parts(parts: Sequence[Part]) -> Part:
     """Merge ordered parts into one that spans them and has their total count."""
     return parts[0][0], parts[-1][1], sum(count for _, _, count in parts)
 
 
-def covers(skip: SkipRange, parts: Sequence[Part]) -> bool:
+def is_partition(skip: SkipRange, parts: Sequence[Part]) -> bool:
     """Return whether ordered parts are valid ranges that add up to exactly this one."""
     valid = all(count == 1 if first == last else 1 < count <= last - first + 1 for first, last, count in parts)
     ordered = all(earlier[1] < later[0] for earlier, later in pairwise(parts))
-    return bool(parts) and valid and ordered and _joined(parts) == (skip.first_ms, skip.last_ms, skip.count)
+    return bool(parts) and valid and ordered and _merge_parts(parts) == (skip.first_ms, skip.last_ms, skip.count)

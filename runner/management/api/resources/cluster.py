@@ -14,7 +14,7 @@ from fencepost.models.cluster import (
 )
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.management.api.parameters import allow_only, plain_body
+from fencepost.runner.management.api.parameters import plain_body, reject_unknown_params
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replace_voter import replace_disk
 from fencepost.runner.management.api.replies import json_reply
@@ -22,7 +22,7 @@ from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRe
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.status import workers_form
 
-MOST_NAMED: Final = 20
+MAX_LISTED: Final = 20
 
 router: Final = Router()
 
@@ -30,30 +30,30 @@ router: Final = Router()
 def require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op: SetDrained) -> None:
     """Raise a 404 for an unknown worker, because a typo would drain nothing. A retry still gets its stored result."""
     polling = (each.name for each in voter.owner.workers())
-    right = sorted({*voter.bearers.names("worker"), *polling, *queries.drained(db), *queries.busy_workers(db)})
-    if op.worker in right or queries.stored_result(db, op.operation.key) is not None:
+    known = sorted({*voter.bearers.names("worker"), *polling, *queries.drained(db), *queries.busy_workers(db)})
+    if op.worker in known or queries.stored_result(db, op.operation.key) is not None:
         return
     if credentials.was_revoked(db, op.worker.partition("/")[0]):
         detail = f"The credential of worker {op.worker} was revoked: it already gets no new runs."
         raise Problem(404, "Not Found", detail, "not_done")
-    near = get_close_matches(op.worker, right, n=1)
-    meant = f"; did you mean {near[0]}?" if near else "."
-    more = f" and {len(right) - MOST_NAMED} more" if len(right) > MOST_NAMED else ""
-    detail = (
-        f"There is no worker {op.worker[:80]!r}{meant} Known workers: {', '.join(right[:MOST_NAMED]) or 'none'}{more}."
-    )
+    near = get_close_matches(op.worker, known, n=1)
+    suggestion = f"; did you mean {near[0]}?" if near else "."
+    more = f" and {len(known) - MAX_LISTED} more" if len(known) > MAX_LISTED else ""
+    detail = f"There is no worker {op.worker[:80]!r}{suggestion} Known workers: {', '.join(known[:MAX_LISTED]) or 'none'}{more}."
     raise Problem(404, "Not Found", detail, "not_done")
 
 
 @router.get("/v1/workers", WorkersForm)
 def get_workers(request: Request) -> ParsedRequest:
     """Parse a request to list workers, which only the owner can answer."""
-    allow_only(request, set())
+    reject_unknown_params(request, set())
 
     async def answer(voter: Voter) -> Reply:
         """Reply with the owner's list of workers, as the caller may see it."""
-        employed = voter.bearers.names("worker")
-        return json_reply(await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, employed)))
+        valid_workers = voter.bearers.names("worker")
+        return json_reply(
+            await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, valid_workers))
+        )
 
     return OwnerRequest(answer)
 

@@ -21,7 +21,7 @@ from fencepost.models.credentials import (
     RotateCredentialBody,
 )
 from fencepost.models.scope import pattern_error
-from fencepost.runner.authorization import HANDS_OUT
+from fencepost.runner.authorization import GRANTABLE_ROLES
 from fencepost.runner.checkpoint.apply.credentials import join_refusal
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
@@ -32,9 +32,9 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.parameters import allow_only, plain_body
+from fencepost.runner.management.api.parameters import plain_body, reject_unknown_params
 from fencepost.runner.management.api.plain_line import is_one_plain_line
-from fencepost.runner.management.api.ports import Terms, Voter
+from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.management.api.replies import json_reply
 from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.router import Router
@@ -45,7 +45,9 @@ router: Final = Router()
 
 def _require_unused_name(_: sqlite3.Connection, voter: Voter, __: Principal, op: AddCredential) -> None:
     """Reject the name of a voter or a file-based credential, which would make the audit log ambiguous."""
-    if op.name in {who.name for who in voter.bearers.own} | {each.name for each in voter.node.status().voters}:
+    if op.name in {principal.name for principal in voter.bearers.own} | {
+        each.name for each in voter.node.status().voters
+    }:
         detail = f"{op.name!r} is the name of a voter, or of a credential in the voters' files; choose another name."
         raise Problem(409, "Conflict", detail, "not_done", code="name_reserved")
 
@@ -62,7 +64,7 @@ def _known_join_refusal(db: sqlite3.Connection, op: JoinCredential) -> OpResult 
 @router.get("/v1/credentials", CredentialForm)
 def get_credentials(request: Request) -> ParsedRequest:
     """Parse a request to list credentials, which only the owner can answer."""
-    allow_only(request, set())
+    reject_unknown_params(request, set())
 
     async def answer(voter: Voter) -> Reply:
         """Reply with the replicated credentials and those in this voter's configuration."""
@@ -74,10 +76,10 @@ def get_credentials(request: Request) -> ParsedRequest:
 @router.post(ADD_CREDENTIAL, precondition=_require_unused_name)
 def post_add_credential(request: Request) -> ParsedRequest:
     """Parse a request to add a credential by invitation; reject invalid scopes and roles the caller cannot grant."""
-    body, who = plain_body(request, AddCredentialBody), request.principal
-    if body.role not in HANDS_OUT[who.role]:
-        may = " or ".join(HANDS_OUT[who.role])
-        detail = f"A credential of role {who.role!r} can add the role {may}, but not {body.role[:64]!r}."
+    body, principal = plain_body(request, AddCredentialBody), request.principal
+    if body.role not in GRANTABLE_ROLES[principal.role]:
+        grantable = " or ".join(GRANTABLE_ROLES[principal.role])
+        detail = f"A credential of role {principal.role!r} can add the role {grantable}, but not {body.role[:64]!r}."
         raise Problem(403, "Forbidden", detail, "not_done")
     if body.pools is not None and body.role != "worker":
         raise parameters.bad_request("Only a worker has pools.")
@@ -91,25 +93,27 @@ def post_add_credential(request: Request) -> ParsedRequest:
         lambda operation, _: AddCredential(
             operation, body.name, body.role, namespaces, pools, body.invitation, targets, body.rate_limit or UNSET
         ),
-        from_terms=Terms.for_invitation,
+        join_fields=JoinConfig.for_invitation,
     )
 
 
 @router.post(ROTATE_CREDENTIAL)
 def post_rotate_credential(request: Request) -> ParsedRequest:
     """Parse a request to open a new invitation for an existing credential."""
-    body, who = plain_body(request, RotateCredentialBody), request.principal
+    body, principal = plain_body(request, RotateCredentialBody), request.principal
     return Change(
-        lambda operation, _: RotateCredential(operation, body.name, body.invitation, HANDS_OUT[who.role]),
-        from_terms=Terms.for_invitation,
+        lambda operation, _: RotateCredential(operation, body.name, body.invitation, GRANTABLE_ROLES[principal.role]),
+        join_fields=JoinConfig.for_invitation,
     )
 
 
 @router.post(REVOKE_CREDENTIAL)
 def post_revoke_credential(request: Request) -> ParsedRequest:
     """Parse a request to revoke a credential or, with `older`, only its previous token."""
-    body, who = plain_body(request, RevokeCredentialBody), request.principal
-    return Change(lambda operation, _: RevokeCredential(operation, body.name, body.older, HANDS_OUT[who.role]))
+    body, principal = plain_body(request, RevokeCredentialBody), request.principal
+    return Change(
+        lambda operation, _: RevokeCredential(operation, body.name, body.older, GRANTABLE_ROLES[principal.role])
+    )
 
 
 @router.post(JOIN_CLUSTER, known_refusal=_known_join_refusal)
@@ -121,5 +125,5 @@ def post_join(request: Request) -> ParsedRequest:
     invitation = digest_of(request.headers["authorization"].encode("utf-8", "surrogateescape")).hex()
     return Change(
         lambda operation, _: JoinCredential(operation, invitation, body.digest, body.host),
-        from_terms=lambda terms: terms.for_join(request.principal.name, body.certificate_request),
+        join_fields=lambda config: config.for_join(request.principal.name, body.certificate_request),
     )

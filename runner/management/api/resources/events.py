@@ -15,9 +15,14 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import fact_of
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.parameters import allow_only, cursor, number, qualified_name
+from fencepost.runner.management.api.parameters import (
+    cursor_param,
+    int_param,
+    qualified_name_param,
+    reject_unknown_params,
+)
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_run
-from fencepost.runner.management.api.request_kinds import MOST_ROWS, PLAIN_ROWS, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, MAX_ROWS, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import event_form
 
@@ -30,81 +35,86 @@ router: Final = Router()
 @router.get("/v1/events", EventForm)
 def get_events(request: Request) -> ParsedRequest:
     """Parse a request for a page of the audit log."""
-    allow_only(request, {"run_id", "schedule", "changes", "before", "limit"})
+    reject_unknown_params(request, {"run_id", "schedule", "changes", "before", "limit"})
     return Read(
         partial(
-            events,
+            list_events,
             principal=request.principal,
             run_id=request.query.get("run_id"),
-            changes=parameters.flag(request, "changes"),
-            named=qualified_name(request),
-            before=cursor(request, EventCursor.read),
-            limit=number(request),
+            changes=parameters.bool_param(request, "changes"),
+            full_name=qualified_name_param(request),
+            before=cursor_param(request, EventCursor.parse),
+            limit=int_param(request),
         )
     )
 
 
-def events(
+def list_events(
     db: sqlite3.Connection,
     principal: Principal,
     run_id: str | None,
     before: EventCursor | None,
     limit: int,
     changes: bool = False,  # noqa: FBT001, FBT002 -- given by name, where the request is read
-    named: tuple[str, str] | None = None,
+    full_name: tuple[str, str] | None = None,
 ) -> Page:
     """Return audit events, newest first. With a namespace or schedule filter, a page examines at most 1,000 events.
 
     Args:
         changes: only requested changes. A revision's events stay together, so the page may exceed `limit`.
-        named: only changes to this schedule's definition.
+        full_name: only changes to this schedule's definition.
 
     Raises:
         Problem: 404 if `run_id` is unknown or hidden.
     """
     if run_id is not None:
         visible_run(db, principal, run_id)
-    if named is None and (principal.namespaces is None or run_id is not None):
+    if full_name is None and (principal.namespaces is None or run_id is not None):
         rows = queries.events(db, run_id=run_id, limit=limit, before=before, changes=changes)
-        return _page(principal, rows, rows[-1] if len(rows) >= limit else None, _schedules_by_run(db, rows))
-    looked = queries.events(db, run_id=run_id, limit=MOST_ROWS, before=before, changes=changes or named is not None)
-    whose = _schedules_by_run(db, looked)
-    found = [event for event in looked if _is_visible(principal, event, whose) and _changes_schedule(event, named)]
-    seen = found[:limit]
+        return _event_page(principal, rows, rows[-1] if len(rows) >= limit else None, _schedules_by_run(db, rows))
+    scanned = queries.events(db, run_id=run_id, limit=MAX_ROWS, before=before, changes=changes or full_name is not None)
+    schedule_by_run = _schedules_by_run(db, scanned)
+    found = [
+        event
+        for event in scanned
+        if _is_visible(principal, event, schedule_by_run) and _changes_schedule(event, full_name)
+    ]
+    page = found[:limit]
     if changes and len(found) > limit:
-        seen += takewhile(lambda event: event.revision == seen[-1].revision, found[limit:])
-    last = seen[-1] if len(seen) >= limit else looked[-1] if len(looked) >= MOST_ROWS else None
-    return _page(principal, seen, last, whose)
+        page += takewhile(lambda event: event.revision == page[-1].revision, found[limit:])
+    last = page[-1] if len(page) >= limit else scanned[-1] if len(scanned) >= MAX_ROWS else None
+    return _event_page(principal, page, last, schedule_by_run)
 
 
 def _schedules_by_run(db: sqlite3.Connection, events: Iterable[Event]) -> Mapping[str, tuple[str, str]]:
     """Map the ID of each run in `events` to its namespace and schedule name."""
-    return queries.schedules_of(db, {event.run_id for event in events if event.run_id is not None})
+    return queries.schedule_names_by_run(db, {event.run_id for event in events if event.run_id is not None})
 
 
-def _page(
-    principal: Principal, rows: Sequence[Event], last: Event | None, whose: Mapping[str, tuple[str, str]]
+def _event_page(
+    principal: Principal, rows: Sequence[Event], last: Event | None, schedule_by_run: Mapping[str, tuple[str, str]]
 ) -> Page:
     """Build a page of events with a cursor at `last`, omitting evidence that the principal may not read."""
     forms = (
-        event_form(event, whose.get(event.run_id or ""), with_evidence=may_read_output(principal)) for event in rows
+        event_form(event, schedule_by_run.get(event.run_id or ""), with_evidence=may_read_output(principal))
+        for event in rows
     )
-    return Page(forms, None if last is None else str(EventCursor.of(last)), PLAIN_ROWS)
+    return Page(forms, None if last is None else str(EventCursor.of(last)), CHEAP_ROWS_PER_STEP)
 
 
-def _changes_schedule(event: Event, named: tuple[str, str] | None) -> bool:
+def _changes_schedule(event: Event, full_name: tuple[str, str] | None) -> bool:
     """Return whether an event changed the named schedule; True if none is named."""
-    if named is None:
+    if full_name is None:
         return True
     fact = fact_of(event)
-    return fact is not None and fact.code == "schedule" and (fact.namespace, fact.name) == named
+    return fact is not None and fact.code == "schedule" and (fact.namespace, fact.name) == full_name
 
 
-def _is_visible(principal: Principal, event: Event, whose: Mapping[str, tuple[str, str]]) -> bool:
+def _is_visible(principal: Principal, event: Event, schedule_by_run: Mapping[str, tuple[str, str]]) -> bool:
     """Return whether an event belongs to the principal's namespaces, or records a refusal of its own credential.
 
     Args:
-        whose: each run's namespace and schedule name.
+        schedule_by_run: each run's namespace and schedule name.
     """
     if principal.namespaces is None:
         return True
@@ -113,5 +123,5 @@ def _is_visible(principal: Principal, event: Event, whose: Mapping[str, tuple[st
     if event.run_id is None:
         fact = fact_of(event)
         return fact is not None and fact.code in _OF_DEFINITIONS and fact.namespace in principal.namespaces
-    owned_by = whose.get(event.run_id or "")
+    owned_by = schedule_by_run.get(event.run_id or "")
     return owned_by is not None and may_access(principal, owned_by[0])

@@ -19,7 +19,14 @@ from fencepost.runner.ids import instant_text, job_id, job_name
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.permissions import may_access, require_access
 from fencepost.runner.management.api.replies import TITLES, not_found
-from fencepost.runner.management.api.request_kinds import MOST_ROWS, PLAIN_ROWS, Change, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import (
+    CHEAP_ROWS_PER_STEP,
+    MAX_ROWS,
+    Change,
+    Page,
+    ParsedRequest,
+    Read,
+)
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, job_spec
 from fencepost.runner.management.definitions.policies import BadPolicy
@@ -34,49 +41,51 @@ router: Final = Router()
 @router.post(SUBMIT_JOB)
 def post_job(request: Request) -> ParsedRequest:
     """Validate a submission and return the change that creates or finds its job."""
-    parameters.allow_only(request, set())
-    body = parameters.body_of(request, JobBody, partial(decode_any_spelling, struct=JobBody))
+    parameters.reject_unknown_params(request, set())
+    body = parameters.decode_body(request, JobBody, partial(decode_any_spelling, struct=JobBody))
     require_access(request.principal, body.namespace)
     try:
         spec = job_spec(body, 0 if body.at is None else parameters.parse_timestamp(body.at, "at"))
-    except BadPolicy as fault:
-        key = ".".join(map(str, fault.keys))
-        raise Problem(422, TITLES[422], f"Invalid job: {key}: {fault}.", "not_done") from fault
+    except BadPolicy as error:
+        key = ".".join(map(str, error.keys))
+        raise Problem(422, TITLES[422], f"Invalid job: {key}: {error}.", "not_done") from error
     delay_ms = (body.delay_ms or 0) if body.at is None else None
     bounded = request.principal.namespaces is not None
-    return Change(lambda operation, draw: SubmitJob(operation, replace(spec, schedule_id=draw()), delay_ms, bounded))
+    return Change(
+        lambda operation, new_id: SubmitJob(operation, replace(spec, schedule_id=new_id()), delay_ms, bounded)
+    )
 
 
 @router.get("/v1/job", JobForm)
 def get_job(request: Request) -> ParsedRequest:
     """Return the read of one job. Its ID is in the query, because proxies normalize slashes and dots in paths."""
-    parameters.allow_only(request, {"namespace", "id"})
-    namespace, wanted = request.query.get("namespace"), request.query.get("id")
-    if not (namespace and wanted):
+    parameters.reject_unknown_params(request, {"namespace", "id"})
+    namespace, caller_id = request.query.get("namespace"), request.query.get("id")
+    if not (namespace and caller_id):
         raise parameters.bad_request("The query names no job; add namespace=NAMESPACE and id=ID.")
-    return Read(partial(find_job, principal=request.principal, namespace=namespace, wanted=wanted))
+    return Read(partial(find_job, principal=request.principal, namespace=namespace, caller_id=caller_id))
 
 
 @router.get("/v1/jobs", JobForm)
 def get_jobs(request: Request) -> ParsedRequest:
     """Return the read of a page of the caller's jobs."""
-    parameters.allow_only(request, {"namespace", "prefix", "state", "after", "limit"})
+    parameters.reject_unknown_params(request, {"namespace", "prefix", "state", "after", "limit"})
     namespace, state = request.query.get("namespace"), request.query.get("state")
     if state is not None and state not in STATES:
         raise parameters.bad_request(f"state is {state!r}; write one of: {', '.join(STATES)}.")
-    among: Collection[str] | None = request.principal.namespaces
+    namespaces: Collection[str] | None = request.principal.namespaces
     if namespace is not None:
-        among = [namespace] if may_access(request.principal, namespace) else []
-    prefix, after = request.query.get("prefix", ""), parameters.qualified_name(request, "after") or ("", "")
-    limit = parameters.number(request)
-    return Read(partial(list_jobs, namespaces=among, prefix=prefix, state=state, after=after, limit=limit))
+        namespaces = [namespace] if may_access(request.principal, namespace) else []
+    prefix, after = request.query.get("prefix", ""), parameters.qualified_name_param(request, "after") or ("", "")
+    limit = parameters.int_param(request)
+    return Read(partial(list_jobs, namespaces=namespaces, prefix=prefix, state=state, after=after, limit=limit))
 
 
-def find_job(db: sqlite3.Connection, principal: Principal, namespace: str, wanted: str) -> JobForm:
-    """Return the job with the ID `wanted`; raise a 404 if it is missing or hidden from the principal."""
-    job = jobs.named(db, namespace, job_name(wanted)) if may_access(principal, namespace) else None
+def find_job(db: sqlite3.Connection, principal: Principal, namespace: str, caller_id: str) -> JobForm:
+    """Return the job with the ID `caller_id`; raise a 404 if it is missing or hidden from the principal."""
+    job = jobs.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
     if job is None:
-        raise not_found("job", f"{namespace}/{wanted}")
+        raise not_found("job", f"{namespace}/{caller_id}")
     return _job_form(db, queries.head(db).cluster_id, job)
 
 
@@ -88,16 +97,16 @@ def list_jobs(
     after: tuple[str, str],
     limit: int,
 ) -> Page:
-    """Return a page of jobs. A `state` filter examines at most `MOST_ROWS`, so a short page may not be the last."""
-    examined = limit if state is None else MOST_ROWS
+    """Return a page of jobs. A `state` filter examines at most `MAX_ROWS`, so a short page may not be the last."""
+    examined = limit if state is None else MAX_ROWS
     cluster_id, found = queries.head(db).cluster_id, list[JobForm]()
     for n, job in enumerate(jobs.page(db, namespaces, job_name(prefix), after, examined), 1):
         form = _job_form(db, cluster_id, job)
         if state in {None, form.state}:
             found.append(form)
         if len(found) == limit or n == examined:
-            return Page(found, f"{job.spec.namespace}/{job.spec.name}", PLAIN_ROWS)
-    return Page(found, None, PLAIN_ROWS)
+            return Page(found, f"{job.spec.namespace}/{job.spec.name}", CHEAP_ROWS_PER_STEP)
+    return Page(found, None, CHEAP_ROWS_PER_STEP)
 
 
 def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:

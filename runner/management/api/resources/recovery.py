@@ -13,11 +13,17 @@ from fencepost.models.runs import UnknownForm
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp, AttestOp, Operation
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import attestable, queries
-from fencepost.runner.checkpoint.tables.attestable import FIRST, Cursor
+from fencepost.runner.checkpoint.tables.attestable import FIRST_CURSOR, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
-from fencepost.runner.management.api.parameters import allow_only, bad_request, check_statement, number, plain_body
+from fencepost.runner.management.api.parameters import (
+    bad_request,
+    check_statement,
+    int_param,
+    plain_body,
+    reject_unknown_params,
+)
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
-from fencepost.runner.management.api.request_kinds import MOST_ROWS, Change, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import MAX_ROWS, Change, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import unknown_form
 
@@ -28,7 +34,7 @@ ATTESTING_DOES_NOT: Final = (
 )
 ATTESTING: Final = MappingProxyType({"attesting_does_not": ATTESTING_DOES_NOT})
 """Included in every response to an attestation."""
-MOST_DIGITS: Final = 10
+MAX_ATTEMPT_DIGITS: Final = 10
 
 router: Final = Router()
 
@@ -36,15 +42,15 @@ router: Final = Router()
 @router.get("/v1/unknown", UnknownForm)
 def get_unknown(request: Request) -> ParsedRequest:
     """Parse a request for a page of the attempts that need an attestation."""
-    allow_only(request, {"worker", "incarnation", "after", "limit"})
+    reject_unknown_params(request, {"worker", "incarnation", "after", "limit"})
     return Read(
         partial(
-            unknown,
+            list_attestable,
             principal=request.principal,
             worker=request.query.get("worker"),
             incarnation=request.query.get("incarnation"),
             after=parse_cursor(request.query.get("after")),
-            limit=number(request),
+            limit=int_param(request),
         )
     )
 
@@ -65,7 +71,7 @@ def post_attest_incarnation(request: Request) -> ParsedRequest:
     return Change(lambda operation, _: attest_incarnation_op(body, operation), ATTESTING)
 
 
-def unknown(
+def list_attestable(
     db: sqlite3.Connection,
     principal: Principal,
     worker: str | None,
@@ -79,25 +85,25 @@ def unknown(
     """
     if worker is not None:
         after = max(after, (worker, incarnation or "", "", 0))
-    looked = list(islice(attestable.each_attestable(db, after), MOST_ROWS))
-    whose = queries.schedules_of(db, {attempt.run_id for attempt in looked})
-    visible = {run_id for run_id, (namespace, _) in whose.items() if may_access(principal, namespace)}
+    scanned = list(islice(attestable.iter_attestable(db, after), MAX_ROWS))
+    schedule_by_run = queries.schedule_names_by_run(db, {attempt.run_id for attempt in scanned})
+    visible = {run_id for run_id, (namespace, _) in schedule_by_run.items() if may_access(principal, namespace)}
     found: list[UnknownForm] = []
-    for attempt in looked:
+    for attempt in scanned:
         if worker is not None and attempt.worker != worker:
             return Page(found, None)
         run = queries.run(db, attempt.run_id) if attempt.run_id in visible else None
         if run is None or incarnation not in {None, attempt.incarnation}:
             continue
-        (seen,) = redact_output(principal, run, [attempt])
+        (redacted,) = redact_output(principal, run, [attempt])
         zones = timezones(db, {run.schedule_id})
-        found.append(unknown_form(run, seen, attestable.last_moved_ms(db, attempt), zones[run.schedule_id]))
+        found.append(unknown_form(run, redacted, attestable.last_transition_ms(db, attempt), zones[run.schedule_id]))
         if len(found) == limit:
-            return Page(found, _cursor(attempt))
-    return Page(found, _cursor(looked[-1]) if len(looked) == MOST_ROWS else None)
+            return Page(found, _format_cursor(attempt))
+    return Page(found, _format_cursor(scanned[-1]) if len(scanned) == MAX_ROWS else None)
 
 
-def _cursor(attempt: Attempt) -> str:
+def _format_cursor(attempt: Attempt) -> str:
     """Return the paging cursor that continues after this attempt."""
     return "/".join(map(str, (attempt.worker, attempt.incarnation, attempt.run_id, attempt.n)))
 
@@ -105,11 +111,11 @@ def _cursor(attempt: Attempt) -> str:
 def parse_cursor(text: str | None) -> Cursor:
     """Parse `WORKER/INCARNATION/RUN/ATTEMPT`, or raise a 400. None gives the first page's cursor."""
     if text is None:
-        return FIRST
+        return FIRST_CURSOR
     rest, _, n = text.rpartition("/")  # from the right, because the name of a worker instance contains a slash
     rest, _, run_id = rest.rpartition("/")
     worker, slash, incarnation = rest.rpartition("/")
-    if not (slash and run_id and n.isascii() and n.isdigit() and len(n) <= MOST_DIGITS):
+    if not (slash and run_id and n.isascii() and n.isdigit() and len(n) <= MAX_ATTEMPT_DIGITS):
         raise bad_request(f"after is {text[:100]!r}; use the Fencepost-Next header of the previous page.")
     return worker, incarnation, run_id, int(n)
 

@@ -28,20 +28,19 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.checkpoint.tables.history import count_spans
+from fencepost.runner.checkpoint.tables.history import count_buckets
 from fencepost.runner.checkpoint.tables.planned import planned_work
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
-from fencepost.runner.ids import instant_text, is_named
+from fencepost.runner.ids import instant_text, is_worker_listed
 from fencepost.runner.management.api import parameters, run_output
-from fencepost.runner.management.api.named_run import resolve_run
 from fencepost.runner.management.api.parameters import (
-    allow_only,
     check_statement,
-    cursor,
-    number,
+    cursor_param,
+    int_param,
     plain_body,
-    qualified_name,
-    state,
+    qualified_name_param,
+    reject_unknown_params,
+    state_param,
 )
 from fencepost.runner.management.api.permissions import (
     may_read_output,
@@ -51,24 +50,25 @@ from fencepost.runner.management.api.permissions import (
     visible_schedule,
 )
 from fencepost.runner.management.api.request_kinds import (
-    MOST_ROWS,
-    PLAIN_ROWS,
-    Calls,
+    CHEAP_ROWS_PER_STEP,
+    MAX_ROWS,
     Change,
+    DiagnoseTarget,
     OwnerRequest,
     Page,
     ParsedRequest,
     Read,
 )
 from fencepost.runner.management.api.router import Router
-from fencepost.runner.management.forms.endpoints import held_back_by
-from fencepost.runner.management.forms.explain import waits_for, waits_for_unfreeze
+from fencepost.runner.management.api.run_reference import resolve_run
+from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
+from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
 
-SPANS: Final = 72
-MOST_SPANS: Final = 200
-SPAN_S: Final = 600
-MOST_SPAN_S: Final = 86_400
+DEFAULT_SPANS: Final = 72
+MAX_SPANS: Final = 200
+DEFAULT_SPAN_S: Final = 600
+MAX_SPAN_S: Final = 86_400
 
 router: Final = Router()
 
@@ -76,17 +76,17 @@ router: Final = Router()
 @router.get("/v1/runs", RunForm, RangeForm)
 def get_runs(request: Request) -> ParsedRequest:
     """Parse a request for a filtered page of runs and skipped ranges."""
-    allow_only(request, {"schedule", "not", "state", "worker", "since", "until", "before", "limit"})
+    reject_unknown_params(request, {"schedule", "not", "state", "worker", "since", "until", "before", "limit"})
     without = request.query.get("not")
     return Read(
         partial(
-            runs,
+            list_runs,
             principal=request.principal,
-            named=qualified_name(request),
-            state=state(request),
-            before=cursor(request, RunCursor.read),
-            limit=number(request),
-            span_ms=(parameters.instant_ms(request, "since"), parameters.instant_ms(request, "until")),
+            full_name=qualified_name_param(request),
+            state=state_param(request),
+            before=cursor_param(request, RunCursor.parse),
+            limit=int_param(request),
+            span_ms=(parameters.timestamp_param(request, "since"), parameters.timestamp_param(request, "until")),
             without=() if without is None else [parameters.split_name(each, "not") for each in without.split(",")],
             worker=request.query.get("worker"),
         )
@@ -96,26 +96,30 @@ def get_runs(request: Request) -> ParsedRequest:
 @router.get("/v1/runs/{id}", ShowForm)
 def get_run(request: Request) -> ParsedRequest:
     """Parse a request for one run's details, by its ID or a unique suffix of it."""
-    allow_only(request, set())
+    reject_unknown_params(request, set())
     principal = request.principal
-    return resolve_run(request.params["id"], principal, lambda db, run_id, calls: show(db, principal, run_id, calls))
+    return resolve_run(
+        request.params["id"], principal, lambda db, run_id, calls: show_run(db, principal, run_id, calls)
+    )
 
 
 @router.get("/v1/runs/{id}/output", OutputForm)
 def get_output(request: Request) -> ParsedRequest:
     """Parse a request for a chunk of a run's output, which the owner fetches from the worker."""
-    wanted = run_output.parse(request)
-    return OwnerRequest(lambda voter: run_output.output(voter.node, voter.owner, wanted, request.principal))
+    output_request = run_output.parse(request)
+    return OwnerRequest(
+        lambda voter: run_output.fetch_output(voter.node, voter.owner, output_request, request.principal)
+    )
 
 
 @router.get("/v1/history", SpanForm)
 def get_history(request: Request) -> ParsedRequest:
     """Parse a request for run counts in consecutive intervals of `span_s` seconds."""
-    allow_only(request, {"until", "span_s", "limit"})
-    until_ms = parameters.instant_ms(request, "until")
-    span_s = number(request, "span_s", SPAN_S, most=MOST_SPAN_S)
-    spans = number(request, default=SPANS, most=MOST_SPANS)
-    return Read(partial(history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
+    reject_unknown_params(request, {"until", "span_s", "limit"})
+    until_ms = parameters.timestamp_param(request, "until")
+    span_s = int_param(request, "span_s", DEFAULT_SPAN_S, maximum=MAX_SPAN_S)
+    spans = int_param(request, default=DEFAULT_SPANS, maximum=MAX_SPANS)
+    return Read(partial(count_history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
 
 
 @router.post(RERUN, precondition=require_visible_runs)
@@ -130,10 +134,10 @@ def post_rerun(request: Request) -> ParsedRequest:
     )
 
 
-def runs(
+def list_runs(
     db: sqlite3.Connection,
     principal: Principal,
-    named: tuple[str, str] | None,
+    full_name: tuple[str, str] | None,
     state: RunState | None,
     before: RunCursor | None,
     limit: int,
@@ -150,48 +154,52 @@ def runs(
     Raises:
         Problem: 404: no schedule has one of these names.
     """
-    schedule_id = None if named is None else visible_schedule(db, principal, named).schedule_id
+    schedule_id = None if full_name is None else visible_schedule(db, principal, full_name).schedule_id
     excluded = [each for each in without if "/".join(each) != ALL_JOBS]
     left_out = {visible_schedule(db, principal, each).schedule_id for each in excluded}
     rows = queries.runs(
         db,
         schedule_id=schedule_id,
         state=state,
-        limit=limit if worker is None else MOST_ROWS,
-        namespaces=principal.namespaces if named is None else None,
+        limit=limit if worker is None else MAX_ROWS,
+        namespaces=principal.namespaces if full_name is None else None,
         before=before,
         since_ms=span_ms[0],
         until_ms=span_ms[1],
         without=left_out,
         with_jobs=len(excluded) == len(without),
     )
-    tried = queries.attempts_of(db, {row.run_id for row in rows if isinstance(row, Run)})
-    last = rows[-1] if len(rows) == (limit if worker is None else MOST_ROWS) else None
+    attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
+    last = rows[-1] if len(rows) == (limit if worker is None else MAX_ROWS) else None
     if worker is not None:
-        had = {run_id for run_id, found in tried.items() if any(is_named(each.worker, {worker}) for each in found)}
-        rows = [row for row in rows if isinstance(row, Run) and row.run_id in had]
+        on_worker = {
+            run_id
+            for run_id, found in attempts.items()
+            if any(is_worker_listed(each.worker, {worker}) for each in found)
+        }
+        rows = [row for row in rows if isinstance(row, Run) and row.run_id in on_worker]
         rows, last = rows[:limit], rows[limit - 1] if len(rows) > limit else last
     zones = timezones(db, {row.schedule_id for row in rows})
     forms = (
         range_form(row, zones[row.schedule_id])
         if isinstance(row, SkipRange)
-        else run_form(row, tried[row.run_id], zones[row.schedule_id])
+        else run_form(row, attempts[row.run_id], zones[row.schedule_id])
         for row in rows
     )
-    return Page(forms, None if last is None else str(RunCursor.of(last)), PLAIN_ROWS)
+    return Page(forms, None if last is None else str(RunCursor.of(last)), CHEAP_ROWS_PER_STEP)
 
 
-def history(
+def count_history(
     db: sqlite3.Connection, principal: Principal, until_ms: int | None, span_s: int, spans: int
 ) -> list[SpanForm]:
     """Count occurrences per state in equal time buckets. The last bucket contains `until_ms`, by default now."""
     span_ms, last_ms = span_s * 1_000, queries.head(db).now_ms if until_ms is None else until_ms
     first_ms = max(0, last_ms // span_ms - spans + 1) * span_ms
-    found = count_spans(db, first_ms, span_ms, spans, principal.namespaces)
+    found = count_buckets(db, first_ms, span_ms, spans, principal.namespaces)
     return [SpanForm(instant_text(first_ms + n * span_ms), counts) for n, counts in enumerate(found)]
 
 
-def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls) -> ShowForm:
+def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, calls: DiagnoseTarget) -> ShowForm:
     """Return one run with its attempts, newest events and reason for waiting, redacted for the principal.
 
     Raises:
@@ -200,36 +208,36 @@ def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls
     run = visible_run(db, principal, run_id)
     events = [
         event_form(event, (run.namespace, run.schedule), with_evidence=may_read_output(principal, run))
-        for event in queries.events(db, run_id=run_id, limit=MOST_ROWS)
+        for event in queries.events(db, run_id=run_id, limit=MAX_ROWS)
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
-    form = show_form(run, attempts, events, _waits_for(db, run, calls), zones[run.schedule_id])
+    form = show_form(run, attempts, events, _read_waiting_reason(db, run, calls), zones[run.schedule_id])
     return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
 
 
-def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | None:
+def _read_waiting_reason(db: sqlite3.Connection, run: Run, calls: DiagnoseTarget) -> WaitingForm | None:
     """Return why a Pending run has not started, or None for a run in any other state."""
     if run.state is not RunState.PENDING:
         return None
     freeze = freeze_of(db)
     if freeze is not None and not run.is_notice:
-        return waits_for_unfreeze(freeze)
+        return frozen_waiting_reason(freeze)
     now_ms = queries.head(db).now_ms
     endpoint = None if run.endpoint is None else queries.endpoint(db, run.namespace, run.endpoint)
-    if endpoint is not None and (waits := held_back_by(endpoint, now_ms)) is not None:
+    if endpoint is not None and (waits := endpoint_waiting_reason(endpoint, now_ms)) is not None:
         return waits
     schedule = queries.schedule(db, run.schedule_id)
     holder, first = (None, None) if run.beside or schedule is None else _blocker_and_queue_head(db, schedule, run)
-    call = calls(None, run.pool, run.namespace)
-    if call is None and (target := queries.claimed_target(db, run.digest)) is not None:
-        call = calls(target, run.pool, run.namespace)
-    return waits_for(
+    problem = calls(None, run.pool, run.namespace)
+    if problem is None and (target := queries.claimed_target(db, run.digest)) is not None:
+        problem = calls(target, run.pool, run.namespace)
+    return waiting_reason(
         run,
         slot_run_id=holder,
-        first_in_line=first,
+        first_queued=first,
         pool=queries.pool(db, run.pool),
         now_ms=now_ms,
-        call=call,
+        problem=problem,
         shared=any(each.pool == run.pool and each.namespace != run.namespace for each in planned_work(db)),
     )
 
@@ -241,6 +249,6 @@ def _blocker_and_queue_head(db: sqlite3.Connection, schedule: Schedule, run: Run
     """
     holder = schedule.slot_run_id
     if holder in {None, run.run_id}:
-        beside = slot_queue.concurrent_runs(db, schedule.schedule_id)
-        holder = beside[0] if len(beside) >= concurrency_limit(schedule.spec) else holder
+        concurrent = slot_queue.concurrent_runs(db, schedule.schedule_id)
+        holder = concurrent[0] if len(concurrent) >= concurrency_limit(schedule.spec) else holder
     return holder, next(iter(slot_queue.queued_runs(db, schedule.schedule_id)), None)

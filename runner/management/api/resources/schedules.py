@@ -24,16 +24,21 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.apply import check, empty_op, prepare, preview
-from fencepost.runner.management.api.dependency_chains import Chains
-from fencepost.runner.management.api.parameters import allow_only, namespaced_body, number, qualified_name
+from fencepost.runner.management.api.apply import check_request, empty_op, prepare, preview
+from fencepost.runner.management.api.dependency_chains import DependencyChains
+from fencepost.runner.management.api.parameters import (
+    int_param,
+    namespaced_body,
+    qualified_name_param,
+    reject_unknown_params,
+)
 from fencepost.runner.management.api.permissions import live_schedule, may_access, protect_global_rules
-from fencepost.runner.management.api.replies import refusal
+from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (
-    MOST_ROWS,
-    Calls,
+    MAX_ROWS,
     Change,
     DeferredChange,
+    DiagnoseTarget,
     Page,
     ParsedRequest,
     Read,
@@ -46,7 +51,7 @@ from fencepost.runner.management.forms.schedules import body_of, schedule_form
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
-MOST_RECENT: Final = 50
+MAX_RECENT: Final = 50
 
 router: Final = Router()
 
@@ -54,43 +59,43 @@ router: Final = Router()
 @router.get("/v1/schedules", ScheduleForm)
 def get_schedules(request: Request) -> ParsedRequest:
     """Parse a request for a filtered page of schedules."""
-    allow_only(request, {"schedule", "match", "only", "recent", "after", "limit"})
+    reject_unknown_params(request, {"schedule", "match", "only", "recent", "after", "limit"})
     only = next((each for each in ONLY if each == request.query.get("only")), None)
     if only is None and "only" in request.query:
         raise parameters.bad_request(f"only is {request.query['only']!r}; write {' or '.join(ONLY)}.")
-    recent = number(request, "recent", 0, least=0, most=MOST_RECENT)
-    wanted = Filters(qualified_name(request), request.query.get("match", ""), only, recent)
-    after, limit = qualified_name(request, "after") or ("", ""), number(request, default=MOST_ROWS)
-    query = partial(schedules, principal=request.principal, wanted=wanted, after=after, limit=limit)
-    return Read(query, of_calls=True)
+    recent = int_param(request, "recent", 0, minimum=0, maximum=MAX_RECENT)
+    filters = Filters(qualified_name_param(request), request.query.get("match", ""), only, recent)
+    after, limit = qualified_name_param(request, "after") or ("", ""), int_param(request, default=MAX_ROWS)
+    query = partial(list_schedules, principal=request.principal, filters=filters, after=after, limit=limit)
+    return Read(query, needs_diagnosis=True)
 
 
 @router.get("/v1/schedules/count", CountForm)
 def get_count(request: Request) -> ParsedRequest:
     """Parse a request to count the visible schedules, optionally filtered by `match`."""
-    allow_only(request, {"match"})
+    reject_unknown_params(request, {"match"})
     return Read(partial(count_schedules, principal=request.principal, match=request.query.get("match", "")))
 
 
 @router.get("/v1/schedules/{namespace}/{name}", ApplyBody)
 def get_definition(request: Request) -> ParsedRequest:
     """Parse a request for a schedule's definition, in the format that apply accepts."""
-    allow_only(request, set())
+    reject_unknown_params(request, set())
     name = request.params["namespace"], request.params["name"]
-    return Read(partial(definition, principal=request.principal, named=name))
+    return Read(partial(export_definition, principal=request.principal, full_name=name))
 
 
 @router.post(APPLY, preview=PreviewForm, precondition=protect_global_rules)
 def post_apply(request: Request) -> ParsedRequest:
     """Parse and validate a request to apply definitions, or with `dry_run` to preview the changes."""
-    allow_only(request, {"dry_run", "force"})
-    body = parameters.body_of(request, ApplyBody, decode_apply)
-    check(body, request.principal)
+    reject_unknown_params(request, {"dry_run", "force"})
+    body = parameters.decode_body(request, ApplyBody, decode_apply)
+    check_request(body, request.principal)
     bounded = request.principal.namespaces is not None
-    force = parameters.flag(request, "force")
-    if parameters.flag(request, "dry_run"):
+    force = parameters.bool_param(request, "force")
+    if parameters.bool_param(request, "dry_run"):
         return Read(partial(preview, body=body, bounded=bounded, force=force, targets=request.principal.targets))
-    return DeferredChange(partial(prepare, body=body, bounded=bounded, force=force), again=Change(empty_op))
+    return DeferredChange(partial(prepare, body=body, bounded=bounded, force=force), retry=Change(empty_op))
 
 
 @router.post(TRIGGER_SCHEDULE)
@@ -127,8 +132,13 @@ class Filters:
     recent: int = 0
 
 
-def schedules(
-    db: sqlite3.Connection, principal: Principal, wanted: Filters, after: tuple[str, str], limit: int, calls: Calls
+def list_schedules(
+    db: sqlite3.Connection,
+    principal: Principal,
+    filters: Filters,
+    after: tuple[str, str],
+    limit: int,
+    calls: DiagnoseTarget,
 ) -> Page:
     """Return a page of schedules, ordered by namespace and name.
 
@@ -137,29 +147,36 @@ def schedules(
     Raises:
         Problem: 404 or 409 if the named schedule is unknown or deleted.
     """
-    now_ms, of = queries.head(db).now_ms, principal.namespaces
-    if wanted.named is not None:
-        found = [live_schedule(db, principal, wanted.named)]
+    now_ms, namespaces = queries.head(db).now_ms, principal.namespaces
+    if filters.named is not None:
+        found = [live_schedule(db, principal, filters.named)]
     else:
         found = list(
-            schedule_lists.page(db, namespaces=of, after=after, limit=limit, match=wanted.match, only=wanted.only)
+            schedule_lists.page(
+                db, namespaces=namespaces, after=after, limit=limit, match=filters.match, only=filters.only
+            )
         )
-    lines = Chains(db, calls, found)
+    chains = DependencyChains(db, calls, found)
     results = schedule_lists.newest_results(db, [row.schedule_id for row in found])
     rows = [
-        (line, lines.blocked(line), results[line[0].schedule_id], _recent(db, line[0], wanted.recent))
-        for line in map(lines.of, found)
+        (
+            chain,
+            chains.first_blocker(chain),
+            results[chain[0].schedule_id],
+            _recent_states(db, chain[0], filters.recent),
+        )
+        for chain in map(chains.chain_of, found)
     ]
-    last = found[-1].spec if len(found) == limit and wanted.named is None else None
+    last = found[-1].spec if len(found) == limit and filters.named is None else None
     return Page(
-        (schedule_form(line[0], now_ms, held, ends, line[-1], recent) for line, held, ends, recent in rows),
+        (schedule_form(chain[0], now_ms, blocked, ends, chain[-1], recent) for chain, blocked, ends, recent in rows),
         None if last is None else f"{last.namespace}/{last.name}",
     )
 
 
-def _recent(db: sqlite3.Connection, row: Schedule, most: int) -> list[str] | UnsetType:
-    """Return the states of up to `most` recent runs of a schedule, or UNSET if `most` is 0."""
-    return schedule_lists.recent(db, row.schedule_id, most) if most else UNSET
+def _recent_states(db: sqlite3.Connection, row: Schedule, limit: int) -> list[str] | UnsetType:
+    """Return the states of up to `limit` recent runs of a schedule, or UNSET if `limit` is 0."""
+    return schedule_lists.recent_states(db, row.schedule_id, limit) if limit else UNSET
 
 
 def count_schedules(db: sqlite3.Connection, principal: Principal, match: str) -> CountForm:
@@ -167,7 +184,7 @@ def count_schedules(db: sqlite3.Connection, principal: Principal, match: str) ->
     return CountForm(*schedule_lists.count(db, principal.namespaces, match))
 
 
-def definition(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> ApplyBody:
+def export_definition(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> ApplyBody:
     """Export the schedule, rule or endpoint with this name as an apply body.
 
     A schedule comes with its target, the endpoint that this names, and its calendars. Endpoints may hold secrets, so a
@@ -176,25 +193,29 @@ def definition(db: sqlite3.Connection, principal: Principal, named: tuple[str, s
     Raises:
         Problem: 403 if it is out of scope; 404 if none exists; 409 if the schedule was deleted, which erases its target.
     """
-    row = queries.endpoint(db, *named) if may_access(principal, named[0]) and principal.targets is None else None
-    schedule = None if row is not None and _is_missing_or_deleted(db, named) else live_schedule(db, principal, named)
-    sent_to = {} if row is None else {row.name: row}
+    row = (
+        queries.endpoint(db, *full_name) if may_access(principal, full_name[0]) and principal.targets is None else None
+    )
+    schedule = (
+        None if row is not None and _is_missing_or_deleted(db, full_name) else live_schedule(db, principal, full_name)
+    )
+    endpoint_rows = {} if row is None else {row.name: row}
     if schedule is None:
-        return ApplyBody(endpoints=tuple(map(endpoint_body, sent_to.values())))
+        return ApplyBody(endpoints=tuple(map(endpoint_body, endpoint_rows.values())))
     spec = schedule.spec
     if principal.targets is not None and not allows_spec(principal.targets, spec):
-        raise refusal(OUT_OF_SCOPE, {"violation": "target", "schedule": "/".join(named)})
+        raise refusal_problem(OUT_OF_SCOPE, {"violation": "target", "schedule": "/".join(full_name)})
     if isinstance(spec.target, WebhookTarget | RemoteTarget) and (
-        found := queries.endpoint(db, named[0], spec.target.endpoint)
+        found := queries.endpoint(db, full_name[0], spec.target.endpoint)
     ):
-        sent_to[found.name] = found
+        endpoint_rows[found.name] = found
     calendars = tuple(CalendarBody(each.name, each.dates) for each in spec.calendars)
-    endpoints = tuple(map(endpoint_body, sent_to.values())) if principal.targets is None else ()
+    endpoints = tuple(map(endpoint_body, endpoint_rows.values())) if principal.targets is None else ()
     if isinstance(spec.trigger, OnNews):
         return ApplyBody(notify=(notify_body(spec),), endpoints=endpoints)
     return ApplyBody(schedules=(body_of(spec),), endpoints=endpoints, calendars=calendars)
 
 
-def _is_missing_or_deleted(db: sqlite3.Connection, named: tuple[str, str]) -> bool:
-    schedule = queries.schedule_named(db, *named)
+def _is_missing_or_deleted(db: sqlite3.Connection, full_name: tuple[str, str]) -> bool:
+    schedule = queries.schedule_named(db, *full_name)
     return schedule is None or schedule.deleted_ms is not None

@@ -22,14 +22,14 @@ from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.management.api import deliveries, parameters
 from fencepost.runner.management.api.parameters import (
-    allow_only,
-    cursor,
-    number,
+    cursor_param,
+    int_param,
     plain_body,
-    qualified_name,
-    state,
+    qualified_name_param,
+    reject_unknown_params,
+    state_param,
 )
-from fencepost.runner.management.api.request_kinds import MOST_ROWS, Change, DeferredChange, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import MAX_ROWS, Change, DeferredChange, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.endpoints import endpoint_form
 from fencepost.runner.management.forms.notify import notify_form
@@ -41,21 +41,21 @@ router: Final = Router()
 @router.get("/v1/endpoints", EndpointForm)
 def get_endpoints(request: Request) -> ParsedRequest:
     """Parse a request for a page of webhook endpoints."""
-    return _by_name(request, endpoints)
+    return _parse_list_request(request, list_endpoints)
 
 
 @router.get("/v1/deliveries", DeliveryForm, MissedRangeForm)
 def get_deliveries(request: Request) -> ParsedRequest:
     """Parse a request for a page of webhook deliveries, by default the undelivered ones."""
-    allow_only(request, {"endpoint", "state", "before", "limit"})
+    reject_unknown_params(request, {"endpoint", "state", "before", "limit"})
     return Read(
         partial(
             deliveries.list_deliveries,
             principal=request.principal,
-            named=qualified_name(request, "endpoint"),
-            state=state(request),
-            before=cursor(request, RunCursor.read),
-            limit=number(request),
+            full_name=qualified_name_param(request, "endpoint"),
+            state=state_param(request),
+            before=cursor_param(request, RunCursor.parse),
+            limit=int_param(request),
         )
     )
 
@@ -70,36 +70,36 @@ def post_redeliver(request: Request) -> ParsedRequest:
     if body.run_id is not None or body.endpoint is None or body.since is None:
         raise parameters.bad_request("Name one run, or an endpoint and since.")
     name = parameters.split_name(body.endpoint, "endpoint")
-    asked = deliveries.RedeliveryRequest(
+    redelivery = deliveries.RedeliveryRequest(
         name, parameters.parse_timestamp(body.since, "since"), body.delivered, body.after or ""
     )
     if body.dry_run:
-        return Read(partial(deliveries.preview, asked=asked, principal=request.principal))
-    again = Change(deliveries.empty_op)
-    return DeferredChange(partial(deliveries.prepare, asked=asked, principal=request.principal), again=again)
+        return Read(partial(deliveries.preview, request=redelivery, principal=request.principal))
+    retry = Change(deliveries.empty_op)
+    return DeferredChange(partial(deliveries.prepare, request=redelivery, principal=request.principal), retry=retry)
 
 
 @router.get("/v1/notify", NotifyForm)
 def get_notify(request: Request) -> ParsedRequest:
     """Parse a request to list notification rules."""
-    return _by_name(request, rules)
+    return _parse_list_request(request, list_rules)
 
 
-def _by_name(request: Request, query: Callable[..., Page]) -> Read:
+def _parse_list_request(request: Request, query: Callable[..., Page]) -> Read:
     """Parse a request for a list that is ordered by namespace and name."""
-    allow_only(request, {"after", "limit"})
-    after, limit = qualified_name(request, "after") or ("", ""), number(request, default=MOST_ROWS)
+    reject_unknown_params(request, {"after", "limit"})
+    after, limit = qualified_name_param(request, "after") or ("", ""), int_param(request, default=MAX_ROWS)
     return Read(partial(query, principal=request.principal, after=after, limit=limit))
 
 
-def endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
+def list_endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
     """Return a page of visible endpoints with their health and backlog, ordered by namespace and name."""
     found = queries.endpoints(db, namespaces=principal.namespaces, after=after, limit=limit)
     rows = [endpoint_form(row, queries.waiting_for(db, row), used=queries.has_deliveries(db, row)) for row in found]
     return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)
 
 
-def rules(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
+def list_rules(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
     """Return notification rules, ordered by namespace and name."""
     found = list(schedule_lists.page(db, namespaces=principal.namespaces, after=after, limit=limit, rules=True))
     rows = [_rule_form(db, row) for row in found]
@@ -116,5 +116,5 @@ def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> l
 def _rule_form(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
     """Describe a notification rule, with its endpoint's health and its waiting notifications."""
     target = row.spec.target
-    sent_to = queries.endpoint(db, row.spec.namespace, target.endpoint) if isinstance(target, WebhookTarget) else None
-    return notify_form(row, sent_to, *queries.waiting_notices(db, row.schedule_id))
+    endpoint = queries.endpoint(db, row.spec.namespace, target.endpoint) if isinstance(target, WebhookTarget) else None
+    return notify_form(row, endpoint, *queries.count_pending_notifications(db, row.schedule_id))

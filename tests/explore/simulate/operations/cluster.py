@@ -13,7 +13,7 @@ from fencepost.runner.admission.service import Admission
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.ids import uuid7
-from fencepost.runner.management.api.ports import Terms
+from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import management_routes
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.runner import Runner
@@ -61,7 +61,7 @@ class Cluster:
         shared = {"node": self._node, "memory": self.log.machine, "clock": self.clock}
         runner = self._runner = Runner(**shared, name="node1", voters=1, timing=TIMING)
         self.admission = Admission(**shared, runner=runner, urls=URLS, timing=TIMING)
-        unused = {"relay": None, "timing": {}, "bearers": Bearers([]), "terms": Terms(URLS)}
+        unused = {"relay": None, "timing": {}, "bearers": Bearers([]), "terms": JoinConfig(URLS)}
         management = Management(**shared, **unused, name="node1", owner=runner, randomness=self._random)
         self._routes = RouteTable((each.method, each.path, each) for each in management_routes(management))
         self._running = self._tasks.create_task(runner.run())

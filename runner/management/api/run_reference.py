@@ -13,73 +13,75 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text, is_job, job_id, job_name
 from fencepost.runner.management.api.permissions import may_access, visible_schedule
-from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
+from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
 
-ENDING: Final = re.compile(r"[0-9a-f-]{8,35}")
-AT_ONCE: Final = 5_000  # ids per step; about 2 ms
-MOST_NAMED: Final = 10
+ID_SUFFIX: Final = re.compile(r"[0-9a-f-]{8,35}")
+BATCH_SIZE: Final = 5_000  # ids per step; about 2 ms
+MAX_LISTED: Final = 10
 
 Query = Callable[[sqlite3.Connection, str], object]
 """Builds the response for a run id, or raises a 404."""
-CallsQuery = Callable[[sqlite3.Connection, str, Calls], object]
-"""A `Query` that also receives `Calls`."""
+DiagnosingQuery = Callable[[sqlite3.Connection, str, DiagnoseTarget], object]
+"""A `Query` that also receives `DiagnoseTarget`."""
 
 
-def resolve_run(named: str, principal: Principal, answer: CallsQuery) -> Read:
+def resolve_run(reference: str, principal: Principal, answer: DiagnosingQuery) -> Read:
     """Return a read that resolves a run reference and passes the id to `answer`.
 
     Raises:
         Problem: when evaluated: 404 for no visible match, 409 for several.
     """
-    namespace, _, name = named.partition("/")
+    namespace, _, name = reference.partition("/")
     # Unlike other names, job IDs are case-sensitive.
-    canonical = f"{namespace.lower()}/{job_name(job_id(name))}" if is_job(name) else named.lower()
-    return Read(partial(_resolve, named=canonical, principal=principal, answer=answer), of_calls=True)
+    canonical = f"{namespace.lower()}/{job_name(job_id(name))}" if is_job(name) else reference.lower()
+    return Read(partial(_resolve, reference=canonical, principal=principal, answer=answer), needs_diagnosis=True)
 
 
-def _resolve(db: sqlite3.Connection, named: str, principal: Principal, answer: CallsQuery, calls: Calls) -> object:
+def _resolve(
+    db: sqlite3.Connection, reference: str, principal: Principal, answer: DiagnosingQuery, calls: DiagnoseTarget
+) -> object:
     """Call `answer` for a run id, an id suffix or the latest run of NAMESPACE/NAME; raise 404 if that has none."""
 
-    def answered(db: sqlite3.Connection, run_id: str) -> object:
+    def answer_for(db: sqlite3.Connection, run_id: str) -> object:
         """Call `answer` for the resolved run ID, supplying `calls`."""
         return answer(db, run_id, calls)
 
-    namespace, slash, name = named.partition("/")
+    namespace, slash, name = reference.partition("/")
     if slash:
         schedule = visible_schedule(db, principal, (namespace, name))
-        latest = queries.latest_run(db, schedule.schedule_id)
+        latest = queries.latest_run_id(db, schedule.schedule_id)
         if latest is None:
-            detail = f"No run of {named} is retained; `fencepost why {named}` explains its occurrences."
+            detail = f"No run of {reference} is retained; `fencepost why {reference}` explains its occurrences."
             if is_job(name):
-                detail = f"{named} has no run; `fencepost jobs` shows its state."
+                detail = f"{reference} has no run; `fencepost jobs` shows its state."
             raise Problem(404, "Not Found", detail, "not_done")
-        return answered(db, latest)
-    if queries.run(db, named) is not None or ENDING.fullmatch(named) is None:
-        return answered(db, named)
-    return _Search(db, named, principal, answered).look(db)
+        return answer_for(db, latest)
+    if queries.run(db, reference) is not None or ID_SUFFIX.fullmatch(reference) is None:
+        return answer_for(db, reference)
+    return _SuffixSearch(db, reference, principal, answer_for).scan_next_batch(db)
 
 
-class _Search:
+class _SuffixSearch:
     """Scans all run ids for a suffix, in steps. A suffix index would slow down every run."""
 
-    def __init__(self, db: sqlite3.Connection, ending: str, principal: Principal, answer: Query) -> None:
+    def __init__(self, db: sqlite3.Connection, suffix: str, principal: Principal, answer: Query) -> None:
         """Scan the few unfinished runs first, so that none is missed by finishing during the search."""
-        self._suffix, self._principal, self._answer = ending, principal, answer
+        self._suffix, self._principal, self._answer = suffix, principal, answer
         self._matches: set[str] = set()
-        self._left = [state for state in RunState if state in TERMINAL]
+        self._remaining_states = [state for state in RunState if state in TERMINAL]
         self._before: str | None = None
         for state in RunState:
             if state not in TERMINAL:
                 self._add_suffix_matches(queries.run_ids(db, state))
 
-    def look(self, db: sqlite3.Connection) -> object:
+    def scan_next_batch(self, db: sqlite3.Connection) -> object:
         """Scan the next batch of finished runs; return the next step or the response."""
-        ids = queries.run_ids(db, self._left[0], before=self._before, limit=AT_ONCE)
+        ids = queries.run_ids(db, self._remaining_states[0], before=self._before, limit=BATCH_SIZE)
         self._add_suffix_matches(ids)
-        self._before = ids[-1] if len(ids) == AT_ONCE else None
+        self._before = ids[-1] if len(ids) == BATCH_SIZE else None
         if self._before is None:
-            self._left.pop(0)
-        return self._continue_search() if self._left else self._answer_match(db)
+            self._remaining_states.pop(0)
+        return self._continue_search() if self._remaining_states else self._answer_match(db)
 
     def _add_suffix_matches(self, ids: Iterable[str]) -> None:
         self._matches.update(each for each in ids if each.endswith(self._suffix))
@@ -87,17 +89,17 @@ class _Search:
     def _continue_search(self) -> Steps[Read]:
         """Pause for one step, then return the read that continues the search."""
         yield  # to the event loop
-        return Read(self.look)
+        return Read(self.scan_next_batch)
 
     def _answer_match(self, db: sqlite3.Connection) -> object:
         """Answer for the only visible match, or for the suffix itself if there is none; raise 409 if ambiguous."""
         runs = [run for each in sorted(self._matches) if (run := queries.run(db, each)) is not None]
-        seen = [run for run in runs if may_access(self._principal, run.namespace)]
-        if len(seen) <= 1:
-            return self._answer(db, seen[0].run_id if seen else self._suffix)
-        named = "; ".join(map(_describe_run, seen[:MOST_NAMED]))
-        more = f"; and {len(seen) - MOST_NAMED} more" if len(seen) > MOST_NAMED else ""
-        detail = f"{len(seen)} runs end in {self._suffix}: {named}{more}. Give more digits."
+        visible = [run for run in runs if may_access(self._principal, run.namespace)]
+        if len(visible) <= 1:
+            return self._answer(db, visible[0].run_id if visible else self._suffix)
+        named = "; ".join(map(_describe_run, visible[:MAX_LISTED]))
+        more = f"; and {len(visible) - MAX_LISTED} more" if len(visible) > MAX_LISTED else ""
+        detail = f"{len(visible)} runs end in {self._suffix}: {named}{more}. Give more digits."
         raise Problem(409, "Conflict", detail, "not_done")
 
 

@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.runner.calendar.errors import BadExpression, Key, abbreviate
-from fencepost.runner.calendar.instants import LAST_S
+from fencepost.runner.calendar.fire_times import LAST_S
 from fencepost.runner.calendar.zones import zone
 
 RELATIVE_EXAMPLES: Final = "today, yesterday or 18h ago"
@@ -39,8 +39,8 @@ def parse_timestamp_ms(text: str, timezone: str, key: Key = "at") -> int:
     """
     local_zone = zone(timezone)
     try:
-        parsed = _parse(text.strip().upper(), key)
-        at_ms = ((parsed if parsed.tzinfo else _localize(parsed, local_zone)) - _EPOCH) // timedelta(milliseconds=1)
+        parsed = _parse_datetime(text.strip().upper(), key)
+        at_ms = ((parsed if parsed.tzinfo else _local_to_utc(parsed, local_zone)) - _EPOCH) // timedelta(milliseconds=1)
     except ValueError as error:
         raise BadExpression(key, f"{key} {abbreviate(text)} {error}") from error
     if not 0 <= at_ms < LAST_S * 1000:
@@ -74,7 +74,7 @@ def parse_relative_ms(text: str, now_ms: int, *, implies_ago: bool = False) -> i
     return None
 
 
-def _parse(text: str, key: Key) -> datetime:
+def _parse_datetime(text: str, key: Key) -> datetime:
     """Parse a timestamp, naive if it has no offset, or raise `ValueError`. Only `start` may omit the time."""
     if key == "at" and (daily := _TIME_OF_DAY.fullmatch(text)):
         raise ValueError(f'has no date; add one, or write cron = "{int(daily[2])} {int(daily[1])} * * *" to run daily')
@@ -91,7 +91,7 @@ def _parse(text: str, key: Key) -> datetime:
     return parsed
 
 
-def _localize(local: datetime, local_zone: ZoneInfo) -> datetime:
+def _local_to_utc(local: datetime, local_zone: ZoneInfo) -> datetime:
     """Convert a local time to UTC; raises ValueError unless it occurs exactly once."""
     try:
         candidates = sorted({local.replace(tzinfo=local_zone, fold=fold).astimezone(UTC) for fold in (0, 1)})

@@ -22,7 +22,7 @@ _DURATION: Final = (
     f"IFNULL(({_RUN.format('run_id', 'Succeeded', 'DESC')}), ''), IFNULL(({_RUN.format('run_id', 'Failed', 'DESC')}), ''))"
     " ORDER BY n DESC LIMIT 1"
 )
-_WATCHED: Final = (
+_SELECT_HEALTH: Final = (
     f"SELECT schedule_id, namespace, name, listens > 0, CASE WHEN enabled THEN troubled_by END, {_EXPECTED},"
     f" ({_RUN.format('ended_ms', 'Succeeded', 'DESC')}), ({_RUN.format('not_before_ms', 'Pending', 'ASC')}),"
     f" ({_DURATION}) FROM schedules"
@@ -30,7 +30,7 @@ _WATCHED: Final = (
 _UNHEALTHY: Final = "troubled_by IS NOT NULL AND enabled"
 
 
-class Watched(Struct, frozen=True, gc=False):
+class ScheduleHealth(Struct, frozen=True, gc=False):
     """A schedule's health.
 
     Attributes:
@@ -55,25 +55,25 @@ class Watched(Struct, frozen=True, gc=False):
 
 def by_name(
     db: sqlite3.Connection, namespaces: Collection[str] | None, after: tuple[str, str], limit: int
-) -> list[Watched]:
+) -> list[ScheduleHealth]:
     """Return a page of schedules, ordered by namespace and name."""
     remaining, values = page_condition(namespaces, after)
     where = f"deleted_ms IS NULL AND listens = 0 AND {remaining}"
     return _select(db, where, (*values, limit), "INDEXED BY schedules_listed")  # others include one-off jobs
 
 
-def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[Watched]:
+def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[ScheduleHealth]:
     """Return enabled schedules and rules with a problem since their last success, ordered by name."""
-    among, values = _namespace_filter(namespaces)
-    return _select(db, f"{_UNHEALTHY} AND deleted_ms IS NULL{among}", (*values, limit))
+    namespace_filter, values = _namespace_filter(namespaces)
+    return _select(db, f"{_UNHEALTHY} AND deleted_ms IS NULL{namespace_filter}", (*values, limit))
 
 
-def schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:
+def count_schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:
     """Count schedules, excluding notification rules."""
-    among, values = _namespace_filter(namespaces)
-    stored = f"SELECT IFNULL(SUM(definitions), 0) FROM stored WHERE TRUE{among}"
-    rules = f"SELECT COUNT(*) FROM schedules WHERE listens > 0 AND deleted_ms IS NULL{among}"
-    endpoints = f"SELECT COUNT(*) FROM endpoints WHERE TRUE{among}"
+    namespace_filter, values = _namespace_filter(namespaces)
+    stored = f"SELECT IFNULL(SUM(definitions), 0) FROM stored WHERE TRUE{namespace_filter}"
+    rules = f"SELECT COUNT(*) FROM schedules WHERE listens > 0 AND deleted_ms IS NULL{namespace_filter}"
+    endpoints = f"SELECT COUNT(*) FROM endpoints WHERE TRUE{namespace_filter}"
     query = f"SELECT ({stored}) - ({rules}) - ({endpoints})"
     count: int = db.execute(query, (*values, *values, *values)).fetchone()[0]
     return count
@@ -86,7 +86,7 @@ def _namespace_filter(namespaces: Collection[str] | None) -> tuple[str, tuple[st
     return f" AND namespace IN ({', '.join('?' * len(namespaces))})", tuple(sorted(namespaces))
 
 
-def _select(db: sqlite3.Connection, where: str, values: tuple[object, ...], hint: str = "") -> list[Watched]:
+def _select(db: sqlite3.Connection, where: str, values: tuple[object, ...], hint: str = "") -> list[ScheduleHealth]:
     """Return the schedules that match a trusted SQL condition, by name. The last value is the limit."""
-    rows = db.execute(f"{_WATCHED} {hint} WHERE {where} ORDER BY namespace, name LIMIT ?", values)
-    return [Watched(*row) for row in rows]
+    rows = db.execute(f"{_SELECT_HEALTH} {hint} WHERE {where} ORDER BY namespace, name LIMIT ?", values)
+    return [ScheduleHealth(*row) for row in rows]

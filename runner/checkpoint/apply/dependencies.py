@@ -34,7 +34,7 @@ def find_invalid_dependency(
         if isinstance(spec.trigger, After) and not _trigger_unchanged(spec, stored):
             new.setdefault(spec.namespace, {})[spec.name] = spec.trigger.schedule
     for namespace, links in new.items():
-        found = _check_namespace(db, namespace, specs[namespace], links)
+        found = _first_graph_error(db, namespace, specs[namespace], links)
         if found is not None:
             return found[0], f"{namespace}/{found[1]}"
     return None
@@ -45,29 +45,29 @@ def _trigger_unchanged(spec: ScheduleSpec, stored: Schedule | None) -> bool:
     return stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger
 
 
-def _check_namespace(
+def _first_graph_error(
     db: sqlite3.Connection, namespace: str, specs: Mapping[str, ScheduleSpec], new: Mapping[str, str]
 ) -> tuple[str, str] | None:
     """Return the reason code and schedule name of the first fault in the resulting dependency graph, or None."""
-    for name, above in new.items():
-        if not _can_be_followed(specs[above] if above in specs else _live_spec(db, namespace, above)):
+    for name, upstream in new.items():
+        if not _can_be_upstream(specs[upstream] if upstream in specs else _live_spec(db, namespace, upstream)):
             return NO_PREDECESSOR, name
     stored = queries.dependants(db, namespace).items()
-    links = {name: above for above, names in stored for name in names if name not in specs}
+    links = {name: upstream for upstream, names in stored for name in names if name not in specs}
     links |= {name: spec.trigger.schedule for name, spec in specs.items() if isinstance(spec.trigger, After)}
-    for above, count in Counter(links.values()).items():
+    for upstream, count in Counter(links.values()).items():
         if count > MAX_DEPENDANTS:
-            return TOO_MANY_DEPENDANTS, above
+            return TOO_MANY_DEPENDANTS, upstream
     for name in links:
-        line = [name]
-        while (above := links.get(line[-1], "")) and len(line) <= queries.MAX_CHAIN + 1:
-            line.append(above)
-        if len(line) > queries.MAX_CHAIN + 1:
-            return CYCLE, next((each for each in line if each in new), name)
+        chain = [name]
+        while (upstream := links.get(chain[-1], "")) and len(chain) <= queries.MAX_CHAIN + 1:
+            chain.append(upstream)
+        if len(chain) > queries.MAX_CHAIN + 1:
+            return CYCLE, next((each for each in chain if each in new), name)
     return None
 
 
-def _can_be_followed(spec: ScheduleSpec | None) -> bool:
+def _can_be_upstream(spec: ScheduleSpec | None) -> bool:
     """Return whether `spec` can be an upstream schedule: it exists and is neither manual nor a notification rule."""
     return spec is not None and not isinstance(spec.trigger, Manual | OnNews)
 

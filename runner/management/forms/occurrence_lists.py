@@ -13,25 +13,25 @@ from fencepost.models.common import Fold, Gap
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm
 from fencepost.runner.calendar import Occurrence, Timing, describe_rule, next_run, occurrences, starts_ms, timing_of
 from fencepost.runner.calendar.dst import DstPolicy
-from fencepost.runner.calendar.local_clock import local_text
+from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.blocked import after_freeze, describe_run, name_of
+from fencepost.runner.management.forms.blocked import describe_catch_up_after_freeze, describe_run, schedule_name
 from fencepost.runner.schedule_spec import Cron, window_ms
 
-MOST_COUNTED: Final = 1_000
+MAX_COUNTED: Final = 1_000
 """How many runs are counted to project the remaining `max_runs`."""
 MINUTE_MS: Final = 60_000
 
 StartMs = Callable[[int], int]
 
 
-def planned_until_ms(planner: Schedule, head: Head, blocked: BlockedForm | None) -> int:
+def planned_until_ms(root: Schedule, head: Head, blocked: BlockedForm | None) -> int:
     """Return the time after which occurrences are still to come. During a freeze, that includes overdue ones."""
     is_frozen = blocked is not None and blocked.why == "frozen"
-    return planner.watermark_ms if is_frozen else max(planner.watermark_ms, head.now_ms)
+    return root.watermark_ms if is_frozen else max(root.watermark_ms, head.now_ms)
 
 
 def occurrence_forms(
@@ -41,40 +41,40 @@ def occurrence_forms(
     *,
     explain: bool = False,
     blocked: BlockedForm | None = None,
-    meets: str | None = None,
+    slot_note: str | None = None,
 ) -> Iterator[tuple[int, PlannedForm]]:
     """Yield the time and response of each occurrence after `after_ms`, within `max_runs`.
 
     Args:
         planned_ms: occurrences up to this time are already counted toward `max_runs`.
         blocked: if set, every occurrence is explained.
-        meets: describes the slot holder; added to the next occurrence, or to all during a freeze.
+        slot_note: describes the slot holder; added to the next occurrence, or to all during a freeze.
 
     Raises:
         BadExpression: as `occurrences`.
     """
-    when = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
-    start_ms = partial(_start_ms, row, when) if row.spec.jitter_ms else None
-    left = _remaining_runs(row, when, planned_ms, after_ms)
+    timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
+    start_ms = partial(_start_ms, row, timing) if row.spec.jitter_ms else None
+    remaining = _remaining_runs(row, timing, planned_ms, after_ms)
     explain = explain or blocked is not None
-    for found in occurrences(when, after_ms) if explain else _runs(when, after_ms):
-        if found.at_ms > planned_ms and left == 0:
+    for occurrence in occurrences(timing, after_ms) if explain else _unskipped_occurrences(timing, after_ms):
+        if occurrence.at_ms > planned_ms and remaining == 0:
             return
-        if found.at_ms > planned_ms and found.skipped is None and left is not None:
-            left -= 1
+        if occurrence.at_ms > planned_ms and occurrence.skipped is None and remaining is not None:
+            remaining -= 1
         if not explain:
-            yield found.at_ms, _planned(when, found, start_ms)
+            yield occurrence.at_ms, _planned_form(timing, occurrence, start_ms)
             continue
-        form = _explained(when, found, start_ms)
-        if found.at_ms > planned_ms and found.skipped is None:
+        form = _explained_form(timing, occurrence, start_ms)
+        if occurrence.at_ms > planned_ms and occurrence.skipped is None:
             if blocked is not None and blocked.why == "frozen":
-                says = "; ".join(filter(None, (after_freeze(row.spec), meets)))
-                form = replace(form, skipped=blocked.why, because=says, starts=UNSET)
+                message = "; ".join(filter(None, (describe_catch_up_after_freeze(row.spec), slot_note)))
+                form = replace(form, skipped=blocked.why, because=message, starts=UNSET)
             elif blocked is not None:
                 form = replace(form, skipped=blocked.why, because=blocked.says, starts=UNSET)
-            elif meets is not None and after_ms <= planned_ms:
-                form, meets = replace(form, because="; ".join(filter(None, (form.because, meets)))), None
-        yield found.at_ms, form
+            elif slot_note is not None and after_ms <= planned_ms:
+                form, slot_note = replace(form, because="; ".join(filter(None, (form.because, slot_note)))), None
+        yield occurrence.at_ms, form
 
 
 def next_form(row: Schedule, planned_ms: int) -> PlannedForm | None:
@@ -102,12 +102,12 @@ def _next_cron_run(
         rules: the time zone's name, pinned offsets and installed data, on all of which the result depends.
     """
     timezone, offsets, _ = rules
-    when = Timing(cron, timezone, policy=DstPolicy(gap, fold), pin=decode_pin(timezone, offsets))
-    found = next_run(when, after_ms)
-    return None if found is None else (found.at_ms, _planned(when, found, None))
+    timing = Timing(cron, timezone, policy=DstPolicy(gap, fold), pin=decode_pin(timezone, offsets))
+    occurrence = next_run(timing, after_ms)
+    return None if occurrence is None else (occurrence.at_ms, _planned_form(timing, occurrence, None))
 
 
-def once_succeeded(
+def with_upstream_note(
     forms: Iterator[tuple[int, PlannedForm]], row: Schedule, after: Schedule
 ) -> Iterator[tuple[int, PlannedForm]]:
     """Yield upstream occurrences with a note that `after` must succeed first; none if `row` reached `max_runs`."""
@@ -115,98 +115,104 @@ def once_succeeded(
         return
     for at_ms, form in forms:
         if isinstance(form, ExplainedForm) and form.skipped is None:
-            because = "; ".join(filter(None, (form.because, f"once {name_of(after)} has succeeded")))
+            because = "; ".join(filter(None, (form.because, f"once {schedule_name(after)} has succeeded")))
             yield at_ms, replace(form, because=because, starts=UNSET)
         else:
             yield at_ms, form
 
 
-def awaited_form(run: Run, timezone: str) -> ExplainedForm:
+def waiting_for_upstream_form(run: Run, timezone: str) -> ExplainedForm:
     """Describe the dependent occurrence that waits for this upstream run."""
     assert run.scheduled_for_ms is not None, "only planned runs are waited for"
     skipped = "blocked" if run.state is RunState.UNKNOWN else None
     because = f"waits for {run.namespace}/{run.schedule}: its run {describe_run(run)}"
-    local = local_text(run.scheduled_for_ms, zone(timezone))
+    local = format_local_time(run.scheduled_for_ms, zone(timezone))
     return ExplainedForm(instant_text(run.scheduled_for_ms), local, None, skipped, because)
 
 
-def following(when: Timing, after_ms: int) -> Iterator[PlannedForm]:
+def planned_forms(timing: Timing, after_ms: int) -> Iterator[PlannedForm]:
     """Yield the occurrences after `after_ms` that are not skipped.
 
     Raises:
         BadExpression: as `occurrences`.
     """
-    return (_planned(when, found, None) for found in _runs(when, after_ms))
+    return (_planned_form(timing, occurrence, None) for occurrence in _unskipped_occurrences(timing, after_ms))
 
 
-def explained(when: Timing, after_ms: int) -> Iterator[ExplainedForm]:
+def explained_forms(timing: Timing, after_ms: int) -> Iterator[ExplainedForm]:
     """Yield all occurrences after `after_ms`, including skipped ones, with explanations.
 
     Raises:
         BadExpression: as `occurrences`.
     """
-    return (_explained(when, found, None) for found in occurrences(when, after_ms))
+    return (_explained_form(timing, occurrence, None) for occurrence in occurrences(timing, after_ms))
 
 
-def _remaining_runs(row: Schedule, when: Timing, planned_ms: int, after_ms: int) -> int | None:
+def _remaining_runs(row: Schedule, timing: Timing, planned_ms: int, after_ms: int) -> int | None:
     """Return how much of `max_runs` remains at `after_ms`; None if unlimited or too much to count."""
     if row.spec.max_runs is None:
         return None
-    left = max(0, row.spec.max_runs - row.planned_runs)
+    remaining = max(0, row.spec.max_runs - row.planned_runs)
     if after_ms <= planned_ms:
-        return left
-    if left > MOST_COUNTED:
+        return remaining
+    if remaining > MAX_COUNTED:
         return None
-    return left - sum(
-        1 for _ in takewhile(lambda found: found.at_ms <= after_ms, islice(_runs(when, planned_ms), left))
+    return remaining - sum(
+        1
+        for _ in takewhile(
+            lambda occurrence: occurrence.at_ms <= after_ms,
+            islice(_unskipped_occurrences(timing, planned_ms), remaining),
+        )
     )
 
 
-def _runs(when: Timing, after_ms: int) -> Iterator[Occurrence]:
+def _unskipped_occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
     """Yield the occurrences after `after_ms` that the calendar does not skip."""
-    while (found := next_run(when, after_ms)) is not None:
-        yield found
-        after_ms = found.at_ms
+    while (occurrence := next_run(timing, after_ms)) is not None:
+        yield occurrence
+        after_ms = occurrence.at_ms
 
 
-def _planned(when: Timing, found: Occurrence, start_ms: StartMs | None) -> PlannedForm:
+def _planned_form(timing: Timing, occurrence: Occurrence, start_ms: StartMs | None) -> PlannedForm:
     """Describe an occurrence by its UTC time, local time and the rule that affects it."""
-    return PlannedForm(instant_text(found.at_ms), _local(when, found), _rule(found, start_ms))
+    return PlannedForm(
+        instant_text(occurrence.at_ms), _local_time(timing, occurrence), _applied_rule(occurrence, start_ms)
+    )
 
 
-def _explained(when: Timing, found: Occurrence, start_ms: StartMs | None) -> ExplainedForm:
+def _explained_form(timing: Timing, occurrence: Occurrence, start_ms: StartMs | None) -> ExplainedForm:
     """Describe an occurrence with its explanation, any skip reason and its start time after jitter."""
-    starts = None if start_ms is None or found.skipped is not None else start_ms(found.at_ms)
+    starts = None if start_ms is None or occurrence.skipped is not None else start_ms(occurrence.at_ms)
     return ExplainedForm(
-        at=instant_text(found.at_ms),
-        local=_local(when, found),
-        rule=_rule(found, start_ms),
-        skipped=found.skipped,
-        because=_with_jitter_note(describe_rule(when, found), found.at_ms, starts),
+        at=instant_text(occurrence.at_ms),
+        local=_local_time(timing, occurrence),
+        rule=_applied_rule(occurrence, start_ms),
+        skipped=occurrence.skipped,
+        because=_with_jitter_note(describe_rule(timing, occurrence), occurrence.at_ms, starts),
         starts=UNSET if starts is None else instant_text(starts),
     )
 
 
-def _start_ms(row: Schedule, when: Timing, at_ms: int) -> int:
+def _start_ms(row: Schedule, timing: Timing, at_ms: int) -> int:
     """Return when the occurrence at `at_ms` starts, after jitter."""
-    (start,) = starts_ms(row.spec, row.schedule_id, when, window_ms(row.spec), (at_ms,))
+    (start,) = starts_ms(row.spec, row.schedule_id, timing, window_ms(row.spec), (at_ms,))
     return start
 
 
-def _local(when: Timing, found: Occurrence) -> str:
+def _local_time(timing: Timing, occurrence: Occurrence) -> str:
     """Format an occurrence's time in the schedule's time zone."""
-    return local_text(found.at_ms, when.zone)
+    return format_local_time(occurrence.at_ms, timing.zone)
 
 
-def _rule(found: Occurrence, start_ms: StartMs | None) -> str | None:
+def _applied_rule(occurrence: Occurrence, start_ms: StartMs | None) -> str | None:
     """Return the occurrence's calendar rule, else "jitter" if its start is delayed, else None."""
-    if found.rule is not None or start_ms is None:
-        return found.rule
-    return "jitter" if start_ms(found.at_ms) > found.at_ms else None
+    if occurrence.rule is not None or start_ms is None:
+        return occurrence.rule
+    return "jitter" if start_ms(occurrence.at_ms) > occurrence.at_ms else None
 
 
-def _with_jitter_note(words: str | None, at_ms: int, starts: int | None) -> str | None:
+def _with_jitter_note(message: str | None, at_ms: int, starts: int | None) -> str | None:
     if starts is None or starts == at_ms:
-        return words
+        return message
     delay = f"jitter delays the start by {(starts - at_ms) / 1000:g} s"
-    return delay if words is None else f"{words}; {delay}"
+    return delay if message is None else f"{message}; {delay}"

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from datetime import datetime, tzinfo
 from typing import Final, Literal
 
-from fencepost.runner.calendar.dst import DEFAULT, DstPolicy
+from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY, DstPolicy
 from fencepost.runner.calendar.expression import Expression
-from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS, matching_day, wall_times
+from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS, next_matching_day, wall_times
 
 # A jump of three hours or more is a clock correction rather than DST, and its skipped times never run.
 CORRECTION_S: Final = 3 * 3600
-REACH_S: Final = (SEARCH_DAYS + 3) * DAY_S  # the search horizon, with a margin of one day before and two after
+HORIZON_S: Final = (SEARCH_DAYS + 3) * DAY_S  # the search horizon, with a margin of one day before and two after
 FIRST_S: Final = -62_000_000_000  # in the year 5: a day and an offset can be subtracted safely
 LAST_S: Final = 253_300_000_000  # in the year 9996
 
@@ -30,20 +30,22 @@ class OffsetPeriod:
 
 
 @dataclass(frozen=True, slots=True)
-class Instant:
+class FireTime:
     """A time at which a cron expression fires.
 
     Attributes:
-        made_up: it replaces wall times that fell in a DST gap.
+        replaces_gap: it replaces wall times that fell in a DST gap.
         skipped: the policy skips those wall times; `at_s` is then the end of the gap.
     """
 
     at_s: int
-    made_up: bool = False
+    replaces_gap: bool = False
     skipped: Literal["dst_gap"] | None = None
 
 
-def instants(expression: Expression, zone: tzinfo, after_s: int, policy: DstPolicy = DEFAULT) -> Iterator[Instant]:
+def cron_fire_times(
+    expression: Expression, zone: tzinfo, after_s: int, policy: DstPolicy = DEFAULT_DST_POLICY
+) -> Iterator[FireTime]:
     """Yield the fire times after `after_s`, strictly ascending.
 
     Stops near the year 9996, or after 48 years without a match. That bounds the work per result, even for an expression
@@ -52,10 +54,10 @@ def instants(expression: Expression, zone: tzinfo, after_s: int, policy: DstPoli
     # Start a day early: any gap or fold that affects `after_s` began within a day of it.
     cursor_s = max(after_s, FIRST_S) - DAY_S
     reached_s: int | None = None
-    until_s = cursor_s + REACH_S
+    until_s = cursor_s + HORIZON_S
     last_pass = policy.fold == "last" and not expression.wildcard
     while cursor_s < min(until_s, LAST_S):
-        day = matching_day(expression, (cursor_s + offset_s(zone, cursor_s)) // DAY_S - 1)
+        day = next_matching_day(expression, (cursor_s + offset_s(zone, cursor_s)) // DAY_S - 1)
         if day is None:
             return
         if day * DAY_S - 2 * DAY_S > cursor_s:
@@ -65,11 +67,11 @@ def instants(expression: Expression, zone: tzinfo, after_s: int, policy: DstPoli
         ahead = today + offset_periods(zone, cursor_s + DAY_S) if last_pass else ()
         for index, period in enumerate(today, start=1):
             found = _fire_times_in(expression, policy, period, reached_s, max(after_s + 1, period.from_s))
-            for instant in found:
-                if last_pass and _repeats_later(instant, period, ahead[index:]):
+            for fire_time in found:
+                if last_pass and _repeats_later(fire_time, period, ahead[index:]):
                     continue
-                until_s = instant.at_s + REACH_S
-                yield instant
+                until_s = fire_time.at_s + HORIZON_S
+                yield fire_time
             end_s = period.to_s + period.offset_s
             reached_s = end_s if reached_s is None else max(reached_s, end_s)
         cursor_s += DAY_S
@@ -100,10 +102,10 @@ def offset_periods(zone: tzinfo, from_s: int) -> tuple[OffsetPeriod, ...]:
 
 def _fire_times_in(
     expression: Expression, policy: DstPolicy, period: OffsetPeriod, reached_s: int | None, since_s: int
-) -> Iterator[Instant]:
+) -> Iterator[FireTime]:
     """Yield a period's fire times from `since_s`. `reached_s` is the highest earlier wall time, if relevant."""
     start_s, end_s = period.from_s + period.offset_s, period.to_s + period.offset_s
-    replacement: Instant | None = None
+    replacement: FireTime | None = None
     if not expression.wildcard and reached_s is not None:
         replacement = _gap_replacement(expression, policy, period, reached_s)
         if replacement is not None and period.from_s >= since_s:
@@ -113,10 +115,12 @@ def _fire_times_in(
     for wall_s in wall_times(expression, max(start_s, since_s + period.offset_s), end_s):
         at_s = wall_s - period.offset_s
         if replacement is None or at_s != replacement.at_s:
-            yield Instant(at_s)
+            yield FireTime(at_s)
 
 
-def _gap_replacement(expression: Expression, policy: DstPolicy, period: OffsetPeriod, reached_s: int) -> Instant | None:
+def _gap_replacement(
+    expression: Expression, policy: DstPolicy, period: OffsetPeriod, reached_s: int
+) -> FireTime | None:
     """Return the replacement for matching wall times in a gap just before the period, if there are any.
 
     It falls at the period's start, and is marked as made up or skipped according to the policy. There is none for a gap
@@ -126,13 +130,13 @@ def _gap_replacement(expression: Expression, policy: DstPolicy, period: OffsetPe
     if not 0 < start_s - reached_s < CORRECTION_S or next(wall_times(expression, reached_s, start_s), None) is None:
         return None
     if policy.gap == "next":
-        return Instant(period.from_s, made_up=True)
+        return FireTime(period.from_s, replaces_gap=True)
     # If the time right after the gap matches too, it runs: there is only one occurrence per UTC time.
     planned_anyway = next(wall_times(expression, start_s, start_s + 1), None) is not None
-    return None if planned_anyway else Instant(period.from_s, skipped="dst_gap")
+    return None if planned_anyway else FireTime(period.from_s, skipped="dst_gap")
 
 
-def _repeats_later(instant: Instant, period: OffsetPeriod, later: tuple[OffsetPeriod, ...]) -> bool:
+def _repeats_later(fire_time: FireTime, period: OffsetPeriod, later: tuple[OffsetPeriod, ...]) -> bool:
     """Return whether the instant's local time occurs again in a later period, after clocks are set back."""
-    wall_s = instant.at_s + period.offset_s
+    wall_s = fire_time.at_s + period.offset_s
     return any(each.from_s + each.offset_s <= wall_s < each.to_s + each.offset_s for each in later)
