@@ -57,15 +57,15 @@ class Failure(Exception):
         self.summary = summary or message
 
 
-class Unfitting(Failure):
+class Unprocessable(Failure):
     """A voter refused a request because of its content, not because of the state of the cluster (HTTP 422)."""
 
 
-class NotYetKnown(Failure):
+class StaleNotFound(Failure):
     """Not found on the voters that responded, but no owner was reached, so it may exist."""
 
 
-class Unanswered(Failure):
+class NoResponse(Failure):
     """No voter was reachable or returned a complete response."""
 
 
@@ -73,22 +73,24 @@ class Forbidden(Failure):
     """The credential is valid but lacks permission (HTTP 403)."""
 
 
-class Unrecognised(Failure):
+class Unauthenticated(Failure):
     """No voter that was asked knows the credential (HTTP 401)."""
 
 
 class Uncertain(Exception):
     """The response to a change was lost: it may take effect now, later or never. Retrying with its key is safe."""
 
-    def __init__(self, key: str, reason: str, also: Mapping[str, Sequence[object]] = MappingProxyType({})) -> None:
+    def __init__(
+        self, key: str, reason: str, retry_options: Mapping[str, Sequence[object]] = MappingProxyType({})
+    ) -> None:
         """Record the options needed for an idempotent retry.
 
         Args:
-            also: values of options other than `--key`, by option name with `_` for `-`.
+            retry_options: values of options other than `--key`, by option name with `_` for `-`.
         """
         super().__init__(reason)
         self.key = key
-        self.retry_options = also
+        self.retry_options = retry_options
 
     def retry_flags(self) -> str:
         """Return the options to add to the command for a safe retry."""
@@ -96,7 +98,7 @@ class Uncertain(Exception):
         return " ".join(f"--{name.replace('_', '-')} {value}" for name, values in options.items() for value in values)
 
 
-class Unwritten(Exception):
+class OutputError(Exception):
     """Writing a command's output failed, possibly partway."""
 
     def __init__(self, error: OSError) -> None:

@@ -25,7 +25,7 @@ from fencepost.commands.stdio import (
     write_stderr,
     write_stdout,
 )
-from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unwritten
+from fencepost.errors import Exit, Failure, Mistake, OutputError, Uncertain
 
 INTERRUPTED = 130  # the shell's convention for SIGINT
 
@@ -49,7 +49,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         warn(str(error))
         write_stderr(f"outcome unknown; repeat with {error.retry_flags()}")
         return Exit.UNKNOWN
-    except Unwritten as error:  # only reads get here; a committed change still exits with 0
+    except OutputError as error:  # only reads get here; a committed change still exits with 0
         return Exit.REFUSED if error.is_broken_pipe else _fail(str(error), Exit.REFUSED)
     except KeyboardInterrupt:
         return _fail("interrupted", INTERRUPTED)

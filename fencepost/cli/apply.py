@@ -12,12 +12,12 @@ from fencepost.cli.output import Bad
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change, schedule_name
 from fencepost.client import api
-from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unfitting
+from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unprocessable
 from fencepost.models.commands import Group
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.schedules import DELETE_SCHEDULE
 from fencepost.schedules.importing.files import STDIN
-from fencepost.schedules.schedule_set import load_set
+from fencepost.schedules.schedule_set import load_schedule_files
 
 
 def add_apply(commands: Commands) -> None:
@@ -44,7 +44,7 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
     """
     if STDIN in arguments.file and shell.body is None and shell.sleep is None:
         raise Mistake("-f - is available only in a shell: this standard input carries commands")
-    body = msgspec.Raw(msgspec.json.encode(load_set(arguments.file)) if shell.body is None else shell.body)
+    body = msgspec.Raw(msgspec.json.encode(load_schedule_files(arguments.file)) if shell.body is None else shell.body)
     to_prune = _find_prunable(body, shell) if arguments.prune else []
     try:
         if arguments.dry_run:
@@ -53,8 +53,8 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
             _confirm_prune(to_prune, shell)
         key = shell.key(arguments)
         code = shell.change(Namespace(key=key, because=arguments.because), api.apply(body, force=arguments.force))
-    except Unfitting as error:
-        raise Unfitting(f"{', '.join(map(str, arguments.file))}: {error}") from error
+    except Unprocessable as error:
+        raise Unprocessable(f"{', '.join(map(str, arguments.file))}: {error}") from error
     return _prune(to_prune, key, shell) if to_prune else code
 
 
@@ -66,14 +66,14 @@ def _dry_run(arguments: Namespace, shell: Shell, body: msgspec.Raw, to_prune: Se
     page = [
         *change_text.apply_preview(preview),
         *(Bad(f"would delete {name}") for name in to_prune),
-        *differences(preview, _decode(body), shell.client),
+        *differences(preview, _decode_definitions(body), shell.client),
     ]
     shell.write(shell.render(page, False), result.json)  # noqa: FBT003 -- signature of `Render`
     changes = (preview.creates, preview.changes, preview.revives, preview.pools, preview.endpoints, to_prune)
     return Exit.CHANGES if any(changes) else Exit.DONE
 
 
-def _decode(body: msgspec.Raw) -> ApplyBody:
+def _decode_definitions(body: msgspec.Raw) -> ApplyBody:
     """Decode the JSON definitions; raise Mistake if they do not match the schema."""
     try:
         return msgspec.json.decode(body, type=ApplyBody)
@@ -86,7 +86,7 @@ def _find_prunable(body: msgspec.Raw, shell: Shell) -> list[str]:
 
     A rule without a namespace is stored in its endpoint's, which may belong to another team, so it prunes nothing there.
     """
-    wanted = _decode(body)
+    wanted = _decode_definitions(body)
     kept = {(each.namespace, each.name) for each in wanted.schedules}
     kept |= {(rule.home, rule.name) for rule in wanted.notify}
     namespaces = {each.namespace for each in wanted.schedules} | {rule.namespace for rule in wanted.notify}

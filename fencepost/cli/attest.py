@@ -44,7 +44,7 @@ def add_attest(commands: Commands) -> None:
     )
     attest.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=RUN_HELP)
     attest.add_argument("attempt", metavar="N", nargs="?", type=between(1, MAX_ATTEMPT), help="attempt number")
-    add_statement(attest)
+    add_attestation_options(attest)
     attest.add_argument(
         "--row-revision",
         type=between(0, MAX_REVISION),
@@ -68,23 +68,23 @@ def add_attest(commands: Commands) -> None:
     attest.add_argument(
         "--despite-evidence",
         dest="despite",
-        type=_statement,
+        type=_statement_argument,
         metavar="TEXT",
         help="override a last report that the work is still running; the reason goes into the audit log",
     )
 
 
-def add_statement(command: Parser) -> None:
+def add_attestation_options(command: Parser) -> None:
     """Add `--attester`, `--statement` and `--evidence`."""
     for name, metavar, description in (
         ("--attester", "NAME", "name of the person who made the check"),
         ("--statement", "TEXT", "what that person confirms has stopped"),
         ("--evidence", "TEXT", "how it was verified, such as commands and their output"),
     ):
-        command.add_argument(name, required=True, type=_statement, metavar=metavar, help=description)
+        command.add_argument(name, required=True, type=_statement_argument, metavar=metavar, help=description)
 
 
-def _statement(text: str) -> str:
+def _statement_argument(text: str) -> str:
     """Return an argument for the audit log; raise a usage error unless it is one non-blank line within the limit."""
     if not is_one_plain_line(text_argument(text)):
         raise argparse.ArgumentTypeError("expected one line of plain text, without control characters")
@@ -107,17 +107,17 @@ _ROW_NUMBERS: Final = ((1, MAX_ATTEMPT), (0, MAX_REVISION))
 
 def _attest(arguments: Namespace, shell: Shell) -> Exit:
     """Build the attestation, asking for confirmation if needed, then submit it and print the result."""
-    attested = _prepare(arguments, shell)
-    if attested.summary:
-        shell.write("\n".join(f"attesting {output.cell(line)}" for line in attested.summary), None)
+    attestation = _prepare_attestation(arguments, shell)
+    if attestation.summary:
+        shell.write("\n".join(f"attesting {output.cell(line)}" for line in attestation.summary), None)
     try:
-        return shell.change(arguments, attested.call)
+        return shell.change(arguments, attestation.call)
     except Forbidden as error:
         config = shell.recovery() or "DIR/recovery.toml"
         raise Forbidden(f"{error}; attest with a recovery credential, such as --config {config}") from error
     except Uncertain as lost:
         # If it was done, the rows have other revisions now, and the same key with another body would be refused.
-        raise Uncertain(lost.key, str(lost), also=attested.repeat_with) from lost
+        raise Uncertain(lost.key, str(lost), retry_options=attestation.repeat_with) from lost
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,23 +134,23 @@ class Attestation:
     repeat_with: Mapping[str, Sequence[object]]
 
 
-def _prepare(arguments: Namespace, shell: Shell) -> Attestation:
+def _prepare_attestation(arguments: Namespace, shell: Shell) -> Attestation:
     """Build the request, fetching and confirming any row revisions that were not given.
 
     Raises:
         Mistake: the arguments select neither one attempt nor one incarnation, or a required revision is missing.
         Failure: there is nothing to attest, or the rows cannot be read.
     """
-    one = (arguments.run, arguments.attempt)
-    whole = (arguments.worker, arguments.incarnation)
-    if None not in one and not any((*whole, arguments.rows)):
-        return _for_attempt(arguments, shell)
-    if all(whole) and one == (None, None) and arguments.row_revision is None:
-        return _for_incarnation(arguments, shell)
+    attempt_selector = (arguments.run, arguments.attempt)
+    incarnation_selector = (arguments.worker, arguments.incarnation)
+    if None not in attempt_selector and not any((*incarnation_selector, arguments.rows)):
+        return _prepare_for_attempt(arguments, shell)
+    if all(incarnation_selector) and attempt_selector == (None, None) and arguments.row_revision is None:
+        return _prepare_for_incarnation(arguments, shell)
     raise Mistake(_USAGE)
 
 
-def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
+def _prepare_for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
     """Build one attempt's attestation; without --row-revision, fetch the attempt and require confirmation."""
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     row_revision = arguments.row_revision
@@ -161,7 +161,7 @@ def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
         row_revision = row.row_revision
         evidence = "; ".join(row.evidence.splitlines()) or "no evidence recorded"
         line = f"attempt {row.n} of run {run_id} on worker {row.worker} is {row.state}: {evidence}"
-        _confirm(arguments, shell, [line], f"--row-revision {row_revision}")
+        _confirm_current_revisions(arguments, shell, [line], f"--row-revision {row_revision}")
     body = AttestBody(
         run_id=run_id,
         attempt=arguments.attempt,
@@ -171,18 +171,18 @@ def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
         row_revision=row_revision,
         despite_evidence=arguments.despite,
     )
-    read_now = {"row_revision": [row_revision]} if arguments.row_revision is None else {}
-    return Attestation(ATTEST.call(body), (), read_now)
+    retry_options = {"row_revision": [row_revision]} if arguments.row_revision is None else {}
+    return Attestation(ATTEST.call(body), (), retry_options)
 
 
-def _for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
+def _prepare_for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     """Build an incarnation's attestation; without --row, fetch its attempts and require confirmation."""
     summary: tuple[str, ...]
     if arguments.rows is None:
         rows = _fetch_unconfirmed(arguments.worker, arguments.incarnation, shell)
-        summary = tuple(_describe(row) for row in rows)
+        summary = tuple(_describe_attempt(row) for row in rows)
         options = " ".join(f"--row {row.run_id}:{row.attempt}:{row.row_revision}" for row in rows)
-        _confirm(arguments, shell, summary, options)
+        _confirm_current_revisions(arguments, shell, summary, options)
         listed = [AttestedBody(row.run_id, row.attempt, row.row_revision) for row in rows]
     else:
         listed = [AttestedBody(*row) for row in arguments.rows]
@@ -201,18 +201,18 @@ def _for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     return Attestation(ATTEST_INCARNATION.call(body), summary, repeat_with)
 
 
-def _confirm(arguments: Namespace, shell: Shell, rows: Sequence[str], options: str) -> None:
+def _confirm_current_revisions(arguments: Namespace, shell: Shell, rows: Sequence[str], options: str) -> None:
     """Ask at a terminal whether the current rows are meant. A script gets a warning; the owner still checks evidence.
 
     Raises:
         Mistake: there is no terminal, and this attestation needs explicit revisions.
         Failure: the answer is no.
     """
-    read_now = "; ".join(output.cell(row) for row in rows)
+    current_rows = "; ".join(output.cell(row) for row in rows)
     if shell.confirm is None:
         if shell.deprecated is None or not deprecated.may_bind_current_revision(arguments.despite):
             raise Mistake(
-                f"a row revision is required: {read_now}; once you have verified that the work stopped, add {options}"
+                f"a row revision is required: {current_rows}; once you have verified that the work stopped, add {options}"
             )
         shell.deprecated(deprecated.warning("attesting without a row revision", f"{options}, which is assumed now"))
     elif not shell.confirm("\n".join((*map(output.cell, rows), "Have you verified that this work has stopped? [y/N]"))):
@@ -236,7 +236,7 @@ def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[
     return rows
 
 
-def _describe(row: UnknownForm) -> str:
+def _describe_attempt(row: UnknownForm) -> str:
     """Return one line with the attempt's number, run, schedule and state, and since when."""
     since = f" since {row.since}" if row.since is not None else ""
     return f"attempt {row.attempt} of run {row.run_id} ({row.namespace}/{row.schedule}), {row.state}{since}"

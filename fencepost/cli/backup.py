@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cli.parser import Commands, add_command, between
-from fencepost.cli.shell import Shell, add_client, add_output_options
+from fencepost.cli.shell import Shell, add_api_command, add_output_options
 from fencepost.errors import Exit
 from fencepost.models.commands import Group
 
@@ -15,7 +15,7 @@ MAX_KEPT: Final = 10_000
 def add_backup(commands: Commands) -> None:
     """Add `backup` and `backup verify`."""
     description = "Write a backup of the cluster state and verify it."
-    backup = add_client(commands, "backup", description, _create, Group.CLUSTER)
+    backup = add_api_command(commands, "backup", description, _create, Group.CLUSTER)
     backup.add_argument("--into", metavar="DIR", type=Path, help="destination directory; created if missing")
     stopped = "read a stopped voter's data directory without modifying it (default: ask a running voter)"
     backup.add_argument("--from", dest="stopped", metavar="DIR", type=Path, help=stopped)

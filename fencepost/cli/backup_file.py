@@ -28,7 +28,7 @@ from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
-from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unwritten
+from fencepost.errors import Exit, Failure, Mistake, OutputError, Uncertain
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import instant_text
 
@@ -63,7 +63,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
     message = Good(f"{path}: verified backup of {origin.voter} as of {instant_text(origin.taken_ms)}")
     try:
         shell.show_local(arguments, done, [message])
-    except Unwritten as error:
+    except OutputError as error:
         shell.warn(f"{path} is written, but {error}")
     return Exit.DONE
 

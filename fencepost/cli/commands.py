@@ -8,7 +8,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from fencepost.cli.apply import add_apply
-from fencepost.cli.attest import add_attest, add_statement
+from fencepost.cli.attest import add_attest, add_attestation_options
 from fencepost.cli.backup import add_backup
 from fencepost.cli.changes import add_changes, add_clock, add_endpoint, add_notify
 from fencepost.cli.credentials import add_credentials, add_worker_actions
@@ -30,7 +30,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
 def parser() -> Parser:
     """Build the parser. API commands set a `do` handler, and only those are available on standard input."""
-    top = RootParser(
+    root = RootParser(
         prog="fencepost",
         description="A highly available job scheduler for work that must not run twice.",
         epilog=(
@@ -38,12 +38,12 @@ def parser() -> Parser:
             "--dry-run found changes."
         ),
     )
-    top.add_argument("--version", action=_Version, help="print the version")
-    commands = top.add_subparsers(dest="command", required=True, metavar="COMMAND", parser_class=Parser)
-    _add_one_machine(commands)
+    root.add_argument("--version", action=_Version, help="print the version")
+    commands = root.add_subparsers(dest="command", required=True, metavar="COMMAND", parser_class=Parser)
+    _add_dev_and_up(commands)
     _add_import(commands)
     _add_init(commands)
-    _add_processes(commands)
+    _add_runner_and_worker(commands)
     add_apply(commands)
     add_validate(commands)
     add_reads(commands)
@@ -68,8 +68,8 @@ def parser() -> Parser:
     _add_doctor(commands)
     _add_console(commands)
     _add_mcp(commands)
-    add_examples(top)
-    return top
+    add_examples(root)
+    return root
 
 
 class _Version(argparse.Action):
@@ -84,7 +84,7 @@ class _Version(argparse.Action):
         raise Help(f"fencepost {version('fencepost')}")
 
 
-def _add_one_machine(commands: Commands) -> None:
+def _add_dev_and_up(commands: Commands) -> None:
     """Register the `dev` and `up` commands."""
     reloads = "Reloads the file when it changes and keeps its state across restarts."
     for name, description in (
@@ -96,10 +96,10 @@ def _add_one_machine(commands: Commands) -> None:
         command.add_argument(
             "--data", metavar="DIR", type=Path, help="data directory (default: .fencepost next to FILE)"
         )
-        _add_tasks(command)
+        _add_tasks_option(command)
 
 
-def _add_tasks(command: Parser) -> None:
+def _add_tasks_option(command: Parser) -> None:
     """Add the repeatable `--tasks MODULE` option."""
     description = "import this module to register its @task functions; repeatable"
     command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
@@ -114,7 +114,7 @@ def _add_init(commands: Commands) -> None:
     )
     init.add_argument(
         "--cluster-id",
-        type=_cluster_id,
+        type=_cluster_id_argument,
         metavar="ID",
         help="reuse the ID of a lost cluster in order to restore its backup (default: a new ID)",
     )
@@ -127,7 +127,7 @@ def _add_init(commands: Commands) -> None:
     )
     init.add_argument(
         "--host",
-        type=_host,
+        type=_host_argument,
         action="append",
         default=[],
         metavar="NODE=ADDR",
@@ -138,7 +138,7 @@ def _add_init(commands: Commands) -> None:
     )
 
 
-def _add_processes(commands: Commands) -> None:
+def _add_runner_and_worker(commands: Commands) -> None:
     """Register the `runner` and `worker` commands."""
     description = "Run a voter and its scheduler. Also accepts commands on standard input, unless that is /dev/null."
     runner = add_command(commands, "runner", description, Group.CLUSTER)
@@ -153,7 +153,7 @@ def _add_processes(commands: Commands) -> None:
             "only the main process"
         ),
     )
-    _add_tasks(process)
+    _add_tasks_option(process)
     process.add_argument(
         "--own-cgroup",
         action="store_true",
@@ -184,17 +184,17 @@ def _add_join(commands: Commands) -> None:
 
 def _add_import(commands: Commands) -> None:
     description = "Convert cron, systemd, Kubernetes or dkron jobs. Prints a schedule file. Works offline."
-    other = add_command(commands, "import", description, Group.START)
+    command = add_command(commands, "import", description, Group.START)
     sources = "output of `crontab -l`, `systemctl cat A.timer A.service`, `kubectl get cronjobs -A -o yaml` or dkron's /v1/jobs"
-    other.add_argument(
+    command.add_argument(
         "file",
         metavar="FILE",
         type=Path,
         help=f"{sources}; a .timer file, a directory of timers, or /etc/cron.d; - for standard input",
     )
     formats = ["crontab", "supercronic", "anacrontab", "systemd", "kubernetes", "dkron"]
-    other.add_argument("--format", choices=formats, help="input format (default: detected from the content)")
-    other.add_argument(
+    command.add_argument("--format", choices=formats, help="input format (default: detected from the content)")
+    command.add_argument(
         "--namespace",
         metavar="NS",
         help=(
@@ -202,27 +202,27 @@ def _add_import(commands: Commands) -> None:
             "scheduler's name)"
         ),
     )
-    other.add_argument(
+    command.add_argument(
         "--tz", metavar="ZONE", help="time zone of the source host (default: this host's; UTC for Kubernetes)"
     )
-    other.add_argument(
+    command.add_argument(
         "--pool",
         metavar="POOL",
         default="default",
         help="worker pool that runs the schedules (default: default)",
     )
-    scope = other.add_mutually_exclusive_group()
+    scope = command.add_mutually_exclusive_group()
     scope.add_argument("--system", action="store_true", help="read a crontab with a user column, or system units")
     scope.add_argument("--user", action="store_true", help="read a crontab without a user column, or user units")
-    other.add_argument(
+    command.add_argument(
         "--pods", action="store_true", help="run CronJobs as Kubernetes pods, keeping their whole pod template"
     )
-    other.add_argument("--instance", metavar="NAME", action="append", help="instance of a template timer; repeatable")
-    other.add_argument("--encoding", metavar="NAME", help="encoding of the input, such as latin-1 (default: UTF-8)")
-    other.add_argument(
+    command.add_argument("--instance", metavar="NAME", action="append", help="instance of a template timer; repeatable")
+    command.add_argument("--encoding", metavar="NAME", help="encoding of the input, such as latin-1 (default: UTF-8)")
+    command.add_argument(
         "--shadow", action="store_true", help="set shadow = true: record occurrences without launching them"
     )
-    other.add_argument(
+    command.add_argument(
         "--into", type=Path, metavar="DIR", help="write files of up to 1,000 schedules into a new directory"
     )
 
@@ -266,7 +266,7 @@ def _add_restore(commands: Commands) -> None:
     restore = add_command(commands, "restore", description, Group.RECOVERY)
     restore.add_argument("backup", metavar="BACKUP", type=Path, help="file written by `fencepost backup`")
     restore.add_argument("folder", metavar="DIR", type=Path, help="cluster directory created by `fencepost init`")
-    add_statement(restore)
+    add_attestation_options(restore)
     restore.add_argument(
         "--generation",
         type=between(2, MAX_GENERATION),
@@ -283,7 +283,7 @@ def _add_grow(commands: Commands) -> None:
     where = f"cluster directory (default: {FOLDER}, as created by `fencepost dev`)"
     grow.add_argument("folder", metavar="DIR", type=Path, nargs="?", default=Path(FOLDER), help=where)
     description = "address of a voter; enables TLS. Give all three, or none to keep them on this machine"
-    grow.add_argument("--host", type=_host, action="append", default=[], metavar="NODE=ADDR", help=description)
+    grow.add_argument("--host", type=_host_argument, action="append", default=[], metavar="NODE=ADDR", help=description)
 
 
 def _add_migrate(commands: Commands) -> None:
@@ -333,7 +333,7 @@ def _add_mcp(commands: Commands) -> None:
     )
 
 
-def _cluster_id(text: str) -> str:
+def _cluster_id_argument(text: str) -> str:
     """Return the argument if it is a lower-case UUID; otherwise raise a usage error."""
     with suppress(ValueError):
         if str(uuid.UUID(text)) == text:
@@ -341,7 +341,7 @@ def _cluster_id(text: str) -> str:
     raise argparse.ArgumentTypeError("expected the lower-case UUID that `fencepost restore` prints")
 
 
-def _host(text: str) -> tuple[str, str]:
+def _host_argument(text: str) -> tuple[str, str]:
     """Parse a NODE=ADDR argument; raise a usage error if it is invalid."""
     node, equals, host = text.partition("=")
     if not node or not equals or not is_host(host):

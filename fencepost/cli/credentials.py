@@ -14,7 +14,7 @@ from fencepost.client.formatting import plural
 from fencepost.config.invitation import Invitation
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
-from fencepost.errors import Exit, Failure, Mistake, Unwritten
+from fencepost.errors import Exit, Failure, Mistake, OutputError
 from fencepost.models.calls import Change
 from fencepost.models.commands import Group
 from fencepost.models.credentials import (
@@ -40,22 +40,27 @@ def add_credentials(commands: Commands) -> None:
         commands,
         "credentials",
         "List credentials with their roles, pools and creators. Never prints tokens.",
-        _list,
+        _list_credentials,
         Group.ACCESS,
     )
     credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.", Group.ACCESS)
     actions = credential.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = "Invite a person or program. Redeem the invitation with `fencepost join` on a voter's host."
-    new = add_change(actions, "add", description, _add)
+    new = add_change(actions, "add", description, _add_credential)
     new.add_argument("name", metavar="NAME", type=text_argument, help="credential name")
     new.add_argument("--role", required=True, choices=USER_ROLES, help="role to grant")
     new.add_argument(
-        "--namespaces", metavar="NS,...", type=_names, help="restrict access to these namespaces (default: all)"
+        "--namespaces",
+        metavar="NS,...",
+        type=_names_argument,
+        help="restrict access to these namespaces (default: all)",
     )
     _add_limits(new, require_targets=False)
     app = add_change(actions, "issue", "Create a token for an application or CI, with a ready app.toml.", issue)
-    app.add_argument("name", metavar="NAME", type=_name, help="credential name")
-    app.add_argument("--namespaces", metavar="NS,...", type=_names, required=True, help="namespaces that it may access")
+    app.add_argument("name", metavar="NAME", type=_name_argument, help="credential name")
+    app.add_argument(
+        "--namespaces", metavar="NS,...", type=_names_argument, required=True, help="namespaces that it may access"
+    )
     _add_limits(app, require_targets=True)
     add_issue_arguments(app)
     description = "Print an invitation for a new token. The old token stays valid for 24 hours after it is redeemed."
@@ -74,17 +79,20 @@ def add_worker_actions(worker: Parser) -> None:
     """Add `worker add`."""
     actions = worker.add_subparsers(dest="action", metavar="ACTION")
     description = "Invite a worker host. Redeem the invitation there with `fencepost join`."
-    new = add_change(actions, "add", description, _add)
+    new = add_change(actions, "add", description, _add_credential)
     new.add_argument("name", metavar="NAME", type=text_argument, help="worker name")
     new.add_argument(
         "--pools",
         metavar="POOL,...",
-        type=_names,
+        type=_names_argument,
         default=["default"],
         help="pools that the worker serves (default: default)",
     )
     new.add_argument(
-        "--namespaces", metavar="NS,...", type=_names, help="restrict the worker to these namespaces (default: all)"
+        "--namespaces",
+        metavar="NS,...",
+        type=_names_argument,
+        help="restrict the worker to these namespaces (default: all)",
     )
     new.set_defaults(role="worker", targets=None, rate_limit=None)
 
@@ -94,14 +102,14 @@ def _add_limits(parser: Parser, *, require_targets: bool) -> None:
     parser.add_argument(
         "--targets",
         metavar="TARGET,...",
-        type=_targets,
+        type=_targets_argument,
         required=require_targets,
         help="what it may schedule: kinds such as task, task:NAME, webhook:ENDPOINT (names may end in *), or all",
     )
-    parser.add_argument("--rate-limit", metavar="N", type=_rate_limit, help="changes per second (default: 10)")
+    parser.add_argument("--rate-limit", metavar="N", type=_rate_limit_argument, help="changes per second (default: 10)")
 
 
-def _targets(text: str) -> list[str] | None:
+def _targets_argument(text: str) -> list[str] | None:
     """Split and validate comma-separated target patterns; return None for "all"."""
     patterns = None if text == "all" else text.split(",")
     if error := pattern_error(patterns or ()):
@@ -109,34 +117,34 @@ def _targets(text: str) -> list[str] | None:
     return patterns
 
 
-def _rate_limit(text: str) -> int:
+def _rate_limit_argument(text: str) -> int:
     """Parse a rate limit argument, rejecting values out of range."""
     if not (text.isdecimal() and 1 <= int(text) <= MAX_RATE_LIMIT):
         raise ArgumentTypeError(f"{quoted(text)} is not an integer from 1 to {MAX_RATE_LIMIT}")
     return int(text)
 
 
-def _name(text: str) -> str:
+def _name_argument(text: str) -> str:
     """Return an argument that is a valid name, or reject it."""
     if NAME.fullmatch(text) is None:
         raise ArgumentTypeError(f"{quoted(text)} is not a name: {NAME_FORM}")
     return text
 
 
-def _names(text: str) -> list[str]:
+def _names_argument(text: str) -> list[str]:
     """Split a comma-separated argument, rejecting invalid names."""
-    return [_name(each) for each in text.split(",")]
+    return [_name_argument(each) for each in text.split(",")]
 
 
-def _list(arguments: Namespace, shell: Shell) -> Exit:
+def _list_credentials(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print the credentials, without their tokens."""
-    return shell.show(arguments, shell.client.read(api.credentials()), _table)
+    return shell.show(arguments, shell.client.read(api.credentials()), _credentials_table)
 
 
-def _add(arguments: Namespace, shell: Shell) -> Exit:
+def _add_credential(arguments: Namespace, shell: Shell) -> Exit:
     """Register a new credential with the cluster and print its invitation."""
 
-    def request(digest: str) -> Change[Invited]:
+    def build_request(digest: str) -> Change[Invited]:
         """Build, without sending, the request that adds the credential with this digest."""
         pools = arguments.pools if arguments.role == "worker" else None
         return ADD_CREDENTIAL.call(
@@ -151,7 +159,7 @@ def _add(arguments: Namespace, shell: Shell) -> Exit:
             )
         )
 
-    return _invite(arguments, shell, request)
+    return _invite(arguments, shell, build_request)
 
 
 def _rotate(arguments: Namespace, shell: Shell) -> Exit:
@@ -161,7 +169,7 @@ def _rotate(arguments: Namespace, shell: Shell) -> Exit:
     )
 
 
-def _invite(arguments: Namespace, shell: Shell, request: Callable[[str], Change[Invited]]) -> Exit:
+def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], Change[Invited]]) -> Exit:
     """Create an invitation and print only that on standard output, so that it can be piped to the new host.
 
     Its secret is derived from the caller's token and the idempotency key, so a retry prints the same invitation.
@@ -171,7 +179,7 @@ def _invite(arguments: Namespace, shell: Shell, request: Callable[[str], Change[
         raise Mistake("an invitation is a secret, and this output may be logged: run the command in a shell")
     key = shell.key(arguments)
     secret = client.derive_secret(f"invitation {key}")
-    result = client.change(request(hashlib.sha256(secret.encode()).hexdigest()), key, arguments.because)
+    result = client.change(build_request(hashlib.sha256(secret.encode()).hexdigest()), key, arguments.because)
     invited = result.value
     invitation = Invitation(
         name=arguments.name,
@@ -185,8 +193,8 @@ def _invite(arguments: Namespace, shell: Shell, request: Callable[[str], Change[
     host = "the new host" if invited.role == "worker" else "a voter's host"
     shell.warn(f"run `fencepost join DIR` on {host} and enter the line below; it works once, until {invited.until}")
     try:
-        shell.write(invitation.line(), result.json)
-    except (Unwritten, KeyboardInterrupt) as error:
+        shell.write(invitation.encode(), result.json)
+    except (OutputError, KeyboardInterrupt) as error:
         shell.warn(f"done, but the invitation is lost; repeat with --key {key}: {str(error) or 'interrupted'}")
         return Exit.REFUSED
     return Exit.DONE
@@ -222,7 +230,7 @@ def _confirm_if_busy(name: str, shell: Shell) -> None:
         raise Failure("nothing was changed")
 
 
-def _table(credentials: Sequence[CredentialForm]) -> Page:
+def _credentials_table(credentials: Sequence[CredentialForm]) -> Page:
     """Return the credentials table, preceded by a warning for each contested invitation."""
     contested = [
         Bad(f"A second host presented the invitation of {each.name}. Verify that the first one was yours.")
@@ -230,16 +238,24 @@ def _table(credentials: Sequence[CredentialForm]) -> Page:
         if each.invitation == "contested"
     ]
     rows = [
-        (each.name, each.role, _scope(each), each.added, each.by or "config file", each.joined, _expiry_note(each))
+        (
+            each.name,
+            each.role,
+            _format_scope(each),
+            each.added,
+            each.by or "config file",
+            each.joined,
+            _expiry_note(each),
+        )
         for each in credentials
     ]
     return [
         *contested,
-        Table(("NAME", "ROLE", "SCOPE", "ADDED", "BY", "TOKEN SINCE", "NOTE"), rows, spare=("BY", "ADDED")),
+        Table(("NAME", "ROLE", "SCOPE", "ADDED", "BY", "TOKEN SINCE", "NOTE"), rows, droppable=("BY", "ADDED")),
     ]
 
 
-def _scope(credential: CredentialForm) -> str:
+def _format_scope(credential: CredentialForm) -> str:
     """Format a credential's pools, namespaces and targets ("all" if unrestricted), and any rate limit."""
     namespaces = (f"{name}/*" for name in credential.namespaces or ())
     scope = " ".join([*(credential.pools or ()), *namespaces, *(credential.targets or ())]) or "all"

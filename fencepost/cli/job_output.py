@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, TextIO
 
-from fencepost.errors import Unwritten
+from fencepost.errors import OutputError
 
 _COLOR: Final = re.compile(r"\x1b\[[0-9;:]*m")
 _CONTROL: Final = re.compile(
@@ -33,11 +33,11 @@ def redirected_streams() -> Mapping[str, Callable[[bytes], None]]:
 
 
 def _write(stream: TextIO, data: bytes) -> None:
-    """Write and flush all bytes; on error, redirect the stream to /dev/null and raise `Unwritten`."""
+    """Write and flush all bytes; on error, redirect the stream to /dev/null and raise `OutputError`."""
     try:
         while data:  # an unbuffered stream may take only a part
             data = data[stream.buffer.write(data) :]
         stream.buffer.flush()
     except OSError as error:
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())  # or the flush at exit would fail again
-        raise Unwritten(error) from error
+        raise OutputError(error) from error

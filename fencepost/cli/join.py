@@ -11,7 +11,7 @@ from fencepost.admin import join
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.invitation import Invitation
-from fencepost.errors import Failure, Mistake, Uncertain, Unrecognised
+from fencepost.errors import Failure, Mistake, Unauthenticated, Uncertain
 from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
 
 TRIES: Final = 3
@@ -62,7 +62,7 @@ def redeem_invitation(
             try:
                 sender = replace(client, is_retry=tries_left < TRIES - 1)
                 joined = sender.change(call, new_key()).value
-            except Unrecognised as error:
+            except Unauthenticated as error:
                 message = f"the invitation was replaced or revoked; create a new one with `fencepost credential rotate {invitation.name}`"
                 raise Failure(message) from error
             except Uncertain as error:

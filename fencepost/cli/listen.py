@@ -72,25 +72,27 @@ def _listen(arguments: Namespace, shell: Shell) -> Exit:
         raise Mistake("`webhook listen` is available only in a shell, without --json")
     if not arguments.forward_to.startswith(("http://", "https://")):
         raise Mistake("--forward-to must start with http:// or https://")
-    _follow(shell, None if arguments.schedule is None else full_name(arguments.schedule), arguments.forward_to)
+    _forward_new_deliveries(
+        shell, None if arguments.schedule is None else full_name(arguments.schedule), arguments.forward_to
+    )
     return Exit.DONE
 
 
-def _follow(shell: Shell, schedule: str | None, url: str) -> None:
+def _forward_new_deliveries(shell: Shell, schedule: str | None, url: str) -> None:
     """Print a temporary signing secret, then forward a copy of each new delivery to `url` until interrupted."""
     assert shell.sleep is not None
-    seen = {run.run_id for run in _runs(shell, schedule)}
+    seen = {run.run_id for run in _fetch_latest_runs(shell, schedule)}
     secret = _TemporarySecret()
     shell.write(f"forwarding to {url}, signed with {secret.text} (Ctrl-C to stop)", None)
     while True:
-        for run in reversed(_runs(shell, schedule)):
+        for run in reversed(_fetch_latest_runs(shell, schedule)):
             if run.run_id not in seen:
                 seen.add(run.run_id)
                 _forward(shell, run, url, secret)
         shell.sleep(POLL_S)
 
 
-def _runs(shell: Shell, schedule: str | None) -> list[RunForm]:
+def _fetch_latest_runs(shell: Shell, schedule: str | None) -> list[RunForm]:
     """Fetch the latest page of runs, newest first, without skipped ranges."""
     return [
         run

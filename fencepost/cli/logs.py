@@ -16,7 +16,7 @@ from fencepost.cli.run_lookup import resolve_run_id
 from fencepost.cli.shell import Shell, add_read, schedule_or_job_name
 from fencepost.client import api
 from fencepost.client.records import IN_PROGRESS, permitted_attempts
-from fencepost.errors import Exit, Failure, Forbidden, Mistake, NotYetKnown, Unanswered, Unrecognised
+from fencepost.errors import Exit, Failure, Forbidden, Mistake, NoResponse, StaleNotFound, Unauthenticated
 from fencepost.models.commands import Group
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
@@ -26,7 +26,7 @@ SEARCHED_RUNS: Final = 100
 NOT_STARTED: Final = frozenset({"refused", "not_started"})
 STREAMS: Final = MappingProxyType({"stdout": "standard output", "stderr": "standard error"})
 POLL_S: Final = 0.5
-OWNERLESS_MS: Final = 3_000  # delay before warning; most elections are shorter
+NO_OWNER_WARNING_MS: Final = 3_000  # delay before warning; most elections are shorter
 MAX_SUMMARY_CHARS: Final = 300  # of output in an attempt's summary line
 
 
@@ -72,11 +72,11 @@ def wait_for_run(run_id: str, shell: Shell, sleep: Callable[[float], None], earl
             break
         sleep(POLL_S)
     last = run.attempts[-1] if run.attempts else None
-    is_whole = _has_output(streams) and not open_streams
-    if last and last.tail and not is_whole:  # a launch error, a task's exception or an endpoint's response
+    is_complete = _has_output(streams) and not open_streams
+    if last and last.tail and not is_complete:  # a launch error, a task's exception or an endpoint's response
         shell.write_error("\n".join(map(cell, last.tail.splitlines())))
-    how = f", {code}" if last and (code := _result_code(last)) else ""
-    shell.warn(f"{run.state}{how}; see `fencepost show {run_id}`")
+    detail = f", {code}" if last and (code := _result_code(last)) else ""
+    shell.warn(f"{run.state}{detail}; see `fencepost show {run_id}`")
     return Exit.DONE if run.state == "Succeeded" else Exit.REFUSED
 
 
@@ -102,8 +102,8 @@ def wait_for_first_attempt(run_id: str, shell: Shell, sleep: Callable[[float], N
 
 def _summarize(attempt: AttemptInFull, output: str) -> str:
     """Summarize a finished attempt in one line, with the start of `output`."""
-    how = f": {code}" if (code := _result_code(attempt)) else ""
-    return f"attempt {attempt.n} {attempt.state}{how}; {shorten(output, MAX_SUMMARY_CHARS)}".rstrip("; ")
+    detail = f": {code}" if (code := _result_code(attempt)) else ""
+    return f"attempt {attempt.n} {attempt.state}{detail}; {shorten(output, MAX_SUMMARY_CHARS)}".rstrip("; ")
 
 
 def _result_code(attempt: AttemptInFull) -> str:
@@ -124,7 +124,7 @@ class _ProgressReporter:
 
     shell: Shell
     finished: set[int] = field(default_factory=set)
-    seen: str | None = None
+    last_wait_reason: str | None = None
     reported: set[str | None] = field(default_factory=lambda: {None})
 
     def update(self, run: ShowForm, *, is_shown: bool = False) -> None:
@@ -136,23 +136,23 @@ class _ProgressReporter:
             if each.ended_at is not None and each.n not in self.finished:
                 self.finished.add(each.n)
                 self.shell.warn(_summarize(each, "" if is_shown else each.tail))
-        before, self.seen = self.seen, run.waits_for
-        if self.seen == before and self.seen not in self.reported:
-            self.reported.add(self.seen)
-            self.shell.warn(f"waiting for {self.seen}")
+        before, self.last_wait_reason = self.last_wait_reason, run.waits_for
+        if self.last_wait_reason == before and self.last_wait_reason not in self.reported:
+            self.reported.add(self.last_wait_reason)
+            self.shell.warn(f"waiting for {self.last_wait_reason}")
 
 
 def _fetch_from_owner(run_id: str, shell: Shell, sleep: Callable[[float], None]) -> ShowForm:
     """Fetch a run from the owner, since other voters may lag. Retries indefinitely, warning of a long outage."""
     since_ms, reported = shell.now_ms(), False
     while True:
-        with suppress(NotYetKnown, Unanswered):
+        with suppress(StaleNotFound, NoResponse):
             result = shell.client.read(api.run(run_id))
             if result.stale_index is None:
                 if reported:
                     shell.warn("reconnected to the owner")
                 return result.value
-        if not reported and shell.now_ms() - since_ms >= OWNERLESS_MS:
+        if not reported and shell.now_ms() - since_ms >= NO_OWNER_WARNING_MS:
             shell.warn("no owner is reachable; still trying (see `fencepost status`)")
             reported = True
         sleep(POLL_S)
@@ -180,12 +180,12 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
             for each in streams:
                 while each.fetch():
                     pass
-    except (Forbidden, Unanswered, Unrecognised):
+    except (Forbidden, NoResponse, Unauthenticated):
         raise
     except Failure:
         _show_stored_tail(attempt)
         raise
-    return _flush(arguments, attempt, streams)
+    return _print_buffered_output(arguments, attempt, streams)
 
 
 def _show_stored_tail(attempt: "_Attempt") -> None:
@@ -314,7 +314,7 @@ def _latest_started_run(shell: Shell, schedule: str) -> str:
     raise Failure(f"none of its recent runs started; see `fencepost why {schedule}`")
 
 
-def _flush(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) -> Exit:
+def _print_buffered_output(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) -> Exit:
     """Print the buffered output, or why there is none, and any log link; with --json, print one object."""
     may_grow = any(each.may_grow for each in streams)
     if arguments.json:
@@ -327,12 +327,12 @@ def _flush(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) 
     if not _has_output(streams):
         where = f" to its {STREAMS[streams[0].name]}" if len(streams) == 1 else ""
         nothing = f"wrote nothing{where}{' yet' if may_grow else ''}"
-        attempt.shell.warn(f"attempt {attempt.n} {_not_started(attempt, run) or nothing}")
+        attempt.shell.warn(f"attempt {attempt.n} {_not_started_reason(attempt, run) or nothing}")
     _show_log_url(attempt.shell, run)
     return Exit.DONE
 
 
-def _not_started(attempt: _Attempt, run: ShowForm | None) -> str:
+def _not_started_reason(attempt: _Attempt, run: ShowForm | None) -> str:
     """Explain why an attempt was not launched; empty if it was."""
     for each in run.attempts if run is not None else ():
         if each.n == attempt.n and each.reason in NOT_STARTED:

@@ -63,14 +63,14 @@ class Table:
 
     Attributes:
         headings: the free-text column comes last; empty for a list of names and values.
-        spare: columns that a narrow terminal drops, in this order.
+        droppable: columns that a narrow terminal drops, in this order.
         empty: printed instead of the table if there are no rows.
         continues: `widest_cells` of the rows already printed. A pipe then gets no headings, and no column narrows.
     """
 
     headings: tuple[str, ...]
     rows: Sequence[Sequence[object]]
-    spare: tuple[str, ...] = ()
+    droppable: tuple[str, ...] = ()
     empty: str = ""
     continues: Sequence[str] = ()
 
@@ -112,22 +112,22 @@ def as_json(value: object) -> str:
 
 def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- signature of `Render`
     """Render a page as unstyled text, with timestamps in local time if `local`."""
-    return page if isinstance(page, str) else "\n".join(_plain(part, local=local) for part in page)
+    return page if isinstance(page, str) else "\n".join(_render_plain_part(part, local=local) for part in page)
 
 
-def _plain(part: Part, *, local: bool) -> str:
+def _render_plain_part(part: Part, *, local: bool) -> str:
     """Render one part of a page as unstyled text, with timestamps in local time if `local`."""
     if isinstance(part, Verbatim):
         return part
-    in_time = _in_local_time if local else str
+    localize = _in_local_time if local else str
     if isinstance(part, Table):
         if not part.rows:
             return printable(part.empty)
-        rows = [list(map(in_time, map(cell, row))) for row in part.rows]
+        rows = [list(map(localize, map(cell, row))) for row in part.rows]
         if part.continues:
-            return "\n".join(aligned([list(map(in_time, part.continues)), *rows])[1:])
+            return "\n".join(aligned([list(map(localize, part.continues)), *rows])[1:])
         return "\n".join(aligned([list(part.headings), *rows] if part.headings else rows))
-    return in_time(printable(part))
+    return localize(printable(part))
 
 
 def _in_local_time(text: str) -> str:
@@ -138,11 +138,11 @@ def _in_local_time(text: str) -> str:
 def replace_timestamps(text: str, format_time: Callable[[datetime], str]) -> str:
     """Reformat every timestamp in a text, except inside backticks."""
 
-    def replace_match(found: re.Match[str]) -> str:
+    def replace_match(match: re.Match[str]) -> str:
         """Return the reformatted timestamp; leave text in backticks and invalid timestamps unchanged."""
         with suppress(ValueError, OverflowError):  # untrusted text may only resemble a timestamp
-            return found[0] if found[0][0] == "`" else format_time(parse_time(found[0]))
-        return found[0]
+            return match[0] if match[0][0] == "`" else format_time(parse_time(match[0]))
+        return match[0]
 
     return _TIMESTAMP.sub(replace_match, text)
 

@@ -86,12 +86,12 @@ class Parser(argparse.ArgumentParser):
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> Any:  # noqa: ANN401  # argparse's own
         """Parse arguments, suggesting the nearest option for an unknown one."""
-        found, left = self.parse_known_args(args, namespace)
-        if left:
-            self._refuse(left[0], found.command)
-        return found
+        parsed, unknown = self.parse_known_args(args, namespace)
+        if unknown:
+            self._reject_unknown_argument(unknown[0], parsed.command)
+        return parsed
 
-    def _refuse(self, word: str, command: str) -> NoReturn:
+    def _reject_unknown_argument(self, word: str, command: str) -> NoReturn:
         """Raise a usage error for an unexpected argument, or for an unknown option with a suggestion."""
         if not word.startswith("-"):
             self.error(f"unexpected argument {quoted(word)}")
@@ -110,10 +110,10 @@ class Parser(argparse.ArgumentParser):
 
     def parse_words(self, words: Sequence[str]) -> argparse.Namespace:
         """Parse a command line, treating `help COMMAND` as `COMMAND --help`; raises Mistake or Help."""
-        found: argparse.Namespace = self.parse_args([*words[1:], "--help"] if words[:1] == ["help"] else words)
-        return found
+        parsed: argparse.Namespace = self.parse_args([*words[1:], "--help"] if words[:1] == ["help"] else words)
+        return parsed
 
-    def words(self, named: Mapping[str, object]) -> list[str]:
+    def json_to_argv(self, members: Mapping[str, object]) -> list[str]:
         """Convert JSON arguments to a command line: `{"run": "R", "dry_run": true}` to `--dry-run -- R`.
 
         Names use `_` for `-`, true selects a flag, and a list repeats an option.
@@ -125,17 +125,17 @@ class Parser(argparse.ArgumentParser):
         options = {
             option.lstrip("-").replace("-", "_"): option for each in self._actions for option in each.option_strings
         }
-        found: list[str] = []
-        for name, value in named.items():
+        argv: list[str] = []
+        for name, value in members.items():
             if name not in options and name not in positionals:
                 self.error(f"unknown argument {quoted(name)}")
-            for one in value if isinstance(value, list) else [value]:
-                if not (one is None or isinstance(one, int) or (isinstance(one, str) and is_one_plain_line(one))):
+            for item in value if isinstance(value, list) else [value]:
+                if not (item is None or isinstance(item, int) or (isinstance(item, str) and is_one_plain_line(item))):
                     self.error(f"argument {name}: expected one line of plain text, an integer, true or false")
-                if name in options and one is not None and one is not False:
-                    found += [options[name]] if one is True else _with_value(options[name], str(one))
-        values = [str(named[name]) for name in positionals if named.get(name) is not None]
-        return [*found, "--", *values] if values else found
+                if name in options and item is not None and item is not False:
+                    argv += [options[name]] if item is True else _option_words(options[name], str(item))
+        values = [str(members[name]) for name in positionals if members.get(name) is not None]
+        return [*argv, "--", *values] if values else argv
 
     @property
     def arguments(self) -> Sequence[argparse.Action]:
@@ -149,18 +149,18 @@ class Parser(argparse.ArgumentParser):
         return [each for choices in found for each in choices.values()]
 
     def schema(self) -> dict[str, Any]:
-        """Return the JSON schema of the input of `words`."""
+        """Return the JSON schema of the input of `json_to_argv`."""
         named = {
             max(each.option_strings or [each.dest], key=len).lstrip("-").replace("-", "_"): each
             for each in self._actions
         }
         return {
             "type": "object",
-            "properties": {name: self._schema(each) for name, each in named.items()},
+            "properties": {name: self._argument_schema(each) for name, each in named.items()},
             "required": [name for name, each in named.items() if each.required],
         }
 
-    def _schema(self, action: argparse.Action) -> dict[str, Any]:
+    def _argument_schema(self, action: argparse.Action) -> dict[str, Any]:
         """Return the JSON Schema of one argument."""
         metavar = str(action.metavar or "")
         description = ": ".join(part for part in (metavar if len(metavar) > 1 else "", action.help) if part)
@@ -178,11 +178,11 @@ class Parser(argparse.ArgumentParser):
     def command(self, name: str) -> "Parser | None":
         """Return the parser of the named subcommand, or None if there is none."""
         commands = next((each for each in self._actions if isinstance(each.choices, dict)), None)
-        found = None if commands is None else dict(commands.choices or {}).get(name)
-        return found if isinstance(found, Parser) else None
+        subparser = None if commands is None else dict(commands.choices or {}).get(name)
+        return subparser if isinstance(subparser, Parser) else None
 
 
-def _with_value(option: str, value: str) -> list[str]:
+def _option_words(option: str, value: str) -> list[str]:
     """Return the argument words for an option: `--long=value`, or `-s` and `value`."""
     return [f"{option}={value}"] if option.startswith("--") else [option, value]
 

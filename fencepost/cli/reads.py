@@ -28,16 +28,18 @@ _CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude")
 
 def add_reads(commands: Commands) -> None:
     """Register the read-only commands."""
-    add_read(commands, "status", "Show cluster health, voters, workers and open problems.", _status, Group.MONITOR)
+    add_read(commands, "status", "Show cluster health, voters, workers and open problems.", _show_status, Group.MONITOR)
     add_read(
         commands,
         "schedules",
         "List schedules with their next run, last result and health.",
-        _schedules,
+        _list_schedules,
         Group.SCHEDULES,
     )
-    add_read(commands, "endpoints", "List webhook endpoints with their health and backlog.", _endpoints, Group.WEBHOOKS)
-    runs = add_read(commands, "runs", "List runs and skipped occurrences, newest first.", _runs, Group.RUNS)
+    add_read(
+        commands, "endpoints", "List webhook endpoints with their health and backlog.", _list_endpoints, Group.WEBHOOKS
+    )
+    runs = add_read(commands, "runs", "List runs and skipped occurrences, newest first.", _list_runs, Group.RUNS)
     runs.add_argument("--schedule", metavar="NS/NAME", help="show only this schedule")
     runs.add_argument(
         "--not", dest="without", action="append", metavar="NS/NAME", help="exclude this schedule; repeatable"
@@ -49,10 +51,10 @@ def add_reads(commands: Commands) -> None:
     runs.add_argument(
         "--state", type=str.capitalize, choices=[state.value for state in RunState], help="show only runs in this state"
     )
-    events = add_read(commands, "events", "Show the audit log, newest first.", _events, Group.MONITOR)
+    events = add_read(commands, "events", "Show the audit log, newest first.", _list_events, Group.MONITOR)
     events.add_argument("--run", metavar="RUN", type=text_argument, help=f"show only this run: {RUN_HELP}")
     description = "List undelivered webhooks and their last responses."
-    deliveries = add_read(commands, "deliveries", description, _deliveries, Group.WEBHOOKS)
+    deliveries = add_read(commands, "deliveries", description, _list_deliveries, Group.WEBHOOKS)
     deliveries.add_argument("--endpoint", metavar="NS/NAME", help="show only this endpoint")
     states = [state.value for state in RunState if state not in {RunState.UNKNOWN, RunState.QUIESCED}]
     description = "show deliveries in this state, delivered or not"
@@ -89,7 +91,7 @@ def _add_unknown(commands: Commands) -> None:
         commands,
         "unknown",
         "List attempts that are not confirmed stopped. Recovery staff can attest them.",
-        _unknown,
+        _list_unknown,
         Group.RECOVERY,
     )
     unknown.add_argument("--worker", metavar="W", type=text_argument, help="show only this worker")
@@ -98,7 +100,7 @@ def _add_unknown(commands: Commands) -> None:
 
 def _add_why(commands: Commands) -> None:
     description = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
-    why = add_read(commands, "why", description, _why, Group.RUNS)
+    why = add_read(commands, "why", description, _explain_outcomes, Group.RUNS)
     why.add_argument("schedule", metavar="NS/NAME", help="schedule name")
     description = (
         "start of the range: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
@@ -108,22 +110,22 @@ def _add_why(commands: Commands) -> None:
     why.add_argument("--to", dest="last", metavar="ISO", help="end of the range (default: now)")
 
 
-def _status(arguments: Namespace, shell: Shell) -> Exit:
+def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print the cluster's status; succeeds even if the cluster is unhealthy."""
     return shell.show(arguments, shell.client.full_status(), status_text.status)
 
 
-def _schedules(arguments: Namespace, shell: Shell) -> Exit:
+def _list_schedules(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print all schedules."""
     return shell.show_all(arguments, api.schedules(), schedule_text.schedules)
 
 
-def _endpoints(arguments: Namespace, shell: Shell) -> Exit:
+def _list_endpoints(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print all webhook endpoints."""
     return shell.show_all(arguments, api.endpoints(), schedule_text.endpoints)
 
 
-def _runs(arguments: Namespace, shell: Shell) -> Exit:
+def _list_runs(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print one page of the runs that match the filters."""
     call = api.runs(
         schedule=None if arguments.schedule is None else schedule_or_job_name(arguments.schedule),
@@ -135,7 +137,7 @@ def _runs(arguments: Namespace, shell: Shell) -> Exit:
     return shell.show_page(arguments, call, partial(run_text.runs, is_filtered=is_filtered))
 
 
-def _deliveries(arguments: Namespace, shell: Shell) -> Exit:
+def _list_deliveries(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print one page of webhook deliveries, by default the undelivered ones."""
     endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
     return shell.show_page(
@@ -143,7 +145,7 @@ def _deliveries(arguments: Namespace, shell: Shell) -> Exit:
     )
 
 
-def _events(arguments: Namespace, shell: Shell) -> Exit:
+def _list_events(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print one page of the audit log, optionally for one run."""
     run_id = None if arguments.run is None else resolve_run_id(arguments.run, shell)
     return shell.show_page(arguments, api.events(run_id=run_id), run_text.events)
@@ -181,7 +183,7 @@ def _query_time(text: str | None, now_ms: int, option: str) -> str | None:
     return None if text is None else instant_text(query_time_ms(text, now_ms, option))
 
 
-def _unknown(arguments: Namespace, shell: Shell) -> Exit:
+def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
     """Print all unresolved attempts; if there are none but the cluster was restored, print a warning."""
     result = shell.client.read_all(api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, limit=PAGE))
     shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery()))
@@ -192,7 +194,7 @@ def _unknown(arguments: Namespace, shell: Shell) -> Exit:
     return Exit.DONE
 
 
-def _why(arguments: Namespace, shell: Shell) -> Exit:
+def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
     """Print why each occurrence of a schedule in the time range did or did not run."""
     now_ms = shell.now_ms()
     call = api.why(
@@ -205,7 +207,7 @@ def _why(arguments: Namespace, shell: Shell) -> Exit:
 
 def _add_next(commands: Commands) -> None:
     description = "List the next occurrences of a schedule or cron expression. A cron expression is evaluated offline."
-    upcoming = add_read(commands, "next", description, _next, Group.SCHEDULES)
+    upcoming = add_read(commands, "next", description, _list_next_occurrences, Group.SCHEDULES)
     upcoming.add_argument("schedule", metavar="NS/NAME|CRON", help="schedule name or cron expression")
     upcoming.add_argument(
         "-n", type=between(1, MAX_OCCURRENCES), default=5, metavar="N", help="number of occurrences (default: 5)"
@@ -233,14 +235,14 @@ def _add_next(commands: Commands) -> None:
     )
 
 
-def _next(arguments: Namespace, shell: Shell) -> Exit:
+def _list_next_occurrences(arguments: Namespace, shell: Shell) -> Exit:
     """Print the next occurrences of a stored schedule or a cron expression."""
     return (_next_of_schedule if is_schedule(arguments.schedule) else _next_of_cron)(arguments, shell)
 
 
 def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
     """Print the next occurrences of a cron expression, without contacting the cluster."""
-    when = parse_timing(
+    timing = parse_timing(
         arguments.schedule,
         arguments.tz or "UTC",
         dst_gap=arguments.dst_gap or "next",
@@ -248,7 +250,7 @@ def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
         exclude=arguments.exclude or (),
     )
     after_ms = shell.now_ms() if arguments.after is None else query_time_ms(arguments.after, shell.now_ms(), "--after")
-    rows = (explain_occurrences if arguments.explain else next_occurrences)(when, after_ms, arguments.n)
+    rows = (explain_occurrences if arguments.explain else next_occurrences)(timing, after_ms, arguments.n)
     return shell.show_local(arguments, rows, schedule_text.planned(rows))
 
 

@@ -83,7 +83,7 @@ def events(rows: Sequence[EventForm]) -> Page:
         for row in rows
     ]
     headings = ("AT", "RUN", "N", "OP", "FROM", "TO", "RUN STATE", "ACTOR", "REVISION", "WHY")
-    return [Table(headings, cells, spare=("REVISION", "ACTOR", "FROM", "RUN STATE"), empty="No events.")]
+    return [Table(headings, cells, droppable=("REVISION", "ACTOR", "FROM", "RUN STATE"), empty="No events.")]
 
 
 def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None) -> Page:
@@ -97,7 +97,7 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None) -> 
         for row in rows
     ]
     headings = ("SCHEDULE", "RUN", "N", "STATE", "SINCE", "WORKER", "INCARNATION", "REVISION", "WHY")
-    page: list[Part] = [Table(headings, cells, spare=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
+    page: list[Part] = [Table(headings, cells, droppable=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
     if not rows:
         return page
     page.append("")
@@ -184,7 +184,7 @@ def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:
         for each in attempts
     ]
     headings = ("N", "STATE", "WORKER", "STARTED", "TOOK", "EXIT", "INCARNATION", "EPOCH", "PERMIT", "WHY")
-    return Table(headings, cells, spare=("EPOCH", "INCARNATION", "PERMIT"))
+    return Table(headings, cells, droppable=("EPOCH", "INCARNATION", "PERMIT"))
 
 
 def _attempt_state(attempt: AttemptInFull) -> str:

@@ -22,7 +22,7 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
     cells = [
         (
             *(
-                _name(row),
+                _full_name(row),
                 _describe_trigger(row),
                 row.timezone,
                 row.pool,
@@ -34,18 +34,18 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
         for row in rows
     ]
     headings = ("SCHEDULE", "TRIGGER", "TIMEZONE", "POOL", "ENABLED", "NEXT", "LAST", "WHEN", "PROBLEM")
-    table = Table(headings, cells, spare=("POOL", "ENABLED", "TIMEZONE"), empty="No schedules.")
-    blocked = {_name(row): row.blocked for row in rows if row.blocked}
+    table = Table(headings, cells, droppable=("POOL", "ENABLED", "TIMEZONE"), empty="No schedules.")
+    blocked = {_full_name(row): row.blocked for row in rows if row.blocked}
     frozen = [Bad(f"No new runs start: {block.says}") for block in blocked.values() if block.why == "frozen"]
     notes = [
         *frozen[:1],
         *(Bad(f"{name}: {block.says}") for name, block in blocked.items() if block.why in _BLOCKED),
-        *(f"{_name(row)}: disabled until {row.disabled_until}" for row in rows if row.disabled_until),
+        *(f"{_full_name(row)}: disabled until {row.disabled_until}" for row in rows if row.disabled_until),
     ]
     return [table, "", *notes] if notes else [table]
 
 
-def _name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:
+def _full_name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:
     """Return `namespace/name`."""
     return f"{row.namespace}/{row.name}"
 
@@ -80,21 +80,21 @@ def endpoints(rows: Sequence[EndpointForm]) -> Page:
     """Format a table of endpoints, followed by their problems."""
     cells = [
         (
-            *(_name(row), (Bad if row.says else str)("healthy" if row.state == "well" else row.state)),
+            *(_full_name(row), (Bad if row.says else str)("healthy" if row.state == "well" else row.state)),
             *(f"{row.under_way} of {row.places}", row.waiting, row.next_try and RelativeTime(row.next_try)),
             row.url if isinstance(row.url, str) else f"secret {row.url.secret}",
         )
         for row in rows
     ]
     headings = ("ENDPOINT", "STATE", "IN FLIGHT", "WAITING", "NEXT TRY", "URL")
-    return [Table(headings, cells, empty="No endpoints."), *_advice(rows)]
+    return [Table(headings, cells, empty="No endpoints."), *_problem_lines(rows)]
 
 
 def rules(rows: Sequence[NotifyForm]) -> Page:
     """Format a table of notification rules, followed by their delivery problems."""
     cells = [
         (
-            _name(row),
+            _full_name(row),
             f"*/{row.schedules}" if row.all_namespaces else row.schedules,
             row.endpoint or row.program,
             row.enabled,
@@ -104,12 +104,12 @@ def rules(rows: Sequence[NotifyForm]) -> Page:
         for row in rows
     ]
     headings = ("RULE", "SCHEDULES", "TARGET", "ENABLED", "WAITING", "ON")
-    return [Table(headings, cells, empty="No notification rules."), *_advice(rows)]
+    return [Table(headings, cells, empty="No notification rules."), *_problem_lines(rows)]
 
 
-def _advice(rows: Sequence[EndpointForm | NotifyForm]) -> list[Part]:
+def _problem_lines(rows: Sequence[EndpointForm | NotifyForm]) -> list[Part]:
     """Return a blank line and one line per row that reports a problem; nothing if none does."""
-    lines = [Bad(f"{_name(row)}: {row.says}") for row in rows if row.says]
+    lines = [Bad(f"{_full_name(row)}: {row.says}") for row in rows if row.says]
     return ["", *lines] if lines else []
 
 
@@ -123,7 +123,7 @@ def deliveries(rows: Sequence[DeliveryOrRange]) -> Page:
         for row in rows
     ]
     headings = ("SCHEDULE", "PLANNED FOR", "ENDPOINT", "STATE", "TRIES", "NEXT TRY", "RUN", "LAST RESPONSE")
-    return [Table(headings, cells, spare=("ENDPOINT",), empty="No matching deliveries.")]
+    return [Table(headings, cells, droppable=("ENDPOINT",), empty="No matching deliveries.")]
 
 
 def _delivery_notes(row: DeliveryOrRange) -> Iterator[str]:

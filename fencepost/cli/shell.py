@@ -17,7 +17,7 @@ from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
-from fencepost.errors import Exit, Mistake, Unwritten
+from fencepost.errors import Exit, Mistake, OutputError
 from fencepost.models.calls import Change, Read
 from fencepost.models.commands import Group
 from fencepost.models.common import ScheduleName
@@ -36,8 +36,8 @@ class Shell:
 
     Attributes:
         connect: returns the client; cached, and not called by offline commands.
-        write: prints a text, given with the JSON value that it represents; raises Unwritten.
-        write_error: prints a text unchanged on standard error; raises Unwritten.
+        write: prints a text, given with the JSON value that it represents; raises OutputError.
+        write_error: prints a text unchanged on standard error; raises OutputError.
         warn: prints a one-line diagnostic.
         confirm: asks a yes/no question; None without a terminal.
         sleep: waits between polls; None where commands must not block.
@@ -133,7 +133,7 @@ class Shell:
         try:
             text = self.render(change_text.outcome(result), False)  # noqa: FBT003 -- signature of `Render`
             self.write_error(text) if to_stderr else self.write(text, result.json)
-        except (Unwritten, KeyboardInterrupt) as error:
+        except (OutputError, KeyboardInterrupt) as error:
             status = "recorded" if change_text.is_skipped(value) else "done"
             self.warn(f"{status} (key {key}), but {str(error) or 'interrupted while writing the output'}")
         if change_text.is_skipped(value):
@@ -156,12 +156,12 @@ class Shell:
 
 
 Handler: TypeAlias = Callable[[Namespace, Shell], Exit]
-"""Runs a command; raises Mistake, Failure, Uncertain or Unwritten."""
+"""Runs a command; raises Mistake, Failure, Uncertain or OutputError."""
 
 
 def add_read(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
     """Add a command that changes nothing."""
-    command = add_client(commands, name, description, handler, group)
+    command = add_api_command(commands, name, description, handler, group)
     add_output_options(command)
     return command
 
@@ -176,7 +176,7 @@ def add_output_options(command: Parser, description: str = "") -> None:
 
 def add_change(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
     """Add a mutating command, with `--key` and `--because`."""
-    command = add_client(commands, name, description, partial(_change, handler), group)
+    command = add_api_command(commands, name, description, partial(_run_mutating_command, handler), group)
     command.add_argument(
         "--key", metavar="K", help="idempotency key, to retry a change whose outcome is unknown (default: a new key)"
     )
@@ -184,7 +184,7 @@ def add_change(commands: Commands, name: str, description: str, handler: Handler
     return command
 
 
-def _change(handler: Handler, arguments: Namespace, shell: Shell) -> Exit:
+def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) -> Exit:
     """Run a mutating command, treating an explicit `--key` as a retry."""
     connect = cache(lambda: replace(shell.connect(), is_retry=arguments.key is not None))
     return handler(arguments, replace(shell, connect=connect))
@@ -197,7 +197,9 @@ def add_time_range(command: Parser) -> None:
         command.add_argument(f"--{name}", dest=description, required=True, metavar="ISO", help=text)
 
 
-def add_client(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
+def add_api_command(
+    commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None
+) -> Parser:
     """Add a command that calls the API, with `--config`."""
     command = add_command(commands, name, description, group)
     command.set_defaults(do=handler)

@@ -28,7 +28,7 @@ def status(view: StatusForm) -> Page:
         *headline(view),
         *_version_warnings(view),
         "",
-        Table(("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK"), voters, spare=("DISK",)),
+        Table(("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK"), voters, droppable=("DISK",)),
         "",
         *_workers_section(view),
         "",
@@ -85,7 +85,7 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
         if len(workers) > MAX_INSTANCES:
             rows.append((f"{credential}/…", f"{len(workers) - MAX_INSTANCES} more", None, "", ""))
     headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "INCARNATION", "SLOTS USED")
-    yield Table(headings, rows, empty="No workers.", spare=("INCARNATION",))
+    yield Table(headings, rows, empty="No workers.", droppable=("INCARNATION",))
     if unseen := health.unseen_workers(view):
         fix = "Start the worker, or use `fencepost credential revoke` if it is retired"
         yield f"{abbreviate(unseen)}: not seen since {view.owner} took over. {fix}."

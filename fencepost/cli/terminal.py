@@ -36,15 +36,15 @@ from fencepost.cli.output import (
 
 GAP: Final = 2  # columns between two cells
 MIN_PROSE: Final = 28  # a narrower free-text column moves below its row
-BELOW: Final = 4  # its indentation there
-FAR: Final = timedelta(days=2)  # more distant times are shown as dates
+OVERFLOW_INDENT: Final = 4  # its indentation there
+MAX_RELATIVE_TIME: Final = timedelta(days=2)  # more distant times are shown as dates
 HEADING: Final = "bold"
 STYLES: Final[dict[type, str]] = {Bad: "red", Warn: "yellow", Good: "green"}
 MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _RUN_ID: Final = re.compile(r"\b[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{4}([0-9a-f]{8})\b")
 """Only run IDs are version 8 UUIDs, and every command accepts their last 8 digits."""
 _COMMAND: Final = re.compile(r"`[^`]+`")
-GLUE: Final = "\N{NO-BREAK SPACE}"
+NO_BREAK_SPACE: Final = "\N{NO-BREAK SPACE}"
 
 
 class Cell(NamedTuple):
@@ -75,7 +75,7 @@ class Terminal:
         lines: list[str] = []
         for part in page:
             if isinstance(part, Table) and part.rows:
-                for line in self._table(part):
+                for line in self._table_lines(part):
                     lines.append("".join([styled(text, style) if style else text for text, style in line]))  # noqa: PERF401 - nested
             else:
                 lines.append(self._to_ansi(self.lines([part])))
@@ -83,27 +83,27 @@ class Terminal:
 
     def _to_ansi(self, lines: Iterable[Text]) -> str:
         """Join lines, with the color codes that the console supports."""
-        with self.console.capture() as written:
+        with self.console.capture() as capture:
             for line in lines:
                 self.console.print(line, soft_wrap=True, highlight=False)
-        return written.get().removesuffix("\n")
+        return capture.get().removesuffix("\n")
 
     def lines(self, page: Sequence[Part]) -> Iterator[Text]:
         """Yield a page's lines, fitted to the terminal's width."""
         for part in page:
             match part:
                 case Table() if part.rows:
-                    yield from (Text.assemble(*line) for line in self._table(part))
+                    yield from (Text.assemble(*line) for line in self._table_lines(part))
                 case Table():
-                    yield from self._prose(part.empty)
+                    yield from self._wrap_prose(part.empty)
                 case Verbatim():
                     yield from map(Text, part.split("\n"))
                 case ShellCommand():
                     yield from _wrap_command(plain([part]), self.console.width)
                 case _:
-                    yield from self._prose(part)
+                    yield from self._wrap_prose(part)
 
-    def _prose(self, line: str) -> Iterator[Text]:
+    def _wrap_prose(self, line: str) -> Iterator[Text]:
         """Wrap a line with a hanging indent."""
         text = self._abbreviate(plain([line]))
         indent = len(text) - len(text.lstrip(" -"))
@@ -111,9 +111,9 @@ class Terminal:
         for n, each in enumerate(wrap_text(text[indent:], self.console.width - indent)):
             yield Text(f"{text[:indent] if n == 0 else ' ' * indent}{each}", style)
 
-    def _table(self, table: Table) -> Iterator[Line]:
+    def _table_lines(self, table: Table) -> Iterator[Line]:
         """Fit a table by dropping spare columns, then moving long first cells above and long last cells below."""
-        cell_of = lru_cache(maxsize=None, typed=True)(self._cell)
+        cell_of = lru_cache(maxsize=None, typed=True)(self._render_cell)
         columns = [
             [cell_of(each if each is None or isinstance(each, str) else cell(each)) for each in column]
             for column in zip(*table.rows, strict=True)
@@ -121,18 +121,18 @@ class Terminal:
         for heading, column in zip(table.headings, columns, strict=bool(table.headings)):
             column.insert(0, Cell(heading, HEADING, cell_len(heading)))
         widest = {i: max(map(attrgetter("width"), column)) for i, column in enumerate(columns)}
-        for heading in table.spare:
+        for heading in table.droppable:
             if _min_width(widest.values()) > self.console.width:
                 del widest[table.headings.index(heading)]
         rows = list(zip(*(columns[i] for i in widest), strict=True))
         between, total = list(widest.values())[1:-1], self.console.width
-        widths = [_first_width(rows, total - sum(between) - GAP * (len(between) + 1)), *between]
-        for row, following in zip(rows, [*rows[1:], None], strict=True):
+        widths = [_first_column_width(rows, total - sum(between) - GAP * (len(between) + 1)), *between]
+        for row, next_row in zip(rows, [*rows[1:], None], strict=True):
             yield from _row_lines(
-                row, widths, total, shares=following is not None and following[-1].text == row[-1].text
+                row, widths, total, next_repeats_last=next_row is not None and next_row[-1].text == row[-1].text
             )
 
-    def _cell(self, value: str | None) -> Cell:
+    def _render_cell(self, value: str | None) -> Cell:
         """Render a table cell as a relative time, verbatim text, or abbreviated and styled text."""
         match value:
             case RelativeTime():
@@ -151,18 +151,18 @@ class Terminal:
 
     def _absolute_time(self, at: datetime) -> str:
         """Format a time with its zone: `Dec 17 06:18:36Z`, `Dec 17 07:30 CET`."""
-        there = at.astimezone(None if self.local else UTC)
-        year = "" if there.year == self.now.astimezone(there.tzinfo).year else f" {there.year}"
-        form = "%H:%M:%S" if there.second else "%H:%M"
-        return f"{MONTHS[there.month - 1]} {there.day:2}{year} {there:{form}}{f' {there:%Z}' if self.local else 'Z'}"
+        zoned = at.astimezone(None if self.local else UTC)
+        year = "" if zoned.year == self.now.astimezone(zoned.tzinfo).year else f" {zoned.year}"
+        form = "%H:%M:%S" if zoned.second else "%H:%M"
+        return f"{MONTHS[zoned.month - 1]} {zoned.day:2}{year} {zoned:{form}}{f' {zoned:%Z}' if self.local else 'Z'}"
 
     def _relative_time(self, at: datetime) -> str:
         """Format a time as `3 min ago` or `in 4 h`, or as a date if it is days away."""
-        away = at - self.now
-        if abs(away) >= FAR:
+        delta = at - self.now
+        if abs(delta) >= MAX_RELATIVE_TIME:
             return self._absolute_time(at)
-        duration = format_coarse_duration(abs(away).total_seconds())
-        return f"in {duration}" if away > timedelta() else f"{duration} ago"
+        duration = format_coarse_duration(abs(delta).total_seconds())
+        return f"in {duration}" if delta > timedelta() else f"{duration} ago"
 
 
 def format_coarse_duration(seconds: float) -> str:
@@ -177,13 +177,15 @@ def wrap_text(text: str, width: int) -> list[str]:
     """Wrap between words, keeping a command in backticks on one line if it fits."""
     if len(text) <= width and text.isprintable():
         return [text.rstrip()]
-    glued = _COMMAND.sub(lambda found: found[0].replace(" ", GLUE) if len(found[0]) <= width else found[0], text)
+    glued = _COMMAND.sub(
+        lambda found: found[0].replace(" ", NO_BREAK_SPACE) if len(found[0]) <= width else found[0], text
+    )
     lines = textwrap.wrap(glued, width, break_long_words=False, break_on_hyphens=False)
-    return [line.replace(GLUE, " ") for line in lines] or [""]
+    return [line.replace(NO_BREAK_SPACE, " ") for line in lines] or [""]
 
 
-def _row_lines(row: Sequence[Cell], widths: Sequence[int], total: int, *, shares: bool) -> Iterator[Line]:
-    """Yield a row's lines, `total` columns wide. If the next row `shares` its overflowing last cell, omit that here."""
+def _row_lines(row: Sequence[Cell], widths: Sequence[int], total: int, *, next_repeats_last: bool) -> Iterator[Line]:
+    """Yield a row's lines, `total` columns wide. If the next row `next_repeats_last` its overflowing last cell, omit that here."""
     first, last = row[0], row[-1]
     if first.width > widths[0]:
         yield [(first.text, first.style)]
@@ -194,15 +196,15 @@ def _row_lines(row: Sequence[Cell], widths: Sequence[int], total: int, *, shares
     indent = sum(widths) + GAP * len(widths)
     if total - indent < min(last.width, MIN_PROSE):
         yield line[:-1]
-        if shares or last.style == HEADING:
+        if next_repeats_last or last.style == HEADING:
             return
-        line, indent = [(" " * BELOW, "")], BELOW
+        line, indent = [(" " * OVERFLOW_INDENT, "")], OVERFLOW_INDENT
     for part in wrap_text(last.text, total - indent):
         yield [*line, (part, last.style)]
         line = [(" " * indent, "")]
 
 
-def _first_width(rows: Sequence[Sequence[Cell]], available: int) -> int:
+def _first_column_width(rows: Sequence[Sequence[Cell]], available: int) -> int:
     """Return the first column's width that wraps the fewest rows; it shares `available` with the last column."""
     shapes = Counter((row[0].width, row[-1].width) for row in rows)
 

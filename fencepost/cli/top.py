@@ -9,7 +9,7 @@ from typing import Final
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, parse_time
 from fencepost.cli.parser import Commands
 from fencepost.cli.run_text import RUN_HEADINGS, run_row
-from fencepost.cli.shell import Shell, add_client
+from fencepost.cli.shell import Shell, add_api_command
 from fencepost.cli.status_text import headline
 from fencepost.client import api
 from fencepost.client.formatting import format_duration
@@ -42,7 +42,9 @@ class Snapshot:
 
 def add_top(commands: Commands) -> None:
     """Register the `top` command."""
-    top = add_client(commands, "top", "Watch problems and running, upcoming and finished jobs.", _top, Group.MONITOR)
+    top = add_api_command(
+        commands, "top", "Watch problems and running, upcoming and finished jobs.", _top, Group.MONITOR
+    )
     top.add_argument("--local", action="store_true", help="show times in the local time zone instead of UTC")
 
 

@@ -15,20 +15,23 @@ from typing import Final, TypeAlias, TypeVar
 import msgspec
 
 from fencepost.client.results import Result
-from fencepost.errors import Failure, Forbidden, NotYetKnown, Unanswered, Uncertain, Unfitting, Unrecognised
+from fencepost.errors import Failure, Forbidden, NoResponse, StaleNotFound, Unauthenticated, Uncertain, Unprocessable
 from fencepost.models.calls import Call, Change, Read
 
 T = TypeVar("T")
 
 STALE: Final = "fencepost-stale"
 NEXT: Final = "fencepost-next"
-RELAYED: Final = "fencepost-relayed"
+RELAYED_HEADER: Final = "fencepost-relayed"
 READ_TIMEOUT_S: Final = 20.0
-TOTAL_S: Final = 10.0
+RETRY_TIMEOUT_S: Final = 10.0
 """How long a change that was definitely not done is retried, for example during an election."""
-STEP_S: Final = 0.3
+RETRY_DELAY_S: Final = 0.3
 """Delay between two rounds over the voters."""
-_ERRORS: Final[dict[int, type[Failure]]] = {HTTPStatus.FORBIDDEN: Forbidden, HTTPStatus.UNPROCESSABLE_ENTITY: Unfitting}
+_ERRORS: Final[dict[int, type[Failure]]] = {
+    HTTPStatus.FORBIDDEN: Forbidden,
+    HTTPStatus.UNPROCESSABLE_ENTITY: Unprocessable,
+}
 
 
 class ResponseLost(Exception):
@@ -101,8 +104,8 @@ def read_steps(voters: Sequence[str], call: Read[T], key: str | None = None) -> 
     """Try the voters in order until one gives a definite response.
 
     Raises:
-        NotYetKnown: no owner is reachable, and the last voter's local state lacks the object.
-        Unanswered: no voter gave a complete response.
+        StaleNotFound: no owner is reachable, and the last voter's local state lacks the object.
+        NoResponse: no voter gave a complete response.
         Failure: the request was refused.
     """
     headers = {} if key is None else {"Idempotency-Key": key}
@@ -111,7 +114,7 @@ def read_steps(voters: Sequence[str], call: Read[T], key: str | None = None) -> 
         try:
             response = yield Request(voter, "POST" if call.body else "GET", call.target, headers, call.body)
         except ResponseLost as lost:
-            error = Unanswered(f"{voter}: {lost}")
+            error = NoResponse(f"{voter}: {lost}")
             continue
         if response is None:
             continue
@@ -120,7 +123,7 @@ def read_steps(voters: Sequence[str], call: Read[T], key: str | None = None) -> 
         error = refusal_error(voter, response)
         if response.status < HTTPStatus.INTERNAL_SERVER_ERROR and not _is_transient(response):
             raise error
-    raise error or Unanswered(_unreachable_message(voters))
+    raise error or NoResponse(_unreachable_message(voters))
 
 
 def change_steps(
@@ -128,8 +131,8 @@ def change_steps(
     call: Change[T],
     key: str,
     mono_s: Callable[[], float],
-    total_s: float = TOTAL_S,
-    step_s: float = STEP_S,
+    total_s: float = RETRY_TIMEOUT_S,
+    step_s: float = RETRY_DELAY_S,
 ) -> Steps[Result[T]]:
     """Send a change under an idempotency key, retrying transient refusals for up to `total_s`.
 
@@ -206,10 +209,10 @@ def _parse_json(body: bytes) -> object:
 def refusal_error(voter: str, response: Response) -> Failure:
     """Return, without raising it, the exception that corresponds to an error response."""
     if response.status == HTTPStatus.UNAUTHORIZED:  # the server gives unauthenticated callers no details
-        return Unrecognised(
+        return Unauthenticated(
             f"the credential is invalid, expired or revoked; ask its issuer for a new one (HTTP 401 from {voter})"
         )
-    error = NotYetKnown if _may_be_behind(response) else _ERRORS.get(response.status, Failure)
+    error = StaleNotFound if _is_stale_not_found(response) else _ERRORS.get(response.status, Failure)
     problem = response.problem
     return error(response.error_message(voter), code=problem.code, summary=problem.summary or problem.detail)
 
@@ -223,9 +226,9 @@ def is_uncertain(response: Response) -> bool:
 def _is_transient(response: Response) -> bool:
     """Return whether a retry may succeed: there is no owner, it is overloaded, or this voter lacks a new credential."""
     statuses = {HTTPStatus.UNAUTHORIZED, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.TOO_MANY_REQUESTS}
-    return response.status in statuses or _may_be_behind(response)
+    return response.status in statuses or _is_stale_not_found(response)
 
 
-def _may_be_behind(response: Response) -> bool:
+def _is_stale_not_found(response: Response) -> bool:
     """Return whether a 404 reflects only one voter's local state."""
     return response.status == HTTPStatus.NOT_FOUND and STALE in response.headers

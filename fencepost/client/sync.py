@@ -16,8 +16,8 @@ import msgspec
 from fencepost.client import api
 from fencepost.client.failover import (
     READ_TIMEOUT_S,
-    STEP_S,
-    TOTAL_S,
+    RETRY_DELAY_S,
+    RETRY_TIMEOUT_S,
     Request,
     Response,
     ResponseLost,
@@ -55,8 +55,8 @@ class RetryPolicy:
 
     mono_s: Callable[[], float]
     pause: Callable[[float], None]
-    total_s: float = TOTAL_S
-    step_s: float = STEP_S
+    total_s: float = RETRY_TIMEOUT_S
+    step_s: float = RETRY_DELAY_S
 
 
 Exchange = Callable[[str, str, bytes, Mapping[str, str]], Response]
@@ -98,7 +98,7 @@ class Client:
 
     def read(self, call: Read[T], key: str | None = None) -> Result[T]:
         """Send a query or dry run. A dry run may carry the idempotency key of the change that follows it."""
-        return self._run(read_steps(self._order, call, key))
+        return self._run(read_steps(self._voter_order, call, key))
 
     def read_all(self, call: Read[list[T]]) -> Result[list[T]]:
         """Fetch every page of a list that is paged with `after`. The result is stale if any page is.
@@ -135,10 +135,10 @@ class Client:
     def change(self, call: Change[T], key: str, because: str | None = None) -> Result[T]:
         """Send a change. Repeating it with the same key returns the first result; `because` goes into the audit log."""
         call, retry = call.with_query(because=because), self.retry
-        return self._run(change_steps(self._order, call, key, retry.mono_s, retry.total_s, retry.step_s))
+        return self._run(change_steps(self._voter_order, call, key, retry.mono_s, retry.total_s, retry.step_s))
 
     @property
-    def _order(self) -> Sequence[str]:
+    def _voter_order(self) -> Sequence[str]:
         """The voters in the order to try them, reversed for a retry."""
         return tuple(self.voters)[:: -1 if self.is_retry else 1]
 

@@ -75,7 +75,7 @@ def join_cluster(arguments: Namespace) -> Exit:
     retry = RetryPolicy(mono_s=time.monotonic, pause=time.sleep)
     next_step = redeem_invitation(
         arguments.folder,
-        Invitation.read(text),
+        Invitation.decode(text),
         retry,
         lambda: uuid7(time.time_ns() // 1_000_000, randomness),
         secrets.token_hex,

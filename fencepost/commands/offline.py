@@ -14,14 +14,14 @@ from fencepost.cli.validate import format_report
 from fencepost.commands.stdio import warn, write_stdout
 from fencepost.errors import Exit, Mistake
 from fencepost.schedules.json_schema import schedule_file_schema
-from fencepost.schedules.public_holidays import dates_file, years_of
-from fencepost.schedules.schedule_set import load_set
+from fencepost.schedules.public_holidays import holidays_file_text, parse_years
+from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.schedules.validation import validate
 
 
 def validate_files(arguments: Namespace) -> Exit:
     """Check schedule files and print the report."""
-    report = validate(load_set(arguments.file), time.time_ns() // 1_000_000)
+    report = validate(load_schedule_files(arguments.file), time.time_ns() // 1_000_000)
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
@@ -76,7 +76,7 @@ def import_jobs(arguments: Namespace) -> Exit:
 
 def print_calendar(arguments: Namespace) -> Exit:
     """Print a country's public holidays as a calendar file."""
-    write_stdout(dates_file(arguments.country, arguments.part, years_of(arguments.years)))
+    write_stdout(holidays_file_text(arguments.country, arguments.part, parse_years(arguments.years)))
     return Exit.DONE
 
 

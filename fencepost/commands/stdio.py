@@ -10,7 +10,7 @@ from typing import TextIO
 
 from fencepost.cli.output import Page, plain
 from fencepost.client.formatting import printable
-from fencepost.errors import Exit, Unwritten
+from fencepost.errors import Exit, OutputError
 
 
 def render_page(page: Page, local: bool) -> str:  # noqa: FBT001 -- as `Draw` says
@@ -36,20 +36,20 @@ def ask_yes_no(question: str) -> bool:
 
 
 def write_stdout(text: str) -> None:
-    """Print on standard output; raises Unwritten."""
+    """Print on standard output; raises OutputError."""
     write_line(text, sys.stdout)
 
 
 def write_line(text: str, stream: TextIO | None) -> None:
-    """Print and flush a line; on failure, redirect the stream to /dev/null and raise Unwritten."""
+    """Print and flush a line; on failure, redirect the stream to /dev/null and raise OutputError."""
     if stream is None:  # closed before startup
-        raise Unwritten(OSError(errno.EBADF, os.strerror(errno.EBADF)))
+        raise OutputError(OSError(errno.EBADF, os.strerror(errno.EBADF)))
     try:
         stream.write(text + "\n")
         stream.flush()
     except OSError as error:
         _discard_output(stream)
-        raise Unwritten(error) from error
+        raise OutputError(error) from error
 
 
 def warn(line: str) -> None:
@@ -77,6 +77,6 @@ def report_done(text: str, fallback: str) -> Exit:
     """Print the result of a completed change. If that fails, warn with `fallback` and still succeed."""
     try:
         write_stdout(text)
-    except Unwritten as error:
+    except OutputError as error:
         warn(f"{fallback}; {error}")
     return Exit.DONE

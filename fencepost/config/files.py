@@ -101,7 +101,7 @@ class NodeConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkerConfig:
-    """A worker's configuration; `places` holds its `slots` limits.
+    """A worker's configuration.
 
     Attributes:
         users: other OS users that commands may run as.
@@ -115,7 +115,7 @@ class WorkerConfig:
 
     name: str
     pools: frozenset[str]
-    places: Places
+    slots: Places
     data_dir: Path
     admission_urls: tuple[str, ...]
     token: bytes = field(repr=False)
@@ -271,7 +271,7 @@ def load_worker(path: Path) -> WorkerConfig:
     return WorkerConfig(
         name=form.name,
         pools=frozenset(form.pools),
-        places=places,
+        slots=places,
         data_dir=resolve_path(file, ("data_dir",), form.data_dir),
         admission_urls=urls,
         token=load_token(credential),

@@ -37,12 +37,12 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
         """Show only the name and role, so that the secret stays out of logs."""
         return f"Invitation(name={self.name!r}, role={self.role!r})"
 
-    def line(self) -> str:
-        """Encode the invitation as one word; the inverse of `read`."""
+    def encode(self) -> str:
+        """Encode the invitation as one word; the inverse of `decode`."""
         return PREFIX + base64.urlsafe_b64encode(msgspec.msgpack.encode(self)).decode("ascii").rstrip("=")
 
     @classmethod
-    def read(cls, text: str) -> Self:
+    def decode(cls, text: str) -> Self:
         """Decode an invitation, ignoring whitespace such as line breaks added by a mail client.
 
         Raises:

@@ -11,7 +11,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.results import Result
-from fencepost.errors import Failure, Forbidden, Unrecognised
+from fencepost.errors import Failure, Forbidden, Unauthenticated
 from fencepost.models.calls import Change, Read
 
 T = TypeVar("T")
@@ -61,7 +61,7 @@ class _CacheEntry:
 
 @dataclass(slots=True, eq=False)
 class Account:
-    """A token, held only in memory, and its cache. All methods raise Unrecognised once the token is invalid."""
+    """A token, held only in memory, and its cache. All methods raise Unauthenticated once the token is invalid."""
 
     client: AsyncClient
     token: bytes = field(repr=False)
@@ -93,7 +93,7 @@ class Account:
         return replace(entry.fetched, error=entry.fetched.error or "The voters have not responded yet.")
 
     async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
-        """Send an uncached query, allowing each voter `timeout_s`. Failures are returned, except `Unrecognised`.
+        """Send an uncached query, allowing each voter `timeout_s`. Failures are returned, except `Unauthenticated`.
 
         A success restores the normal waiting time of `read`.
         """
@@ -101,7 +101,7 @@ class Account:
         try:
             result = await self.client.read(call, self.token, timeout_s)
             value = result.value
-        except Unrecognised:
+        except Unauthenticated:
             raise
         except Failure as error:
             return Fetched(error=error.summary, forbidden=isinstance(error, Forbidden))

@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 
 from fencepost.console.account import Account
 from fencepost.console.actions import Action
-from fencepost.errors import Failure, Uncertain, Unrecognised
+from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.recovery import Attested, SkippedMeanwhile
 
 CONCURRENCY: Final = 20
@@ -30,7 +30,7 @@ async def perform(action: Action[Any, Any], fields: Mapping[str, str], key: str,
     """Send the change or changes in a form. A repeat with the same key and fields applies each at most once.
 
     Raises:
-        Unrecognised: the credential is no longer valid.
+        Unauthenticated: the credential is no longer valid.
     """
     if action.bulk_field is None:
         return await _perform_one(action, fields, key, account)
@@ -72,14 +72,14 @@ def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:
 
 
 async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key: str, account: Account) -> Outcome:
-    """Submit one change built from the form; return done, not done or unknown. `Unrecognised` propagates."""
+    """Submit one change built from the form; return done, not done or unknown. `Unauthenticated` propagates."""
     try:
         call = action.mutation.call(action.body(fields))
     except (KeyError, ValueError) as error:
         return Outcome("not_done", "Not done.", f"Missing or invalid form field: {error}.")
     try:
         result = (await account.change(call, key, fields.get("because", "").strip())).value_or_none
-    except Unrecognised:
+    except Unauthenticated:
         raise
     except Failure as error:
         return Outcome("not_done", "Not done.", error.summary)

@@ -13,7 +13,7 @@ from fencepost.console.account import VOTER_TIMEOUT_S, Account
 from fencepost.console.links import SignInLinks
 from fencepost.console.sessions import IDLE_S, Session, Sessions
 from fencepost.console.times import duration
-from fencepost.errors import Mistake, Unrecognised
+from fencepost.errors import Mistake, Unauthenticated
 
 MAX_TOKEN_CHARS: Final = 4_096
 MACHINE_CREDENTIAL: Final = "This is a worker or voter credential. Sign in with a user credential."
@@ -92,7 +92,7 @@ class Authenticator:
             return SignInResult(error=MALFORMED)
         try:
             status = await account.fetch(api.status(), VOTER_TIMEOUT_S)
-        except Unrecognised:
+        except Unauthenticated:
             return SignInResult(error=UNRECOGNIZED)
         if status.forbidden:
             return SignInResult(error=MACHINE_CREDENTIAL)
@@ -114,7 +114,7 @@ class Authenticator:
 def _reject_invitation(line: str) -> SignInResult:
     """Return the sign-in error for an invitation entered in place of a token."""
     try:
-        invitation = Invitation.read(line)
+        invitation = Invitation.decode(line)
     except Mistake as error:
         return SignInResult(error=f"{str(error).capitalize()}.")
     if invitation.role == "worker":

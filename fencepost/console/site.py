@@ -27,7 +27,7 @@ from fencepost.console.pages.page import File, Page
 from fencepost.console.rendering import STATIC, Renderer, changed_regions, sse_message
 from fencepost.console.sessions import Session
 from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator, SignInResult
-from fencepost.errors import Failure, Unrecognised
+from fencepost.errors import Failure, Unauthenticated
 
 UPDATE_INTERVAL_S: Final = 1.0
 LOGGED_FRAMES: Final = 6
@@ -121,7 +121,7 @@ class Site:
                 return self._sign_in_page(request, _relative_url(request), self.auth.expiry_message(request))
             try:
                 return await handler(request, session)
-            except Unrecognised as error:
+            except Unauthenticated as error:
                 self.auth.sign_out(request)
                 return self._sign_in_page(request, _relative_url(request), str(error))
 
@@ -141,7 +141,7 @@ class Site:
         stream = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await stream.prepare(request)
         new: Mapping[str, str] = before
-        with suppress(ConnectionError, Unrecognised):
+        with suppress(ConnectionError, Unauthenticated):
             while self.auth.is_signed_in(request):
                 await stream.write(sse_message(new))
                 await asyncio.sleep(UPDATE_INTERVAL_S)
@@ -234,7 +234,7 @@ class Site:
             return Outcome("not_done", "Not done.", MALFORMED)
         try:
             return await perform(action, form, key, account)
-        except Unrecognised:
+        except Unauthenticated:
             return Outcome("not_done", "Not done.", UNRECOGNIZED)
 
     # ---- sessions

@@ -65,10 +65,10 @@ def timeline(run: ShowForm, pool_problem: str | None = None) -> list[Step]:
     for event in reversed(run.events):
         attempt = attempts.get(event.attempt or 0)
         if event.op == "admit" and steps:
-            steps[-1] = replace(steps[-1], detail=_joined(steps[-1].detail, "permit granted"))
+            steps[-1] = replace(steps[-1], detail=_comma_join(steps[-1].detail, "permit granted"))
         elif event.op == "claim":
-            title = _joined(f"Attempt {event.attempt}", attempt.worker if attempt else None)
-            steps.append(Step(event.at, title, _backoff(attempts.get((event.attempt or 0) - 1), event)))
+            title = _comma_join(f"Attempt {event.attempt}", attempt.worker if attempt else None)
+            steps.append(Step(event.at, title, _describe_backoff(attempts.get((event.attempt or 0) - 1), event)))
         else:
             steps.append(_event_step(run, event, attempt))
     return [*steps, *_current_step(run, pool_problem)]
@@ -86,14 +86,14 @@ def _event_step(run: ShowForm, event: EventForm, attempt: AttemptInFull | None) 
         return Step(event.at, "Started", f"as {attempt.execution_id}" if attempt else "")
     if op == "lose":
         reason, message = (event.fact.reason, event.fact.message or "") if event.fact else (event.why, evidence)
-        return Step(event.at, label, loss_reason(reason), message, _mark(state))
+        return Step(event.at, label, loss_reason(reason), message, _icon_name(state))
     if state in _FINAL_STATES and op not in _TRANSITIONS:
-        detail, quote = (_result(attempt), last_line(attempt.tail)) if attempt else ("", "")
-        return Step(event.at, label, detail, quote, _mark(state))
+        detail, quote = (_describe_result(attempt), last_line(attempt.tail)) if attempt else ("", "")
+        return Step(event.at, label, detail, quote, _icon_name(state))
     actor = f"by {actor_name(event)}" if op in {"attest", "cancel", "redeliver", "rerun"} else ""
     title = "Stop requested" if state == "Cancelling" else _TRANSITIONS.get(op, op.replace("_", " ").capitalize())
-    detail = _joined(actor, "" if op == "attest" else event.why)
-    return Step(event.at, title, detail, evidence, _mark(state) if state in _FINAL_STATES else "")
+    detail = _comma_join(actor, "" if op == "attest" else event.why)
+    return Step(event.at, title, detail, evidence, _icon_name(state) if state in _FINAL_STATES else "")
 
 
 def _creation_step(run: ShowForm, event: EventForm) -> Step:
@@ -102,7 +102,7 @@ def _creation_step(run: ShowForm, event: EventForm) -> Step:
     if title != "Due":
         return Step(event.at, title, f"by {event.actor}", event.evidence or "")
     late = f"recorded {duration(run.late_s)} later" if run.late_s and run.late_s >= 1 else ""
-    return Step(run.scheduled_for, title, _joined(late, "caught up" if run.caught_up else ""))
+    return Step(run.scheduled_for, title, _comma_join(late, "caught up" if run.caught_up else ""))
 
 
 def _current_step(run: ShowForm, pool_problem: str | None) -> Iterator[Step]:
@@ -135,7 +135,7 @@ def _waiting_step(run: ShowForm, pool_problem: str | None) -> Step:
     return replace(step, detail=f"for {reason}") if reason else step
 
 
-def _backoff(previous: AttemptInFull | None, claim: EventForm) -> str:
+def _describe_backoff(previous: AttemptInFull | None, claim: EventForm) -> str:
     """Describe the delay between the previous attempt and this claim; empty if unknown or under a second."""
     if previous is None or previous.ended_at is None:
         return ""
@@ -143,7 +143,7 @@ def _backoff(previous: AttemptInFull | None, claim: EventForm) -> str:
     return f"after a delay of {duration(delay_s)}" if delay_s >= 1 else ""
 
 
-def _result(attempt: AttemptInFull) -> str:
+def _describe_result(attempt: AttemptInFull) -> str:
     """Return the attempt's nonzero exit code, HTTP status or reason as text."""
     if attempt.exit_code:
         return f"exit {attempt.exit_code}"
@@ -152,23 +152,23 @@ def _result(attempt: AttemptInFull) -> str:
 
 def typical_duration(rows: Sequence[AnyRun]) -> str | None:
     """Return the interquartile range of the durations, such as `14 to 17 min`; None for too few runs."""
-    took = sorted(seconds for row in rows if (seconds := duration_s(last_attempt(row))) is not None)
-    if len(took) < MIN_SAMPLES:
+    durations = sorted(seconds for row in rows if (seconds := duration_s(last_attempt(row))) is not None)
+    if len(durations) < MIN_SAMPLES:
         return None
-    quarter = len(took) // 4
-    (least, unit), (most, other) = (duration(round(took[n])).split()[:2] for n in (quarter, -1 - quarter))
+    quarter = len(durations) // 4
+    (low, unit), (high, high_unit) = (duration(round(durations[n])).split()[:2] for n in (quarter, -1 - quarter))
     return (
-        f"{most} {other}"
-        if (least, unit) == (most, other)
-        else f"{least}{'' if unit == other else f' {unit}'} to {most} {other}"
+        f"{high} {high_unit}"
+        if (low, unit) == (high, high_unit)
+        else f"{low}{'' if unit == high_unit else f' {unit}'} to {high} {high_unit}"
     )
 
 
-def _mark(state: str) -> str:
+def _icon_name(state: str) -> str:
     """Return the name of the visual marker for a state."""
     return {"NotLaunched": "cancelled", "Cancelling unresolved": "cancelling"}.get(state, state.lower())
 
 
-def _joined(*parts: str | None) -> str:
+def _comma_join(*parts: str | None) -> str:
     """Join the non-empty parts with commas."""
     return ", ".join(part for part in parts if part)

@@ -36,28 +36,28 @@ def parse_time(text: str) -> datetime:
 
 @dataclass(frozen=True, slots=True)
 class Times:
-    """The time formatter of one page; `zone` and `own_zone` are as in `Session`."""
+    """The time formatter of one page; `zone` and `browser_zone` are as in `Session`."""
 
     now: datetime
     zone: str
-    own_zone: str
+    browser_zone: str
 
     @property
     def zone_text(self) -> str:
         """The label of the time zone switch."""
-        return {"utc": "UTC", "mine": self.own_zone}.get(self.zone, "schedule’s time")
+        return {"utc": "UTC", "mine": self.browser_zone}.get(self.zone, "schedule’s time")
 
     @property
     def zone_short(self) -> str:
         """The abbreviation for column headings; empty if each schedule uses its own zone."""
-        return "" if self.zone == "own" else str(self.now.astimezone(self._zone(None)).tzname())
+        return "" if self.zone == "own" else str(self.now.astimezone(self._display_zone(None)).tzname())
 
     @property
     def zone_name(self) -> str:
         """The IANA zone of time inputs; UTC if each schedule uses its own."""
-        return self.own_zone if self.zone == "mine" else "UTC"
+        return self.browser_zone if self.zone == "mine" else "UTC"
 
-    def typed(self, text: str | None, zone_name: str | None) -> str:
+    def input_value(self, text: str | None, zone_name: str | None) -> str:
         """Convert a time entered in `zone_name` to this page's zone, for an input field; empty if it is invalid."""
         try:
             at_ms = parse_timestamp_ms(text or "", zone_name or "UTC")
@@ -73,8 +73,10 @@ class Times:
         """
         if not timestamp:
             return "–"
-        near = self.now if reference is None else parse_time(reference)
-        at, now = (each.astimezone(self._zone(schedule_zone)) for each in (parse_time(timestamp), near))
+        reference_time = self.now if reference is None else parse_time(reference)
+        at, now = (
+            each.astimezone(self._display_zone(schedule_zone)) for each in (parse_time(timestamp), reference_time)
+        )
         clock = f"{at:%H:%M:%S}" if at.second or reference else f"{at:%H:%M}"
         days = abs((at.date() - now.date()).days)
         text = clock if days == 0 else f"{at:%a} {clock}" if days < 7 else f"{at.day} {at:%b} {clock}"  # noqa: PLR2004 -- a week
@@ -82,12 +84,12 @@ class Times:
             text = f"{at.day} {at:%b} {at.year}"
         if self.zone == "own" and reference is None:
             text += f" {at.tzname()}"
-        whole = f"{at:%Y-%m-%d %H:%M:%S} {at.tzname()}"
-        return Markup('<time datetime="{}" title="{}">{}</time>').format(timestamp, whole, text)
+        tooltip = f"{at:%Y-%m-%d %H:%M:%S} {at.tzname()}"
+        return Markup('<time datetime="{}" title="{}">{}</time>').format(timestamp, tooltip, text)
 
     def hour(self, timestamp: str) -> str:
         """Format a chart axis label in the display zone: `HH`, or `HH:MM` if it is not on the hour."""
-        at = parse_time(timestamp).astimezone(self._zone(None))
+        at = parse_time(timestamp).astimezone(self._display_zone(None))
         return f"{at:%H:%M}" if at.minute else f"{at:%H}"
 
     def age(self, timestamp: str | None, kind: Age) -> Markup | str:
@@ -97,13 +99,17 @@ class Times:
         text = format_age((self.now - parse_time(timestamp)).total_seconds(), kind)
         return Markup('<time datetime="{}" data-age="{}">{}</time>').format(timestamp, kind, text)
 
-    def prose(self, text: str) -> Markup:
+    def message_html(self, text: str) -> Markup:
         """Escape a message, localizing its timestamps and rendering backticks as code."""
         return Markup("").join(map(self._format_token, _TOKENS.split(text)))
 
-    def took(self, began: str | None, ended: str | None) -> str | None:
+    def elapsed(self, started_at: str | None, ended_at: str | None) -> str | None:
         """Format the duration between two timestamps; None if either is missing."""
-        return duration(max(0.0, (parse_time(ended) - parse_time(began)).total_seconds())) if began and ended else None
+        return (
+            duration(max(0.0, (parse_time(ended_at) - parse_time(started_at)).total_seconds()))
+            if started_at and ended_at
+            else None
+        )
 
     def _format_token(self, token: str) -> Markup | str:
         """Mark up a backquoted span as code and a timestamp as a time; return other text unchanged."""
@@ -111,9 +117,9 @@ class Times:
             return Markup("<code>{}</code>").format(token[1:-1])
         return self.at(token) if _TIMESTAMP.fullmatch(token) else token
 
-    def _zone(self, schedule_zone: str | None) -> tzinfo:
+    def _display_zone(self, schedule_zone: str | None) -> tzinfo:
         """Return the display zone that the user chose (their own, the schedule's or UTC); UTC if it is invalid."""
-        name = {"mine": self.own_zone, "own": schedule_zone}.get(self.zone) or "UTC"
+        name = {"mine": self.browser_zone, "own": schedule_zone}.get(self.zone) or "UTC"
         try:
             return zone(name)
         except BadExpression:
@@ -125,8 +131,8 @@ def format_age(past_s: float, kind: Age) -> str:
 
     An age of the wrong sign counts as 0. Beyond a minute, `in` rounds down to whole minutes.
     """
-    away_s = max(0.0, -past_s if kind == "in" else past_s)
-    if kind == "in" and away_s > _MINUTE_S:
-        away_s -= away_s % _MINUTE_S  # omit the seconds of a countdown over a minute
-    text = duration(away_s)
+    distance_s = max(0.0, -past_s if kind == "in" else past_s)
+    if kind == "in" and distance_s > _MINUTE_S:
+        distance_s -= distance_s % _MINUTE_S  # omit the seconds of a countdown over a minute
+    text = duration(distance_s)
     return {"for": f"for {text}", "ago": f"{text} ago", "in": f"in {text}", "old": f"{text} old"}[kind]

@@ -43,16 +43,22 @@ def describe_cron(expression: str) -> str:
     if len(fields) != 5:  # noqa: PLR2004 -- with seconds there are six
         return expression
     minute, hour, day, month, weekday = fields
-    days = _days(weekday) if (day, month) == ("*", "*") else _date(day) if (month, weekday) == ("*", "*") else None
-    often = _times_of_day(minute, hour)
-    if days is None or often is None:
+    days = (
+        _describe_weekdays(weekday)
+        if (day, month) == ("*", "*")
+        else _describe_day_of_month(day)
+        if (month, weekday) == ("*", "*")
+        else None
+    )
+    times = _describe_times_of_day(minute, hour)
+    if days is None or times is None:
         return expression
-    if often.startswith("Every") and days:
-        return f"{often}, {days}"
-    return f"{days} {often.lower()}" if days else often
+    if times.startswith("Every") and days:
+        return f"{times}, {days}"
+    return f"{days} {times.lower()}" if days else times
 
 
-def _times_of_day(minute: str, hour: str) -> str | None:
+def _describe_times_of_day(minute: str, hour: str) -> str | None:
     """Describe the minute and hour fields; None if they are too complex."""
     if hour == "*" and (step := _uniform_step(minute, 60)):
         return "Every minute" if step == 1 else f"Every {step} min"
@@ -78,21 +84,21 @@ def _uniform_step(field: str, period: int) -> int | None:
     return step if step and period % step == 0 else None
 
 
-def _days(weekday: str) -> str | None:
+def _describe_weekdays(weekday: str) -> str | None:
     """Describe the weekday field: "" for every day, None if it is too complex."""
     if weekday == "*":
         return ""
     names = {name.lower(): n for n, name in enumerate(_DAYS[:7])}
-    found: list[int] = []
+    days: list[int] = []
     for part in weekday.lower().split(","):
         ends = [names.get(each, int(each) if re.fullmatch("[0-7]", each) else -1) for each in part.split("-")]
         if -1 in ends or len(ends) > 2 or ends != sorted(ends):  # noqa: PLR2004 -- a range has two ends
             return None
-        found += range(ends[0], ends[-1] + 1)
-    together = len(found) > 2 and all(after - before == 1 for before, after in pairwise(found))  # noqa: PLR2004
-    return f"{_DAYS[found[0]]} to {_DAYS[found[-1]]}" if together else ", ".join(_DAYS[each] for each in found)
+        days += range(ends[0], ends[-1] + 1)
+    is_consecutive = len(days) > 2 and all(after - before == 1 for before, after in pairwise(days))  # noqa: PLR2004
+    return f"{_DAYS[days[0]]} to {_DAYS[days[-1]]}" if is_consecutive else ", ".join(_DAYS[each] for each in days)
 
 
-def _date(day: str) -> str | None:
+def _describe_day_of_month(day: str) -> str | None:
     """Describe a cron day-of-month field in English; None unless it is a single number."""
     return f"On day {int(day)} of the month" if _NUMBER.fullmatch(day) else None

@@ -334,7 +334,7 @@ def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
     yield (
         "configuration",
         "good",
-        f"{config.name}, {config.places.in_all} slots, pools {', '.join(sorted(config.pools))}",
+        f"{config.name}, {config.slots.in_all} slots, pools {', '.join(sorted(config.pools))}",
     )
     if facts.stopped:
         yield "process", "wrong", f"{config.name} is not running: start it with {_start_command('worker', facts.file)}"
@@ -364,7 +364,7 @@ def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
     yield (
         ("limits", "wrong", facts.limits)
         if facts.limits
-        else ("limits", "good", f"file and process limits allow {config.places.in_all} slots")
+        else ("limits", "good", f"file and process limits allow {config.slots.in_all} slots")
     )
 
 

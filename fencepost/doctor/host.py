@@ -86,7 +86,7 @@ def _sync(descriptor: int, mono_s: Callable[[], float]) -> float:
 def check_limits(config: WorkerConfig) -> str | None:
     """Raise the soft open file limit as a worker would; return why limits or privileges fall short, or None."""
     try:
-        host_limits.ensure_limits(config.places, KINDS if config.serves is None else config.serves)
+        host_limits.ensure_limits(config.slots, KINDS if config.serves is None else config.serves)
         host_limits.check_users(config.users)
     except Unfit as fault:
         return str(fault)

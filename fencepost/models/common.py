@@ -39,7 +39,7 @@ MAX_BODY_BYTES: Final = 1 << 20
 MAX_ATTEMPT: Final = 2**31 - 1
 Name = Annotated[str, Meta(pattern=rf"^{NAME_PATTERN}\Z")]
 RunId = Annotated[str, Meta(min_length=1, max_length=64)]
-Words = Annotated[str, Meta(min_length=1, max_length=1024)]
+AuditText = Annotated[str, Meta(min_length=1, max_length=1024)]
 
 
 class ScheduleName(Struct, frozen=True, forbid_unknown_fields=True):

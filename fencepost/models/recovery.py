@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation
-from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, Decided, RunId, Words
+from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, AuditText, Decided, RunId
 
 
 class AttestBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -19,11 +19,11 @@ class AttestBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=
 
     run_id: RunId
     attempt: Annotated[int, Meta(ge=1, le=MAX_ATTEMPT)]
-    attester: Words
-    statement: Words
-    evidence: Words
+    attester: AuditText
+    statement: AuditText
+    evidence: AuditText
     row_revision: Annotated[int, Meta(ge=0, le=2**53)]
-    despite_evidence: Words | None = None
+    despite_evidence: AuditText | None = None
 
 
 class AttestedBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -44,11 +44,11 @@ class AttestIncarnationBody(Struct, frozen=True, forbid_unknown_fields=True, omi
 
     worker: Annotated[str, Meta(min_length=1, max_length=64)]
     incarnation: Annotated[str, Meta(min_length=1, max_length=64)]
-    attester: Words
-    statement: Words
-    evidence: Words
+    attester: AuditText
+    statement: AuditText
+    evidence: AuditText
     attempts: Annotated[tuple[AttestedBody, ...], Meta(max_length=MAX_ATTESTED)]
-    despite_evidence: Words | None = None
+    despite_evidence: AuditText | None = None
 
 
 class AttestedAttempt(Struct):

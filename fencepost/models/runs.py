@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.commands import CliCommand, Group
-from fencepost.models.common import Decided, RunId, Words
+from fencepost.models.common import AuditText, Decided, RunId
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
 
@@ -278,7 +278,7 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 
     run_id: RunId
     succeeded: bool = False
-    despite_evidence: Words | None = None
+    despite_evidence: AuditText | None = None
     force: bool = False
 
 

@@ -65,7 +65,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
             open_admission(settings, folder.name, clock) as admission,
         ):
             worker = Worker(
-                places=settings.places,
+                places=settings.slots,
                 ledger=ledger,
                 engine=engines,
                 admission=admission,

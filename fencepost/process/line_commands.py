@@ -202,7 +202,7 @@ def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | No
         command_parser = subparser
     if body:
         members["file"] = "-"
-    return root_parser.parse_words([*words, *command_parser.words(members)]), encoded if body else None
+    return root_parser.parse_words([*words, *command_parser.json_to_argv(members)]), encoded if body else None
 
 
 def _connect_recording(connect: Connect, reply: LineResponse, bearer: Mapping[str, str]) -> Exchange | None:

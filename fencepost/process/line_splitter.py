@@ -53,7 +53,7 @@ class LineSplitter:
             yield self._take_line(LineDefect.TOO_LONG if self._overflowed else None)
         self._append_bounded(rest)
 
-    def end(self) -> Line | None:
+    def finish(self) -> Line | None:
         """Take the unterminated last line, if any, marked CUT_OFF: it may be half a command and must not run."""
         return self._take_line(LineDefect.CUT_OFF) if self._buffer else None
 

@@ -15,7 +15,7 @@ from fencepost.client.formatting import format_duration
 from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, last_attempt
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
-from fencepost.errors import Failure, Mistake, Uncertain, Unfitting
+from fencepost.errors import Failure, Mistake, Uncertain, Unprocessable
 from fencepost.models.calls import Change
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.runs import RangeForm, RunForm
@@ -90,7 +90,7 @@ class ScheduleFollower:
         versions |= {path: _file_version(path) for path in referenced_files(self._file)}
         try:
             self._apply(load_watched_file(self._file))
-        except (Mistake, Unfitting) as error:
+        except (Mistake, Unprocessable) as error:
             lines = error.lines if isinstance(error, Mistake) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))
         except (Failure, Uncertain) as error:  # transient or unknown: retry at the next poll

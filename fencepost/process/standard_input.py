@@ -48,9 +48,10 @@ class StandardInput:
         _log.info("standard input", hint="commands are read from it, one per line; `help` lists them")
         try:
             await self._serve_lines()
-        except OSError as fault:
+        except OSError as os_error:
             _log.warning(
-                "stopped reading standard input; the runner keeps running", why=fault.strerror or type(fault).__name__
+                "stopped reading standard input; the runner keeps running",
+                why=os_error.strerror or type(os_error).__name__,
             )
         except Exception as error:  # noqa: BLE001 - a bug here must not stop the voter
             _log.error("reading standard input failed; the runner keeps running", error=type(error).__name__)
@@ -66,7 +67,7 @@ class StandardInput:
                     return
                 if not line.is_blank:
                     await self._execute_and_respond(line)
-        if (unterminated := splitter.end()) is not None and not self._is_stopping:
+        if (unterminated := splitter.finish()) is not None and not self._is_stopping:
             await self._execute_and_respond(unterminated)
 
     async def _execute_and_respond(self, line: Line) -> None:

@@ -64,7 +64,7 @@ def run(
         log_to_stderr(worker=config.name, never_block=config.log_output)
     if logging.lastResort:  # prints task tracebacks unless a task module configures logging
         logging.lastResort.setFormatter(EscapingFormatter())
-    ensure_limits(config.places, KINDS if config.serves is None else config.serves)
+    ensure_limits(config.slots, KINDS if config.serves is None else config.serves)
     check_users(config.users)
     this_host = Host(host.machine(), host.boot_id(), _enter_own_cgroup() if own_cgroup else None)
     clock, randomness = SystemClock(), SystemRandom()
@@ -85,8 +85,8 @@ def run(
     try:
         hands_over = hands_over and os.getpid() != 1
         asyncio.run(_run_worker(config, ledger, folder, tasks, this_host, clock, randomness, hands_over=hands_over))
-    except BaseExceptionGroup as faults:
-        log_failures(faults)
+    except BaseExceptionGroup as error_group:
+        log_failures(error_group)
         return 1
     finally:
         ledger.close()
@@ -148,7 +148,7 @@ async def _run_worker(
             if pods is not None:
                 others["pod"] = pods
             worker = Worker(
-                places=config.places,
+                places=config.slots,
                 ledger=ledger,
                 engine=Engines(commands, others, isolated.names),
                 admission=admission,
@@ -165,7 +165,7 @@ async def _run_worker(
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
             )
             on_signal(worker.drain)
-            _log.info("working", incarnation=worker.incarnation, slots=config.places.in_all)
+            _log.info("working", incarnation=worker.incarnation, slots=config.slots.in_all)
             await exit_on(worker.run(), LedgerBroken)
     if task_engine.calls:  # the loop would wait for their threads, possibly forever
         exit_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, task_engine.calls)))}")

@@ -13,7 +13,7 @@ from http import HTTPStatus
 from typing import Final, Generic, TypeVar
 
 from fencepost.client import failover
-from fencepost.client.failover import RELAYED, STALE, Request, Response, ResponseLost, Steps
+from fencepost.client.failover import RELAYED_HEADER, STALE, Request, Response, ResponseLost, Steps
 from fencepost.client.results import Result, UnexpectedResponse
 from fencepost.models.calls import Call, Change
 from fencepost.models.uuid7 import uuid7_ms
@@ -193,5 +193,5 @@ class Retrier:
         """Order an address for later tries: the owner first, then relaying voters in turn, then recent failures."""
         if response is None or response.status >= HTTPStatus.INTERNAL_SERVER_ERROR or STALE in response.headers:
             self._avoid_until_s[url] = self.mono_s() + AVOID_S
-        elif RELAYED in response.headers:
+        elif RELAYED_HEADER in response.headers:
             self._avoid_until_s[url] = self.mono_s()

@@ -111,17 +111,17 @@ def _resolve_date_file(path: Path, name: str) -> Path:
     if not parts or "\0" in name or "\\" in name or name.startswith("/") or ".." in parts:
         raise Mistake(f'{quoted(name)} must be a relative path within the schedule directory, such as "holidays.toml"')
     folder = path.parent.resolve()
-    found = folder / name
+    date_file = folder / name
     try:
-        if not found.resolve().is_relative_to(folder):
+        if not date_file.resolve().is_relative_to(folder):
             raise Mistake(f"{quoted(name)} links outside the schedule directory; copy the file there")
-        if not found.is_file():
+        if not date_file.is_file():
             raise Mistake(f"{quoted(name)} is not a file in {folder}")
     except OSError as error:  # such as a name that is too long
         raise Mistake(f"{quoted(name)} cannot be accessed: {error.strerror}") from error
     except RuntimeError as error:
         raise Mistake(f"{quoted(name)} is a symbolic link loop") from error
-    return found
+    return date_file
 
 
 def _locate_error(file: TomlFile, body: CalendarBody, source: _Source, error: BadCalendar) -> Mistake:

@@ -16,10 +16,10 @@ _fields_of: Final[Callable[[type], tuple[msgspec.structs.FieldInfo, ...]]] = cac
 """Cached because it evaluates type annotations on every call."""
 
 
-def file_text(answer: object) -> str:
+def file_text(definitions: object) -> str:
     """Format stored definitions as a schedule file, including default values; raises TypeError if malformed."""
     try:
-        body = msgspec.convert(answer, ApplyBody)
+        body = msgspec.convert(definitions, ApplyBody)
     except msgspec.ValidationError as error:
         raise TypeError(str(error)) from error
     tables = {
@@ -51,28 +51,28 @@ def _without_defaults(struct: msgspec.Struct) -> msgspec.Struct:
 
 def _format_entry(kind: str, entry: object) -> str:
     """Format an entry as a `[[kind]]` TOML table."""
-    return "\n".join([f"[[{kind}]]", *_lines("", _file_fields(entry))])
+    return "\n".join([f"[[{kind}]]", *_dotted_key_lines("", _file_fields(entry))])
 
 
 def _file_fields(struct: object) -> dict[str, Any]:
     """Return a struct's fields under their file keys, with durations as strings, omitting None and empty tables."""
-    found: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     for name, value in msgspec.structs.asdict(struct).items():  # type: ignore[arg-type]  # only structs come here
         if value is not None and value is not msgspec.UNSET and value != {}:
             formatted = format_duration(value * MS_PER[name.rpartition("_")[2]]) if name in DURATION_KEYS else value
-            found[FILE_KEYS.get(name, name)] = formatted
-    return found
+            fields[FILE_KEYS.get(name, name)] = formatted
+    return fields
 
 
-def _lines(prefix: str, members: Mapping[str, Any]) -> Iterator[str]:
+def _dotted_key_lines(prefix: str, members: Mapping[str, Any]) -> Iterator[str]:
     """Yield dotted keys rather than sub-table headers, so that a key appended later still belongs to the entry."""
     for name, value in members.items():
         path = prefix + _format_key(name)
         match value:
             case msgspec.Struct():
-                yield from _lines(f"{path}.", _file_fields(value))
+                yield from _dotted_key_lines(f"{path}.", _file_fields(value))
             case dict() if value:
-                yield from _lines(f"{path}.", value)
+                yield from _dotted_key_lines(f"{path}.", value)
             case _:
                 yield f"{path} = {_format_value(value)}"
 
@@ -81,7 +81,7 @@ def _format_value(value: object) -> str:
     """Format a value as inline TOML; a long array gets one item per line."""
     match value:
         case str():
-            return toml_text(value)
+            return toml_string(value)
         case bool():
             return str(value).lower()
         case msgspec.Struct():
@@ -103,10 +103,10 @@ def _format_value(value: object) -> str:
 def _format_key(name: str) -> str:
     """Return a TOML key, quoted unless it can be written bare."""
     is_bare = name.isascii() and name.replace("_", "").replace("-", "").isalnum()
-    return name if is_bare else toml_text(name)
+    return name if is_bare else toml_string(name)
 
 
-def toml_text(text: str) -> str:
+def toml_string(text: str) -> str:
     """Quote a TOML string, escaping all unprintable characters."""
     return f'"{"".join(map(_escape, text))}"'
 

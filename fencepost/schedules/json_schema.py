@@ -41,7 +41,7 @@ def schedule_file_schema() -> Schema:
     references, definitions = msgspec.json.schema_components(_SECTIONS.values(), ref_template="#/definitions/{name}")
     # ScheduleBody inherits its documented fields.
     definitions["ScheduleBody"]["description"] = inspect.getdoc(ScheduleSettings)
-    tables = {name: _table(name, _without_null(each)) for name, each in definitions.items()}
+    tables = {name: _table_schema(name, _to_toml_schema(each)) for name, each in definitions.items()}
     tables["ScheduleBody"]["description"] = "A schedule: one trigger and one target."
     tables["ScheduleBody"]["properties"]["timezone"]["examples"] = sorted(zones.names())
     tables["CommandTarget"]["description"] = "A command to run on a worker's host."
@@ -56,7 +56,7 @@ def schedule_file_schema() -> Schema:
     }
 
 
-def _table(name: str, struct: Schema) -> Schema:
+def _table_schema(name: str, struct: Schema) -> Schema:
     """Convert the schema of a request struct to that of its TOML table."""
     docstring = inspect.cleandoc(struct["description"])
     descriptions = {field: " ".join(text.split()) for field, text in _ATTRIBUTE.findall(docstring)}
@@ -64,7 +64,7 @@ def _table(name: str, struct: Schema) -> Schema:
         "description": docstring.partition("\n")[0],
         "type": "object",
         "properties": {
-            FILE_KEYS.get(field, field): _property(field, each, descriptions.get(field, ""))
+            FILE_KEYS.get(field, field): _property_schema(field, each, descriptions.get(field, ""))
             for field, each in struct["properties"].items()
         },
         "required": [field for field in struct["required"] if field not in {"kind", "argv"}],
@@ -75,7 +75,7 @@ def _table(name: str, struct: Schema) -> Schema:
     return table
 
 
-def _property(field: str, schema: Schema, description: str) -> Schema:
+def _property_schema(field: str, schema: Schema, description: str) -> Schema:
     """Adapt an API field's schema and description to the schedule file syntax. May modify `schema`."""
     if field in DURATION_KEYS:
         default = schema.get("default")
@@ -93,17 +93,17 @@ def _property(field: str, schema: Schema, description: str) -> Schema:
     return schema | ({"description": re.sub(r"\b(None|null)\b", "unset", description)} if description else {})
 
 
-def _without_null(part: Any) -> Any:  # noqa: ANN401 - any part of a schema
+def _to_toml_schema(part: Any) -> Any:  # noqa: ANN401 - any part of a schema
     """Remove null, which TOML lacks, and rewrite Python patterns in ECMA-262 syntax."""
     match part:
         case {"anyOf": members, **rest} if {"type": "null"} in members:
             others = [each for each in members if each != {"type": "null"}]
-            return _without_null(rest | (others[0] if len(others) == 1 else {"anyOf": others}))
+            return _to_toml_schema(rest | (others[0] if len(others) == 1 else {"anyOf": others}))
         case {"pattern": str(pattern), **rest}:
-            return _without_null(rest) | {"pattern": pattern.replace(r"\Z", "$")}
+            return _to_toml_schema(rest) | {"pattern": pattern.replace(r"\Z", "$")}
         case dict():
-            return {key: _without_null(each) for key, each in part.items() if each is not None}
+            return {key: _to_toml_schema(each) for key, each in part.items() if each is not None}
         case list():
-            return list(map(_without_null, part))
+            return list(map(_to_toml_schema, part))
         case _:
             return part

@@ -13,7 +13,7 @@ YEARS: Final = range(1970, 9996)
 _YEAR_RANGE: Final = re.compile(r"([0-9]{4})(?:\.\.([0-9]{4}))?")
 
 
-def years_of(text: str) -> range:
+def parse_years(text: str) -> range:
     """Parse `2026` or `2026..2028`; raises Mistake if it is invalid or out of range."""
     match = _YEAR_RANGE.fullmatch(text)
     if match is None:
@@ -25,7 +25,7 @@ def years_of(text: str) -> range:
     return years
 
 
-def dates_file(country: str, subdivision: str | None, years: range) -> str:
+def holidays_file_text(country: str, subdivision: str | None, years: range) -> str:
     """Return a date file of public holidays.
 
     Args:
@@ -42,9 +42,9 @@ def dates_file(country: str, subdivision: str | None, years: range) -> str:
     if subdivision is not None and subdivision not in known[country]:
         parts = suggestion(subdivision, known[country]) if known[country] else "omit --part"
         raise Mistake(f"--part {quoted(subdivision)} is not a subdivision of {country}; {parts}")
-    found = sorted(package.country_holidays(country, subdiv=subdivision, years=years).items())
+    holidays = sorted(package.country_holidays(country, subdiv=subdivision, years=years).items())
     region = country if subdivision is None else f"{country}, {subdivision}"
-    lines = [f'  "{day.isoformat()}",  # {_printable(name)}' for day, name in found if day.year in years]
+    lines = [f'  "{day.isoformat()}",  # {_printable(name)}' for day, name in holidays if day.year in years]
     head = (
         f"# Public holidays ({region}) from {years[0]} to {years[-1]}, generated with holidays {package.__version__}."
     )

@@ -10,7 +10,7 @@ from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_file import load_schedules
 
 
-def load_set(paths: Sequence[Path]) -> ApplyBody:
+def load_schedule_files(paths: Sequence[Path]) -> ApplyBody:
     """Load and merge schedule files; the path `STDIN` reads standard input.
 
     Raises:
@@ -24,7 +24,7 @@ def load_set(paths: Sequence[Path]) -> ApplyBody:
             errors.append(error)
             continue
         bodies.append(body)
-        for name, definition in _names(body):
+        for name, definition in _named_definitions(body):
             other, earlier = defined.setdefault(name, (path, definition))
             if other != path and not (
                 name.startswith("calendar ") and earlier == definition
@@ -41,7 +41,7 @@ def load_set(paths: Sequence[Path]) -> ApplyBody:
     )
 
 
-def _names(body: ApplyBody) -> Iterator[tuple[str, object]]:
+def _named_definitions(body: ApplyBody) -> Iterator[tuple[str, object]]:
     """Yield each definition with the name that must be unique across files."""
     yield from ((f"pool {each.name}", each) for each in body.pools)
     yield from ((f"{each.namespace}/{each.name}", each) for each in body.schedules)

@@ -33,14 +33,14 @@ _REASONS: Final[Mapping[str, str]] = MappingProxyType(
 )
 
 
-def describe_tls_error(fault: BaseException) -> str | None:
+def describe_tls_error(error: BaseException) -> str | None:
     """Describe a connection failure, with "it" meaning the other host; None if TLS cannot be the cause."""
-    if isinstance(fault, aiohttp.ServerDisconnectedError | ConnectionResetError) or _is_reset(fault):
+    if isinstance(error, aiohttp.ServerDisconnectedError | ConnectionResetError) or _is_reset(error):
         return "it closed the connection without responding: if it is running, see its log"
-    found = [each for each in _causes(fault) if isinstance(each, ssl.SSLError)]
-    if not found:
+    ssl_errors = [each for each in _causes(error) if isinstance(each, ssl.SSLError)]
+    if not ssl_errors:
         return None
-    ssl_error = found[-1]  # the earlier ones are library wrappers
+    ssl_error = ssl_errors[-1]  # the earlier ones are library wrappers
     if isinstance(ssl_error, ssl.SSLCertVerificationError):
         detail = ssl_error.verify_message or "no reason given"
         return _VERIFY.get(ssl_error.verify_code, f"its certificate is not accepted ({detail.rstrip('.')})")
@@ -50,13 +50,13 @@ def describe_tls_error(fault: BaseException) -> str | None:
     return _REASONS.get(reason, f"TLS failed ({reason.lower().replace('_', ' ')})")
 
 
-def _is_reset(fault: BaseException) -> bool:
-    """Return whether `fault` is aiohttp's error for a connection reset or a broken pipe."""
-    return isinstance(fault, aiohttp.ClientOSError) and fault.errno in {errno.ECONNRESET, errno.EPIPE}
+def _is_reset(error: BaseException) -> bool:
+    """Return whether `error` is aiohttp's error for a connection reset or a broken pipe."""
+    return isinstance(error, aiohttp.ClientOSError) and error.errno in {errno.ECONNRESET, errno.EPIPE}
 
 
-def _causes(fault: BaseException | None) -> Iterator[BaseException]:
+def _causes(error: BaseException | None) -> Iterator[BaseException]:
     """Yield the exception itself, then its chain of explicit causes."""
-    while fault is not None:
-        yield fault
-        fault = fault.__cause__
+    while error is not None:
+        yield error
+        error = error.__cause__

@@ -79,8 +79,8 @@ def join(folder: Path, invitation: str) -> subprocess.CompletedProcess[str]:
 
 def by_each_voter(invitation: str) -> str:
     """Return an invitation that names the voters in the other order: one of the two orders begins with a follower."""
-    known = Invitation.read(invitation)
-    return msgspec.structs.replace(known, admission_urls=known.admission_urls[::-1]).line()
+    known = Invitation.decode(invitation)
+    return msgspec.structs.replace(known, admission_urls=known.admission_urls[::-1]).encode()
 
 
 def invited(cluster: Cluster, *words: str, config: str = "operator.toml") -> str:
@@ -115,8 +115,8 @@ def test_a_new_host_comes_renews_its_credential_and_goes(tmp_path: Path) -> None
         host, seen = tmp_path / "web3", set[str]()
         first = invited(cluster, "worker", "add", "web3", "--pools", "gpu")
         foreign, _ = Authority.create(str(uuid.uuid4()), now_ms=time.time_ns() // 1_000_000)
-        misled = msgspec.structs.replace(Invitation.read(first), ca=foreign.decode())
-        refused = join(host, misled.line())
+        misled = msgspec.structs.replace(Invitation.decode(first), ca=foreign.decode())
+        refused = join(host, misled.encode())
         assert (refused.returncode, "from another CA" in refused.stderr, host.exists()) == (1, True, False)
         assert join(host, first).returncode == 0
         seen |= {first.strip(), value(host, "web3")}

@@ -18,12 +18,12 @@ _KILLED: Final = "a command in the background, where it is killed when the job e
 def in_foreground(line: str, shell: str, review: Review) -> str:
     """Return the command without its trailing `&`, noting that. Any other background process blocks the job."""
     masked = _mask(line)
-    found = list(_BACKGROUND.finditer(masked))
-    if len(found) == 1 and not masked[found[0].end() :].strip(" \t)}"):
-        before, after = line[: found[0].start()].rstrip(), masked[found[0].end() :].strip()
+    ampersands = list(_BACKGROUND.finditer(masked))
+    if len(ampersands) == 1 and not masked[ampersands[0].end() :].strip(" \t)}"):
+        before, after = line[: ampersands[0].start()].rstrip(), masked[ampersands[0].end() :].strip()
         line = f"{before}; {after}" if after else before
         review.note("removed the trailing &, because background processes are killed when the job exits")
-    elif found and not _WAIT.search(masked, found[-1].end()):
+    elif ampersands and not _WAIT.search(masked, ampersands[-1].end()):
         review.block(f"& leaves {_KILLED}; add `wait`, or quote a literal &")
     if "&>" in masked and not shell.endswith(("bash", "zsh")):
         review.block(f"in some shells &> leaves {_KILLED}; use > FILE 2>&1")

@@ -128,7 +128,7 @@ class _Crontab:
             namespace=self._defaults.namespace or "cron",
             name=entry.anacron_id or program_name(command) or "job",
             timezone=self._variables.get("CRON_TZ") or self._defaults.source_timezone,
-            **self._timing(entry, review, is_cron=is_cron),
+            **self._translate_timing(entry, review, is_cron=is_cron),
             command=CommandTarget(
                 argv=_argv(shell, script, stdin),
                 env={name: value for name, value in self._variables.items() if name not in _NOT_EXPORTED},
@@ -138,7 +138,7 @@ class _Crontab:
         )
         return Job(origin, schedule, review, identity=_argv(shell, command, stdin))
 
-    def _timing(self, entry: Entry, review: Review, *, is_cron: bool) -> dict[str, Any]:
+    def _translate_timing(self, entry: Entry, review: Review, *, is_cron: bool) -> dict[str, Any]:
         """Return the entry's trigger, catch-up and jitter fields, adding caveats to `review`."""
         start_hours = self._variables.get("START_HOURS_RANGE")
         if entry.anacron_id:

@@ -63,11 +63,11 @@ class _Job(Struct):
     expires_at: str | None = None
 
 
-def jobs(listed: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
+def jobs(raw_jobs: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
     """Translate each job, parents before their dependents."""
-    check_limit(len(listed), MAX_JOBS, "jobs")
+    check_limit(len(raw_jobs), MAX_JOBS, "jobs")
     by_parent: dict[str, list[Job]] = {}
-    for number, raw in enumerate(listed, 1):
+    for number, raw in enumerate(raw_jobs, 1):
         try:
             job = msgspec.convert(raw, _Job)
         except (msgspec.ValidationError, UnicodeEncodeError) as error:
@@ -94,14 +94,14 @@ def _translate(job: _Job, defaults: Defaults, review: Review) -> Job:
     schedule = ScheduleBody(
         namespace=defaults.namespace or "dkron",
         name=job.name,
-        **({"after": job.parent_job} if job.parent_job else _timing(job, defaults.source_timezone, review)),
+        **({"after": job.parent_job} if job.parent_job else _translate_timing(job, defaults.source_timezone, review)),
         start=job.starts_at,
         end=job.expires_at,
         overlap=None if job.concurrency == "forbid" else "allow",
         max_concurrent=None if job.concurrency == "forbid" else 1_000,
         catch_up=CatchUpBody(policy="none"),
         retry=RetryBody(job.retries + 1) if job.retries else RetryBody(),
-        command=_command(job, review),
+        command=_translate_executor(job, review),
     )
     return Job(f"job {job.name}", schedule, review)
 
@@ -137,7 +137,7 @@ def _review_tags(tags: Mapping[str, str], review: Review) -> None:
         review.note(f"tags {', '.join(f'{name}={value}' for name, value in tags.items())}: select workers with `pool`")
 
 
-def _timing(job: _Job, timezone: str, review: Review) -> dict[str, Any]:
+def _translate_timing(job: _Job, timezone: str, review: Review) -> dict[str, Any]:
     """Translate the job's schedule into trigger fields, adding notes and blockers to `review`."""
     text = "0 * * * * *" if job.schedule == "@minutely" else job.schedule
     if text == "@manually":
@@ -148,7 +148,7 @@ def _timing(job: _Job, timezone: str, review: Review) -> dict[str, Any]:
         timezone, text = job.timezone or timezone, _resolve_hashes(job.name, text)
     elif job.timezone:
         review.note(f"dkron evaluates {text} in its server's time zone, not in {job.timezone}")
-    return go_time.timing(text, timezone, len(_HASH_RANGES), review)
+    return go_time.translate_timing(text, timezone, len(_HASH_RANGES), review)
 
 
 def _resolve_hashes(name: str, text: str) -> str:
@@ -162,7 +162,7 @@ def _resolve_hashes(name: str, text: str) -> str:
     return " ".join([*zone, *fields])
 
 
-def _command(job: _Job, review: Review) -> CommandTarget:
+def _translate_executor(job: _Job, review: Review) -> CommandTarget:
     """Translate a shell or HTTP executor; if that fails, block the job and return a placeholder."""
     config = job.executor_config or {}
     if job.executor not in _CONFIG_KEYS:
@@ -173,13 +173,17 @@ def _command(job: _Job, review: Review) -> CommandTarget:
         if value and key not in _CONFIG_KEYS[job.executor]:
             review.block(f"executor_config.{key} is not translated; handle it in the command")
     try:
-        return _shell_command(job.name, config, review) if job.executor == "shell" else CommandTarget(_curl(config))
+        return (
+            _translate_shell_executor(job.name, config, review)
+            if job.executor == "shell"
+            else CommandTarget(_curl_argv(config))
+        )
     except Untranslatable as error:
         review.block(str(error))
         return CommandTarget((PLACEHOLDER,))
 
 
-def _shell_command(name: str, config: Mapping[str, str], review: Review) -> CommandTarget:
+def _translate_shell_executor(name: str, config: Mapping[str, str], review: Review) -> CommandTarget:
     """Convert a shell executor's settings, adding caveats to `review`; raise Untranslatable for an empty command."""
     command = config.get("command", "")
     if not command.strip():
@@ -192,7 +196,9 @@ def _shell_command(name: str, config: Mapping[str, str], review: Review) -> Comm
         review.block(f"the group {group} is not applied; the command runs with its user's groups")
     has_shell = config.get("shell") in _TRUE
     return CommandTarget(
-        argv=("/bin/sh", "-c", in_foreground(command, "/bin/sh", review)) if has_shell else _split(command, review),
+        argv=("/bin/sh", "-c", in_foreground(command, "/bin/sh", review))
+        if has_shell
+        else _split_shell_words(command, review),
         env={**{variable: value for variable, equals, value in variables if equals}, "ENV_JOB_NAME": name},
         cwd=config.get("cwd") or None,
         timeout_ms=round(go_time.parse_duration_s(config.get("timeout") or "0") * 1000) or None,
@@ -200,7 +206,7 @@ def _shell_command(name: str, config: Mapping[str, str], review: Review) -> Comm
     )
 
 
-def _split(command: str, review: Review) -> tuple[str, ...]:
+def _split_shell_words(command: str, review: Review) -> tuple[str, ...]:
     """Split a command as go-shellwords does. Shell syntax blocks the job and yields a `/bin/sh -c` command."""
     words: list[list[str]] = [[]]
     for token in _TOKEN.finditer(command):
@@ -225,7 +231,7 @@ def _split(command: str, review: Review) -> tuple[str, ...]:
     return tuple("".join(parts) for parts in words if parts)
 
 
-def _curl(config: Mapping[str, str]) -> tuple[str, ...]:
+def _curl_argv(config: Mapping[str, str]) -> tuple[str, ...]:
     """Return a curl command that sends the HTTP executor's request.
 
     With `expectCode`, a shell wrapper also checks the status. Raises Untranslatable for an invalid setting.
@@ -252,9 +258,9 @@ def _curl(config: Mapping[str, str]) -> tuple[str, ...]:
     options += ["--insecure"] if config.get("tlsNoVerifyPeer") in _TRUE else []
     options += [word for key, option in _TLS_OPTIONS.items() if config.get(key) for word in (option, config[key])]
     request = (*options, "--url", url)
-    wanted = [code.strip() for code in config.get("expectCode", "").split(",") if code.strip()]
-    if not wanted:
+    expected_codes = [code.strip() for code in config.get("expectCode", "").split(",") if code.strip()]
+    if not expected_codes:
         return ("curl", *request)
-    if not all(re.fullmatch(r"[0-9]+", code) for code in wanted):  # they become part of a script
+    if not all(re.fullmatch(r"[0-9]+", code) for code in expected_codes):  # they become part of a script
         raise Untranslatable("invalid expectCode; expected comma-separated status codes")
-    return ("/bin/sh", "-c", _CHECK_STATUS.replace("WANTED", "|".join(wanted)), "curl", *request)
+    return ("/bin/sh", "-c", _CHECK_STATUS.replace("WANTED", "|".join(expected_codes)), "curl", *request)

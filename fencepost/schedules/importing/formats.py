@@ -28,11 +28,11 @@ _KIND: Final = re.compile(r"^[ \t-]*+[\"']?kind[\"']?:\s*+[\"']?(CronJob|List)",
 _CRONTAB: Final = re.compile(r"^[ \t]*+-?(@[a-z]++[ \t]++|([\d*~]\S*+[ \t]++){2}\S++[ \t]++)\S", re.MULTILINE)
 
 
-def schedule_files(source: Source, form: Format | None, defaults: Defaults, now_ms: int) -> Output:
+def schedule_files(source: Source, source_format: Format | None, defaults: Defaults, now_ms: int) -> Output:
     """Convert another scheduler's jobs.
 
     Args:
-        form: the source format, or None to detect it.
+        source_format: the source format, or None to detect it.
         now_ms: milliseconds since the epoch, UTC.
 
     Raises:
@@ -42,25 +42,32 @@ def schedule_files(source: Source, form: Format | None, defaults: Defaults, now_
     check_limit(text.count("\n"), MAX_LINES, "lines")
     if "\0" in text:
         raise Mistake("not a text file: it contains NUL bytes; for UTF-16, pass --encoding utf-16-le")
-    form = form or ("systemd" if source.timers else _detect_format(text))
-    if form == "kubernetes":
+    source_format = source_format or ("systemd" if source.timers else _detect_format(text))
+    if source_format == "kubernetes":
         defaults = replace(defaults, host_timezone=None)  # the controller runs on another host
     elif defaults.pods:
-        raise Mistake(f"--pods applies only to Kubernetes CronJobs, but the format is {form}; remove the option")
-    found: Iterator[Job | Rejected]
-    match form:
+        raise Mistake(
+            f"--pods applies only to Kubernetes CronJobs, but the format is {source_format}; remove the option"
+        )
+    jobs: Iterator[Job | Rejected]
+    match source_format:
         case "crontab" | "supercronic" | "anacrontab":
-            differences, found = crontab.HEADER, crontab.jobs(source, form, defaults)
+            differences, jobs = crontab.HEADER, crontab.jobs(source, source_format, defaults)
         case "systemd":
-            differences, found = systemd.HEADER, systemd.jobs(source, defaults)
+            differences, jobs = systemd.HEADER, systemd.jobs(source, defaults)
         case "kubernetes":
             differences = pod_template.HEADER if defaults.pods else kubernetes.HEADER
-            found = kubernetes.jobs(parse_documents(text), defaults)
+            jobs = kubernetes.jobs(parse_documents(text), defaults)
         case "dkron":
-            differences, found = dkron.HEADER, dkron.jobs(parse_documents(text), defaults)
+            differences, jobs = dkron.HEADER, dkron.jobs(parse_documents(text), defaults)
     advice = _ADVICE.format(target="pod" if defaults.pods else "command")
-    header = [*_next_steps(_SCHEDULERS.get(form, form), defaults), differences, advice, *_describe_options(defaults)]
-    return render("\n".join(header), found, now_ms, defaults)
+    header = [
+        *_next_steps(_SCHEDULERS.get(source_format, source_format), defaults),
+        differences,
+        advice,
+        *_describe_options(defaults),
+    ]
+    return render("\n".join(header), jobs, now_ms, defaults)
 
 
 def _detect_format(text: str) -> Format:
@@ -89,8 +96,10 @@ def _next_steps(scheduler: str, defaults: Defaults) -> Iterator[str]:
 
 def _describe_options(defaults: Defaults) -> Iterator[str]:
     """Yield header lines on the time zone, namespace and pool, and the pool's definition if one was given."""
-    why = "from --tz" if defaults.timezone else "the importing host's zone" if defaults.host_timezone else "the default"
-    yield f"# Times without a zone are in {defaults.source_timezone}, {why}. To change it: fencepost import --tz ZONE"
+    zone_origin = (
+        "from --tz" if defaults.timezone else "the importing host's zone" if defaults.host_timezone else "the default"
+    )
+    yield f"# Times without a zone are in {defaults.source_timezone}, {zone_origin}. To change it: fencepost import --tz ZONE"
     if not defaults.namespace:
         yield "# Applying replaces schedules of the same name. For each host or user: fencepost import --namespace NS"
     if defaults.pool == DEFAULT_POOL:

@@ -15,7 +15,7 @@ _WITH_SECONDS: Final = 6
 _ANY: Final = frozenset({"*", "*/1"})
 
 
-def timing(text: str, timezone: str, field_count: int, review: Review) -> dict[str, Any]:
+def translate_timing(text: str, timezone: str, field_count: int, review: Review) -> dict[str, Any]:
     """Return the trigger fields of a `ScheduleBody`. Times in a DST gap are skipped; those in a fold run twice.
 
     An invalid expression blocks the job in `review` and gives a placeholder `cron`.

@@ -173,21 +173,21 @@ class _Translator:
         return ScheduleBody(
             namespace=self._namespace,
             name=self._name,
-            **go_time.timing(self._spec.schedule, self._timezone, 5, self._review),
+            **go_time.translate_timing(self._spec.schedule, self._timezone, 5, self._review),
             overlap=overlap,
             max_concurrent=1_000 if overlap == "allow" else None,
             catch_up=CatchUpBody(window_s=MAX_CATCH_UP_S if late_s is None else min(late_s, MAX_CATCH_UP_S)),
             retry=RetryBody(retries + 1, backoff_ms=10_000, max_ms=360_000) if retries else RetryBody(),
-            command=None if template else self._command(),
-            pod=self._pod(template) if template else None,
+            command=None if template else self._translate_command(),
+            pod=self._translate_pod(template) if template else None,
         )
 
-    def _pod(self, template: dict[str, Any]) -> PodTarget:
+    def _translate_pod(self, template: dict[str, Any]) -> PodTarget:
         """Return the template as a target with the Job's deadline, adding notes and blockers to the review."""
         deadline_s = self._job.active_deadline_seconds
         return pod_target(template, self._kubernetes_namespace, deadline_s and deadline_s * 1000, self._review)
 
-    def _command(self) -> CommandTarget:
+    def _translate_command(self) -> CommandTarget:
         """Return the first container's command, adding notes and blockers to the review."""
         pod = self._job.template.spec
         container = pod.containers[0]
@@ -196,7 +196,7 @@ class _Translator:
             self._review.block(f"the pod has {len(pod.containers)} containers; only the first is shown")
         env: dict[str, Value] = {}
         for each in container.env or []:
-            env[each.name] = self._variable(each, env)
+            env[each.name] = self._translate_variable(each, env)
         if not container.command:
             self._review.block(f"replace {PLACEHOLDER} in command.argv with the image's entrypoint")
         words = [*(container.command or [PLACEHOLDER]), *(container.args or [])]
@@ -208,7 +208,7 @@ class _Translator:
             timeout_ms=min(limits) * 1000 if limits else None,
         )
 
-    def _variable(self, variable: _Variable, earlier: Mapping[str, Value]) -> Value:
+    def _translate_variable(self, variable: _Variable, earlier: Mapping[str, Value]) -> Value:
         """Return an expanded value or a secret reference (with a note); any other source blocks the job."""
         source = variable.value_from
         if source is None:
@@ -229,7 +229,7 @@ class _Translator:
         Unknown names are kept. Expanded characters count toward the job's limit, beyond which it raises Mistake.
         """
 
-        def replace(match: re.Match[str]) -> str:
+        def expand_reference(match: re.Match[str]) -> str:
             """Expand `$$` or `$(NAME)` within the size limit; keep unknown names, and block the job on a secret."""
             known = env.get(match[2]) if match[2] else "$"
             if isinstance(known, SecretName):
@@ -239,4 +239,4 @@ class _Translator:
             check_limit(self._expanded_chars, MAX_LINE_CHARS, "characters of expanded variables per job")
             return value
 
-        return _REFERENCE.sub(replace, word)
+        return _REFERENCE.sub(expand_reference, word)

@@ -15,10 +15,10 @@ MAX_DEPTH: Final = 100
 MAX_VALUES: Final = 500_000
 
 
-def check_limit(count: int, limit: int, what: str) -> None:
+def check_limit(count: int, limit: int, unit: str) -> None:
     """Raise `Mistake` if `count` exceeds `limit`."""
     if count > limit:
-        raise Mistake(f"exceeds the limit of {limit:,} {what}; split or simplify the input")
+        raise Mistake(f"exceeds the limit of {limit:,} {unit}; split or simplify the input")
 
 
 def split_lines(text: str) -> list[str]:

@@ -46,17 +46,17 @@ _ASSIGNMENT: Final = re.compile(r"[A-Za-z_]\w*=.*", re.DOTALL)
 
 def program_name(line: str) -> str | None:
     """Return the first program that is not a setup command, else the first program, else None."""
-    programs = [name for words in _commands(line) if (name := _program(words))]
+    programs = [name for words in _split_commands(line) if (name := _unwrapped_program(words))]
     return next((name for name in programs if name not in _SETUP_COMMANDS), programs[0] if programs else None)
 
 
-def _commands(line: str) -> Iterator[list[str]]:
+def _split_commands(line: str) -> Iterator[list[str]]:
     """Yield the words of each command, stopping at an unterminated quote."""
-    split = shlex.shlex(_SUBSTITUTION.sub("_", line[:_MAX_SCANNED_CHARS]), posix=True, punctuation_chars=True)
-    split.whitespace_split, split.commenters = True, ""
+    lexer = shlex.shlex(_SUBSTITUTION.sub("_", line[:_MAX_SCANNED_CHARS]), posix=True, punctuation_chars=True)
+    lexer.whitespace_split, lexer.commenters = True, ""
     words: list[str] = []
     try:
-        for word in split:
+        for word in lexer:
             if _SEPARATORS.issuperset(word):
                 yield words
                 words = []
@@ -67,7 +67,7 @@ def _commands(line: str) -> Iterator[list[str]]:
     yield words
 
 
-def _program(words: list[str]) -> str | None:
+def _unwrapped_program(words: list[str]) -> str | None:
     """Return the program that a command runs, looking through wrappers."""
     name = None
     while words:

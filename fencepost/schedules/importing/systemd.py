@@ -91,7 +91,7 @@ def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
         review_directives(timer, ("Timer",), own_units, review)
         review_directives(service, ("Service",), own_units, review)
     try:
-        timing = _timing(timer, specifiers, defaults.source_timezone, review)
+        timing = _translate_timing(timer, specifiers, defaults.source_timezone, review)
     except (Untranslatable, BadExpression) as error:
         review.block(str(error))
         timing = {"cron": PLACEHOLDER, "timezone": defaults.source_timezone}
@@ -99,7 +99,7 @@ def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
         namespace=defaults.namespace or "systemd",
         name=name.removesuffix(".timer") or "job",
         **timing,
-        **_delays(timer, review),
+        **_translate_delays(timer, review),
         command=ServiceTranslator(service, review, system=_is_system(service, defaults)).command(),
     )
     return Job(name or "timer", schedule, review)
@@ -150,7 +150,7 @@ def _parse_triggers(timer: Unit, specifiers: Specifiers, review: Review) -> tupl
     return calendars, intervals
 
 
-def _timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) -> dict[str, Any]:
+def _translate_timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) -> dict[str, Any]:
     """Return the trigger fields of a `ScheduleBody`, blocking the job if its triggers cannot be combined.
 
     Raises Untranslatable if the timer has neither a calendar nor an interval.
@@ -177,7 +177,7 @@ def _timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) 
     return {**timing, "cron": triggers[0].cron, "every_s": triggers[0].every_s, "at": triggers[0].at}
 
 
-def _delays(timer: Unit, review: Review) -> dict[str, Any]:
+def _translate_delays(timer: Unit, review: Review) -> dict[str, Any]:
     """Return the jitter and catch-up fields. An invalid delay blocks the job; one over 24 h is capped and noted."""
     delay = timer.value("Timer", "RandomizedDelaySec") or "0"
     try:

@@ -64,23 +64,23 @@ def review_directives(unit: Unit, sections: Collection[str], own_units: Collecti
             continue
         if key in _OFF_BY_DEFAULT and values[-1].lower() in FALSE:
             continue
-        shown = f"{key}={'...' if _MAY_HOLD_SECRETS.match(key) else ' '.join(values)}"
+        directive = f"{key}={'...' if _MAY_HOLD_SECRETS.match(key) else ' '.join(values)}"
         if not key:
             review.block(f"[{section}] has a line that is not a directive: {values[0]}")
         elif section == "Unit" and key in _DEPENDENCIES:
             names = Specifiers(unit, Review(), system=True).expand(" ".join(values)).split()
             if all(each in own_units or _BOOT_TARGET.fullmatch(each) for each in names):
-                noted.setdefault("dependencies are not checked", []).append(shown)
+                noted.setdefault("dependencies are not checked", []).append(directive)
             else:
                 review.block(
-                    f"{shown}: other units are not started or checked; extend the command or chain with `after`"
+                    f"{directive}: other units are not started or checked; extend the command or chain with `after`"
                 )
         elif problem := _lost_safeguard(unit, key, values[-1]):
-            review.block(f"{shown} {problem}")
+            review.block(f"{directive} {problem}")
         elif label := next((label for label, pattern in _NOTED.items() if pattern.fullmatch(name)), None):
-            noted.setdefault(label, []).append(shown)
+            noted.setdefault(label, []).append(directive)
         else:
-            review.block(f"[{section}] {shown} is not translated; {_ADVICE.get(key, 'handle it in the command')}")
+            review.block(f"[{section}] {directive} is not translated; {_ADVICE.get(key, 'handle it in the command')}")
     for label, directives in noted.items():
         review.note(f"{label}: {', '.join(directives)}")
 
@@ -101,10 +101,10 @@ def _uses_temporary_path(unit: Unit) -> bool:
 
 def _effective_directives(unit: Unit) -> dict[tuple[str, str], list[str]]:
     """Group values by section and key. An empty value resets a directive, except for dependencies."""
-    found: dict[tuple[str, str], list[str]] = {}
+    directives: dict[tuple[str, str], list[str]] = {}
     for section, key, value in unit.settings:
         if value or key == "CapabilityBoundingSet":  # where empty means no capabilities
-            found.setdefault((section, key), []).append(value)
+            directives.setdefault((section, key), []).append(value)
         elif key not in _DEPENDENCIES:
-            found.pop((section, key), None)
-    return found
+            directives.pop((section, key), None)
+    return directives

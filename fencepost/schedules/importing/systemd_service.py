@@ -77,10 +77,10 @@ class ServiceTranslator:
             raise Untranslatable(f"{self._service.name} has no ExecStart=")
         cwd, setup = self._working_directory()
         setup += [f"export {name}={shell_quote(value)}" for name, value in self._env.items() if is_deferred(value)]
-        umask = self._matching("UMask", "0*[0-7]{1,3}")
-        nofile = self._matching("LimitNOFILE", "[1-9][0-9]{0,9}")
+        umask = self._validated_value("UMask", "0*[0-7]{1,3}")
+        nofile = self._validated_value("LimitNOFILE", "[1-9][0-9]{0,9}")
         return CommandTarget(
-            argv=self._argv(setup),
+            argv=self._build_argv(setup),
             env={name: value for name, value in self._env.items() if not is_deferred(value)},
             cwd=cwd,
             timeout_ms=self._timeout_ms(),
@@ -93,7 +93,7 @@ class ServiceTranslator:
         """Return the last effective [Service] value of any of the keys, unexpanded; "" if there is none."""
         return self._service.value("Service", *keys)
 
-    def _matching(self, key: str, pattern: str) -> str:
+    def _validated_value(self, key: str, pattern: str) -> str:
         """Return a directive's value if it matches `pattern`; otherwise add a review note and return ""."""
         value = self._value(key)
         if value and not re.fullmatch(pattern, value):
@@ -159,14 +159,14 @@ class ServiceTranslator:
             return "/", [f"cd {shell_quote(path)} 2>/dev/null || :"]
         return ("/", [f"cd {shell_quote(path)}"]) if is_deferred(path) else (path, [])
 
-    def _argv(self, setup: list[str]) -> tuple[str, ...]:
+    def _build_argv(self, setup: list[str]) -> tuple[str, ...]:
         """Return a single plain command as is, or else a `/bin/sh` script that runs `setup` and every step.
 
         Caveats about the steps, environment files and redirections are added to the review.
 
         Raises Untranslatable if the service has no commands.
         """
-        steps, loads, redirections = list(self._steps()), list(self._env_file_loads()), self._redirections()
+        steps, loads, redirections = list(self._translate_steps()), list(self._env_file_loads()), self._redirections()
         if not steps:
             raise Untranslatable(f"{self._service.name} has no ExecStart=")
         literal = [word for word in steps[0].words if isinstance(word, str) and not is_deferred(word)]
@@ -182,7 +182,7 @@ class ServiceTranslator:
             script.append(f"{line} || :" if step.may_fail else line if len(steps) > 1 else f"exec {line}")
         return ("/bin/sh", "-ec", "; ".join(script))
 
-    def _steps(self) -> Iterator[_Step]:
+    def _translate_steps(self) -> Iterator[_Step]:
         """Yield the commands of ExecStartPre=, ExecStart= and ExecStartPost=, in that order.
 
         Their specifiers and variables are expanded, which may add notes and blockers to the review.
@@ -191,9 +191,9 @@ class ServiceTranslator:
             for line in self._service.values("Service", key):
                 for is_separator, words in groupby(split_words(line), lambda word: word == ";"):
                     if not is_separator:
-                        yield self._step(*(";" if word == "\\;" else unquote(word) for word in words))
+                        yield self._translate_step(*(";" if word == "\\;" else unquote(word) for word in words))
 
-    def _step(self, first: str, *arguments: str) -> _Step:
+    def _translate_step(self, first: str, *arguments: str) -> _Step:
         """Expand one Exec command's specifiers and variables; an unsupported prefix blocks the job."""
         program = first.lstrip("-@:+!|")
         prefix = first.removesuffix(program)
@@ -215,19 +215,19 @@ class ServiceTranslator:
         An unset variable is kept and blocks the job. A `$NAME` known only at run time becomes a `_SplitVariable`.
         """
         if word.startswith("$") and not word.startswith(("${", "$$")):
-            value = self._variable(word[1:])
+            value = self._resolve_variable(word[1:])
             if value is None:
                 return [word]
             return [_SplitVariable(word[1:])] if is_deferred(value) else [*split_variable(value)]
 
-        def replace(match: re.Match[str]) -> str:
+        def expand_reference(match: re.Match[str]) -> str:
             """Return the expansion of a variable reference or escape; an unset variable is kept and blocks the job."""
-            value = match[1] if match[2] is None else self._variable(match[2])
+            value = match[1] if match[2] is None else self._resolve_variable(match[2])
             return match[0] if value is None else value
 
-        return [_REFERENCE.sub(replace, word)]
+        return [_REFERENCE.sub(expand_reference, word)]
 
-    def _variable(self, name: str) -> str | None:
+    def _resolve_variable(self, name: str) -> str | None:
         """Return a variable's value or a run-time reference; if it is unset, block the job and return None.
 
         A value counts toward the job's limit on expanded characters.

@@ -32,14 +32,14 @@ class Unit:
 
     def assignments(self, section: str, *keys: str) -> list[tuple[str, str]]:
         """Return the keys and values of directives that share one list, which an empty value resets."""
-        found: list[tuple[str, str]] = []
-        for where, key, value in self.settings:
-            if where == section and key in keys:
+        assigned: list[tuple[str, str]] = []
+        for in_section, key, value in self.settings:
+            if in_section == section and key in keys:
                 if value:
-                    found.append((key, value))
+                    assigned.append((key, value))
                 else:
-                    found.clear()
-        return found
+                    assigned.clear()
+        return assigned
 
     def values(self, section: str, *keys: str) -> list[str]:
         """Return the effective values of a list directive."""
@@ -55,7 +55,7 @@ class Unit:
 
     def has_section(self, section: str) -> bool:
         """Return whether the section contains any directive."""
-        return any(where == section for where, _, _ in self.settings)
+        return any(in_section == section for in_section, _, _ in self.settings)
 
 
 class UnitFiles:
@@ -68,7 +68,7 @@ class UnitFiles:
         self._aliases = aliases
         self._merged_settings = 0
         for name, text in files.items():
-            path, settings = PurePosixPath(name), list(_parse(text))
+            path, settings = PurePosixPath(name), list(_parse_settings(text))
             if path.suffix == ".conf":
                 self._drop_ins[path.parent.name.removesuffix(".d")].append((path, settings))
             else:
@@ -140,7 +140,7 @@ def split_listing(text: str) -> dict[str, str]:
     return {path: "\n".join(lines) for path, lines in parts}
 
 
-def _parse(text: str) -> Iterator[Setting]:
+def _parse_settings(text: str) -> Iterator[Setting]:
     """Yield (section, key, value) per setting, joining continued lines; a line without `=` has an empty key."""
     section = continued = ""
     for raw in [*split_lines(text), ""]:

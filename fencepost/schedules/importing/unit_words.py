@@ -90,7 +90,7 @@ def split_variable(value: str) -> list[str]:
 def _unescape(text: str) -> str:
     """Decode the C-style backslash escapes of a unit file."""
 
-    def replace(match: re.Match[str]) -> str:
+    def decode_escape(match: re.Match[str]) -> str:
         """Decode one character escape, or a sequence of byte escapes; leave a Unicode escape of NUL as written."""
         code = match[1]
         if code is None:
@@ -99,7 +99,7 @@ def _unescape(text: str) -> str:
             return _LETTERS.get(code, code)
         return chr(_code_point(code)) if _code_point(code) else match[0]
 
-    return _ESCAPE.sub(replace, text)
+    return _ESCAPE.sub(decode_escape, text)
 
 
 def _code_point(code: str) -> int:

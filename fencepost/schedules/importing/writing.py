@@ -51,7 +51,7 @@ class Output:
         return f"imported {self.active} of {total} jobs ({self.noted} with notes); {self.commented} commented out"
 
 
-def render(header: str, found: Iterable[Job | Rejected], now_ms: int, defaults: Defaults) -> Output:
+def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defaults: Defaults) -> Output:
     """Render one schedule file, or several if the jobs exceed the limits of one `apply`.
 
     Args:
@@ -61,7 +61,7 @@ def render(header: str, found: Iterable[Job | Rejected], now_ms: int, defaults: 
     Raises:
         Mistake: there are no jobs, or they exceed a limit.
     """
-    jobs = _collect(found)
+    jobs = _collect_within_limits(translated)
     names = _Names(jobs)
     capacity = MAX_BYTES - len(header.encode()) - 1
     files, slots, space = [[header]], MAX_SCHEDULES, capacity
@@ -83,11 +83,11 @@ def render(header: str, found: Iterable[Job | Rejected], now_ms: int, defaults: 
     return Output(["\n\n".join(each) for each in files], active, noted, len(jobs) - active)
 
 
-def _collect(found: Iterable[Job | Rejected]) -> list[Job | Rejected]:
+def _collect_within_limits(translated: Iterable[Job | Rejected]) -> list[Job | Rejected]:
     """Return the jobs as a list, rejecting invalid Unicode; raise Mistake if there are none or they exceed a limit."""
     jobs: list[Job | Rejected] = []
     total = 0
-    for job in found:
+    for job in translated:
         try:
             size = len(msgspec.json.encode(job))
         except UnicodeEncodeError:
@@ -159,14 +159,14 @@ def _validation_error(schedule: ScheduleBody, now_ms: int) -> str | None:
         spec = spec_of(msgspec.convert(msgspec.to_builtins(schedule), ScheduleBody), Calendars(), "")
         if schedule.after is not None or schedule.manual:
             return None
-        when = timing_of(spec, now_ms, now_ms)
-        check_timing(when, now_ms)
+        timing = timing_of(spec, now_ms, now_ms)
+        check_timing(timing, now_ms)
     except (msgspec.ValidationError, BadExpression) as error:
         return str(error)
     except BadPolicy as error:
         key = ".".join(FILE_KEYS.get(str(each), str(each)) for each in error.keys if isinstance(each, str))
         return str(error) if str(error).startswith(key) else f"{key}: {error}"
-    return None if next_run(when, now_ms) else "the schedule has no future occurrence"
+    return None if next_run(timing, now_ms) else "the schedule has no future occurrence"
 
 
 def _comment(*lines: str) -> str:

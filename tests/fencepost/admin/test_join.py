@@ -161,13 +161,13 @@ def test_a_folder_that_holds_something_else_is_left_alone(tmp_path: Path) -> Non
 
 
 def test_an_invitation_survives_a_mail_program_and_shows_no_secret() -> None:
-    line = WORKER.line()
-    assert Invitation.read(f"  {line[:70]}\r\n{line[70:]}\n") == WORKER
+    line = WORKER.encode()
+    assert Invitation.decode(f"  {line[:70]}\r\n{line[70:]}\n") == WORKER
     assert WORKER.secret not in repr(WORKER)
 
 
-@pytest.mark.parametrize("text", ["", "ls -l", WORKER.line()[:-9], WORKER.line()[1:], WORKER.line() + "é"])
+@pytest.mark.parametrize("text", ["", "ls -l", WORKER.encode()[:-9], WORKER.encode()[1:], WORKER.encode() + "é"])
 def test_what_is_no_invitation_is_refused_without_repeating_it(text: str) -> None:
     with pytest.raises(Mistake) as refusal:
-        Invitation.read(text)
+        Invitation.decode(text)
     assert not text or text[30:] == "" or text[30:] not in str(refusal.value)

@@ -9,7 +9,7 @@ from fencepost.cli.output import Table, as_json
 from fencepost.cli.shell import Shell
 from fencepost.client.failover import Response, ResponseLost
 from fencepost.client.sync import Client, RetryPolicy
-from fencepost.errors import Unanswered
+from fencepost.errors import NoResponse
 from fencepost.models.calls import Read
 
 
@@ -51,7 +51,7 @@ def test_stale_pages_warn_once():
 
 
 def test_a_lost_page_fails_the_command():
-    with pytest.raises(Unanswered):
+    with pytest.raises(NoResponse):
         show([["a"], None], [])
 
 

@@ -8,7 +8,7 @@ from msgspec import Raw
 from fencepost.client import api
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.client_file import ClientConfig
-from fencepost.errors import Failure, Uncertain, Unrecognised
+from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.runs import CANCEL_RUN, CancelBody
 from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, closed_url, hangs_up, problem, raw, resets, sends
 
@@ -174,7 +174,7 @@ def test_whoever_has_a_credential_that_ended_is_told_so() -> None:
     act = problem(401, "not_done", "This listener answers only requests with a bearer.")
     with ScriptedVoter(act, act) as voter:
         for ask in (lambda c: c.change(CANCEL, KEY), lambda c: c.read(api.runs())):
-            with pytest.raises(Unrecognised, match=r"^the credential is invalid"):
+            with pytest.raises(Unauthenticated, match=r"^the credential is invalid"):
                 ask(client(voter.url))
 
 

@@ -149,15 +149,15 @@ def test_a_worker_file_that_cannot_be_meant_so(folder: Path, old: str, new: str,
 
 
 def test_one_number_is_for_all_work_and_a_table_gives_places_to_kinds_and_pools(folder: Path) -> None:
-    assert load_worker(folder / "worker.toml").places == Places(8)
+    assert load_worker(folder / "worker.toml").slots == Places(8)
     (example,) = re.findall(
         r"^slots = .*$", (ROOT / "docs" / "reference" / "configuration.md").read_text(), re.MULTILINE
     )
     path = changed(folder / "worker.toml", "slots = 8", example)
-    stated = load_worker(changed(path, '["default"]', '["default", "gpu"]')).places
+    stated = load_worker(changed(path, '["default"]', '["default", "gpu"]')).slots
     assert stated == Places(20, {"command": 8, "remote": 2_000}, {"gpu": 1})
     only = changed(folder / "worker.toml", example, 'slots = { task = 500 }\nserves = ["task"]')
-    assert load_worker(only).places == Places(0, {"task": 500})
+    assert load_worker(only).slots == Places(0, {"task": 500})
 
 
 def test_a_worker_file_states_where_webhooks_may_go_and_where_secrets_stand(folder: Path) -> None:

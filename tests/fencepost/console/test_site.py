@@ -64,7 +64,7 @@ async def test_who_is_not_let_in_is_told_why(token: str, says: str) -> None:
 
 async def test_who_pastes_an_invitation_is_told_what_to_do_with_it_and_no_voter_sees_it() -> None:
     def line(role: str) -> str:
-        return Invitation(name="ben", role=role, secret="s" * 64, admission_urls=["https://node1:7101"]).line()
+        return Invitation(name="ben", role=role, secret="s" * 64, admission_urls=["https://node1:7101"]).encode()
 
     async with console() as site:
         text = await (await site.post("sign-in", token=f" {line('viewer')}\n")).text()

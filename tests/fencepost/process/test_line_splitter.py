@@ -11,7 +11,7 @@ BYTES = st.lists(st.sampled_from([b"a", b"status", b"\n", b"\r", b"\0", b"\xff",
 def parted(chunks: list[bytes], most: int) -> list[Line]:
     splitter = LineSplitter(most)
     lines = [line for chunk in chunks for line in splitter.feed(chunk)]
-    half = splitter.end()
+    half = splitter.finish()
     return lines if half is None else [*lines, half]
 
 

@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.errors import Mistake
-from fencepost.schedules.schedule_set import load_set
+from fencepost.schedules.schedule_set import load_schedule_files
 
 ONE = '[[schedule]]\nnamespace = "ops"\nname = "{}"\nevery = "1m"\ncommand.argv = ["true"]\n'
 CALENDAR = '[[calendar]]\nname = "de"\ndates = ["{}"]\n'
@@ -18,7 +18,7 @@ def files(folder: Path, *texts: str) -> list[Path]:
 
 def test_files_are_one_body_in_their_order(tmp_path: Path) -> None:
     same = CALENDAR.format("2026-12-25")
-    body = load_set(files(tmp_path, ONE.format("b") + same, ONE.format("a") + same))
+    body = load_schedule_files(files(tmp_path, ONE.format("b") + same, ONE.format("a") + same))
     assert [each.name for each in body.schedules] == ["b", "a"]
     assert [each.name for each in body.calendars] == ["de"], "each file brings the calendars that it names"
 
@@ -38,7 +38,7 @@ def test_files_are_one_body_in_their_order(tmp_path: Path) -> None:
 def test_two_files_cannot_claim_the_same_thing(tmp_path: Path, first: str, second: str, name: str) -> None:
     paths = files(tmp_path, first, second)
     with pytest.raises(Mistake) as caught:
-        load_set(paths)
+        load_schedule_files(paths)
     assert caught.value.lines == (f"{paths[1]}: {name} is also defined in {paths[0]}; remove or rename one",)
 
 
@@ -46,7 +46,7 @@ def test_all_that_is_wrong_in_any_file_is_said_at_once(tmp_path: Path) -> None:
     wrong = ONE.format("a").replace('every = "1m"', 'every = "1"\ntimezon = "UTC"') + ONE.format("B")
     paths = files(tmp_path, wrong, ONE.format("c"), ONE.format("c").replace("argv", "arg"))
     with pytest.raises(Mistake) as caught:
-        load_set(paths)
+        load_schedule_files(paths)
     assert [line.partition(": schedule")[0] for line in caught.value.lines] == [
         f"{paths[0]}:4",
         f"{paths[0]}:5",
@@ -59,7 +59,7 @@ def test_all_that_is_wrong_in_any_file_is_said_at_once(tmp_path: Path) -> None:
 def test_what_is_wrong_hides_nothing_and_invents_nothing(tmp_path: Path) -> None:
     text = ONE.format("a").replace('every = "1m"', 'cron = "61 * * * *"\ntimezone = "Mars"')
     with pytest.raises(Mistake) as caught:
-        load_set(files(tmp_path, text))
+        load_schedule_files(files(tmp_path, text))
     cron, zone = caught.value.lines
     assert "61 is out of range" in cron, "that it then has no trigger is no mistake of the file"
     assert "Mars" in zone
@@ -74,7 +74,7 @@ def test_a_wrong_key_hides_neither_a_wrong_zone_nor_a_name_that_stands_twice(
 ) -> None:
     text = ONE.format("a").replace(old, new) + 'timezone = "Mars"\n' + 2 * ONE.format("b")
     with pytest.raises(Mistake) as caught:
-        load_set(files(tmp_path, text))
+        load_schedule_files(files(tmp_path, text))
     _, zone, twice = caught.value.lines
     assert "Mars" in zone
     assert "ops/b: defined twice" in twice
