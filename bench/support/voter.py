@@ -27,7 +27,7 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Timing
 from fencepost.cluster.transport import websocket
 from fencepost.cluster.transport.websocket import PeerLinks
-from fencepost.process.runner_process import SWITCH_S
+from fencepost.process.runner_process import GIL_SWITCH_INTERVAL_S
 from fencepost.process.system import SystemClock, log_to_stderr
 
 MAX_BODY_BYTES = 1 << 20
@@ -114,7 +114,7 @@ def main(plan: str, name: str) -> None:
     Also configures logging to stderr and the interpreter's thread switch interval.
     """
     log_to_stderr(node=name)
-    sys.setswitchinterval(SWITCH_S)
+    sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     asyncio.run(serve(msgspec.json.decode(Path(plan).read_bytes(), type=Plan), name))
 
 

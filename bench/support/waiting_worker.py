@@ -21,7 +21,7 @@ import structlog
 from aiohttp import web
 
 from fencepost.process.host_limits import ensure_limits
-from fencepost.process.system import SystemClock, collect_rarely
+from fencepost.process.system import SystemClock, raise_gc_threshold
 from fencepost.worker.engine.engines import Engines
 from fencepost.worker.engine.remote import RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
@@ -158,7 +158,7 @@ def main() -> None:
         web.run_app(app, host="127.0.0.1", port=int(rest[0]), print=None, access_log=None, backlog=4_096)
         return
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
-    collect_rarely()
+    raise_gc_threshold()
     ensure_limits(Places(int(rest[0])), KINDS[1:])
     asyncio.run(_run_worker(kind, int(rest[0]), rest[1]))
 

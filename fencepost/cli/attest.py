@@ -113,7 +113,7 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
     try:
         return shell.change(arguments, attestation.call)
     except Forbidden as error:
-        config = shell.recovery() or "DIR/recovery.toml"
+        config = shell.recovery_config() or "DIR/recovery.toml"
         raise Forbidden(f"{error}; attest with a recovery credential, such as --config {config}") from error
     except Uncertain as lost:
         # If it was done, the rows have other revisions now, and the same key with another body would be refused.

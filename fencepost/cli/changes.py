@@ -76,13 +76,13 @@ def add_notify(commands: Commands) -> None:
     """Add `notify list` and `notify test`."""
     notify = add_command(commands, "notify", "List or test notification rules.", Group.WEBHOOKS)
     actions = notify.add_subparsers(dest="action", required=True, metavar="ACTION")
-    add_read(actions, "list", "List notification rules and undelivered notifications.", _rules)
+    add_read(actions, "list", "List notification rules and undelivered notifications.", _list_rules)
     test = add_change(actions, "test", "Send a test notification.", _test_rule)
     test.add_argument("rule", metavar="NS/NAME", help="notification rule name")
     test.add_argument("--wait", action="store_true", help="print the response; exit with 1 if delivery fails")
 
 
-def _rules(arguments: Namespace, shell: Shell) -> Exit:
+def _list_rules(arguments: Namespace, shell: Shell) -> Exit:
     """Print all notification rules."""
     return shell.show(arguments, shell.client.read_all(api.notification_rules()), schedule_text.rules)
 
@@ -92,8 +92,8 @@ def _test_rule(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.rule, "rule")
     body = ManualBody(name.namespace, name.name)
     sleep = _sleep_for_wait(arguments, shell)
-    done, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body))
-    return done if sleep is None or done is not Exit.DONE else wait_for_first_attempt(result.value.run_id, shell, sleep)
+    code, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body))
+    return code if sleep is None or code is not Exit.DONE else wait_for_first_attempt(result.value.run_id, shell, sleep)
 
 
 def _add_schedule_command(commands: Commands, name: str, description: str, handler: Handler, group: Group) -> Parser:
@@ -108,8 +108,8 @@ def _trigger(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.schedule)
     body = ManualBody(name.namespace, name.name, arguments.overlap, _parse_params(arguments.param or []))
     sleep = _sleep_for_wait(arguments, shell)
-    done, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body), to_stderr=arguments.wait)
-    return done if sleep is None or done is not Exit.DONE else _wait(result.value.run_id, shell, sleep)
+    code, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body), to_stderr=arguments.wait)
+    return code if sleep is None or code is not Exit.DONE else _follow_run(result.value.run_id, shell, sleep)
 
 
 def _parse_params(assignments: list[str]) -> dict[str, ParamValue]:
@@ -137,7 +137,7 @@ def _sleep_for_wait(arguments: Namespace, shell: Shell) -> Callable[[float], Non
     return shell.sleep if arguments.wait else None
 
 
-def _wait(run_id: str, shell: Shell, sleep: Callable[[float], None], shown: Collection[int] = ()) -> Exit:
+def _follow_run(run_id: str, shell: Shell, sleep: Callable[[float], None], shown: Collection[int] = ()) -> Exit:
     """Follow a run with `wait_for_run`; on Ctrl-C, warn that the run continues and re-raise."""
     try:
         return wait_for_run(run_id, shell, sleep, shown)
@@ -189,8 +189,8 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force)
     sleep = _sleep_for_wait(arguments, shell)
     before = () if sleep is None else finished_attempts(run_id, shell)
-    done, _ = shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait)
-    return done if sleep is None else _wait(run_id, shell, sleep, before)
+    code, _ = shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait)
+    return code if sleep is None else _follow_run(run_id, shell, sleep, before)
 
 
 def _add_redeliver(commands: Commands) -> None:

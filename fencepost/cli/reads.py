@@ -157,7 +157,7 @@ def _show(arguments: Namespace, shell: Shell) -> Exit:
     if NAME.fullmatch(namespace) and NAME.fullmatch(name):
         return _show_definition(arguments, shell)
     result = shell.client.read(api.run(arguments.run))
-    return shell.show(arguments, result, partial(run_text.run, recovery_config=shell.recovery()))
+    return shell.show(arguments, result, partial(run_text.run, recovery_config=shell.recovery_config()))
 
 
 def _show_definition(arguments: Namespace, shell: Shell) -> Exit:
@@ -186,7 +186,7 @@ def _query_time(text: str | None, now_ms: int, option: str) -> str | None:
 def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
     """Print all unresolved attempts; if there are none but the cluster was restored, print a warning."""
     result = shell.client.read_all(api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, limit=PAGE))
-    shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery()))
+    shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery_config()))
     if not arguments.json and not result.value:
         with suppress(Failure):  # the list itself was read
             if shell.client.read(api.status()).value.generation > 1:

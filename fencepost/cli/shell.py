@@ -41,7 +41,7 @@ class Shell:
         warn: prints a one-line diagnostic.
         confirm: asks a yes/no question; None without a terminal.
         sleep: waits between polls; None where commands must not block.
-        recovery: returns the path of the recovery configuration, if known.
+        recovery_config: returns the path of the recovery configuration, if known.
         body: inline JSON for `apply`, instead of files.
         deprecated: reports the use of a deprecated alias; None where aliases are not accepted.
         pipes: returns binary writers for those of `stdout` and `stderr` that are redirected.
@@ -56,7 +56,7 @@ class Shell:
     render: output.Render = output.plain
     confirm: Callable[[str], bool] | None = None
     sleep: Callable[[float], None] | None = None
-    recovery: Callable[[], str | None] = lambda: None
+    recovery_config: Callable[[], str | None] = lambda: None
     body: bytes | None = None
     deprecated: Callable[[str], None] | None = None
     pipes: Callable[[], Mapping[str, Callable[[bytes], None]]] = dict

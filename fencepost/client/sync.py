@@ -48,13 +48,13 @@ class RetryPolicy:
 
     Attributes:
         mono_s: monotonic clock.
-        pause: sleeps for the given seconds.
+        sleep: sleeps for the given seconds.
         total_s: no retry starts later than this.
         step_s: delay between two rounds over the voters.
     """
 
     mono_s: Callable[[], float]
-    pause: Callable[[float], None]
+    sleep: Callable[[float], None]
     total_s: float = RETRY_TIMEOUT_S
     step_s: float = RETRY_DELAY_S
 
@@ -148,7 +148,7 @@ class Client:
             step = next(steps)
             while True:
                 if isinstance(step, float):
-                    self.retry.pause(step)
+                    self.retry.sleep(step)
                     step = steps.send(None)
                     continue
                 exchange = self.voters[step.voter]()

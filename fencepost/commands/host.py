@@ -72,7 +72,7 @@ def join_cluster(arguments: Namespace) -> Exit:
     else:
         text = "" if sys.stdin is None else sys.stdin.read(MAX_CHARS)
     randomness = secrets.SystemRandom()
-    retry = RetryPolicy(mono_s=time.monotonic, pause=time.sleep)
+    retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
     next_step = redeem_invitation(
         arguments.folder,
         Invitation.decode(text),

@@ -40,7 +40,7 @@ def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
         sleep=time.sleep,
         streams=True,
         pipes=redirected_streams,
-        recovery=lambda: sibling_recovery_config(find_config(arguments, environ)),
+        recovery_config=lambda: sibling_recovery_config(find_config(arguments, environ)),
     )
     thresholds = gc.get_threshold()
     gc.set_threshold(GC_THRESHOLD)
@@ -87,4 +87,4 @@ def _is_loopback_only(config: ClientConfig) -> bool:
 def _client_from_config(path: Path) -> Client:
     """Return a retrying HTTP client for the configuration file at `path`."""
     config = load_client(path)
-    return http_client(config, RetryPolicy(mono_s=time.monotonic, pause=time.sleep), config.tls)
+    return http_client(config, RetryPolicy(mono_s=time.monotonic, sleep=time.sleep), config.tls)

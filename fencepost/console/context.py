@@ -53,7 +53,7 @@ class PageContext:
         """Return a parameter without surrounding whitespace; None if it is missing or blank."""
         return self.params.get(name, "").strip() or None
 
-    def may(self, method: str, path: str) -> bool:
+    def may_call(self, method: str, path: str) -> bool:
         """Return whether the user may call a route. This only hides controls; the voters enforce access."""
         access = MANAGEMENT[method, path]
         return self.session.role in access.roles and not (

@@ -24,7 +24,7 @@ class Trend:
 def duration_trend(newest_first: Sequence[RunRow]) -> Trend | None:
     """Return the trend of succeeded and failed runs, or None if there are too few."""
     finished = (row for row in reversed(newest_first) if row.state in {"Succeeded", "Failed"})
-    timed = [(row, row.took_s) for row in finished if row.took_s is not None]
+    timed = [(row, row.duration_s) for row in finished if row.duration_s is not None]
     if len(timed) < MIN_RUNS:
         return None
     longest_s = max(seconds for _, seconds in timed)

@@ -15,12 +15,12 @@ LIVE_S: Final = 3.0
 
 
 @dataclass(frozen=True, slots=True)
-class Post:
+class VoterMarker:
     """A voter in the header: tall for the owner, outlined if unreachable."""
 
     name: str
     connected: bool
-    owns: bool
+    is_owner: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Frame:
 
     node: str | None
     age_s: float
-    posts: Sequence[Post]
+    posts: Sequence[VoterMarker]
     banners: Sequence[Banner]
     unresolved: int | None
     owner: str | None = None
@@ -59,11 +59,11 @@ class Frame:
         return self.node is not None and self.age_s < LIVE_S
 
     @property
-    def posts_text(self) -> str:
+    def voters_text(self) -> str:
         """The text alternative for the posts."""
         unreachable = [each.name for each in self.posts if not each.connected]
         connected = f"{len(self.posts) - len(unreachable)} of {len(self.posts)}"
-        owner = next((each.name for each in self.posts if each.owns), None)
+        owner = next((each.name for each in self.posts if each.is_owner), None)
         return f"{connected}, owner: {owner or 'none'}" + (
             f", unreachable: {', '.join(unreachable)}" if unreachable else ""
         )
@@ -75,7 +75,7 @@ def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
         banner = Banner("unknown", "No voter responds.", f"No data is available. {status.error or ''}".strip())
         return Frame(None, 0.0, (), (banner,), None)
     view = status.value
-    posts = [Post(each.name, each.connected, each.name == view.owner) for each in view.voters]
+    posts = [VoterMarker(each.name, each.connected, each.name == view.owner) for each in view.voters]
     age_s = max(0.0, now.timestamp() - status.at_ms / 1_000)
     starts = "no, there is no owner" if view.owner is None else "yes" if view.frozen is None else "no, frozen"
     starts = starts if age_s < LIVE_S else "unknown"
@@ -94,7 +94,9 @@ def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
     )
 
 
-def _banners(view: StatusForm, status: Fetched[StatusForm], posts: Sequence[Post], age_s: float) -> Iterator[Banner]:
+def _banners(
+    view: StatusForm, status: Fetched[StatusForm], posts: Sequence[VoterMarker], age_s: float
+) -> Iterator[Banner]:
     """Yield banners for stale data or a missing owner, and for a frozen cluster."""
     if age_s >= LIVE_S:
         yield Banner(

@@ -32,17 +32,17 @@ class Excerpt:
     """Consecutive lines of output.
 
     Attributes:
-        begins: byte offset of the first line.
+        start: byte offset of the first line.
         next: byte offset at which to continue.
         unfinished: the start of the next line.
-        lost: adjacent bytes that the worker discarded.
+        lost_bytes: adjacent bytes that the worker discarded.
     """
 
-    begins: int
+    start: int
     next: int
     lines: Sequence[str]
     unfinished: str = ""
-    lost: int = 0
+    lost_bytes: int = 0
     may_grow: bool = False
 
 
@@ -53,11 +53,11 @@ def read_backward(chunk: OutputForm, before: int, max_lines: int) -> Excerpt:
     cut = 1 if offset and len(lines) > 1 else 0  # the first line may be partial
     first = max(cut, len(lines) - max_lines)
     return Excerpt(
-        begins=offset + sum(map(len, lines[:first])),
+        start=offset + sum(map(len, lines[:first])),
         next=offset + len(data) - len(rest),
         lines=[_decode_line(each) for each in lines[first:]],
         unfinished=_decode_line(rest),
-        lost=0 if before == END else before - offset - len(data),
+        lost_bytes=0 if before == END else before - offset - len(data),
         may_grow=chunk.may_grow,
     )
 
@@ -67,11 +67,11 @@ def read_forward(chunk: OutputForm, offset: int) -> Excerpt:
     data = b64decode(chunk.data)
     lines, rest = _split_lines(data, may_grow=chunk.may_grow)
     return Excerpt(
-        begins=chunk.offset,
+        start=chunk.offset,
         next=chunk.offset + len(data) - len(rest),
         lines=[_decode_line(each) for each in lines],
         unfinished=_decode_line(rest),
-        lost=chunk.offset - offset,
+        lost_bytes=chunk.offset - offset,
         may_grow=chunk.may_grow or bool(data),  # only an empty chunk marks the end
     )
 

@@ -49,8 +49,8 @@ class RunRow:
     Attributes:
         at: the latest occurrence.
         since: the earliest; None if there is only one.
-        took_s: duration of the last attempt, if known.
-        began: start of the running attempt, if confirmed.
+        duration_s: duration of the last attempt, if known.
+        started_at: start of the running attempt, if confirmed.
         code: the reason code of a skip.
     """
 
@@ -60,8 +60,8 @@ class RunRow:
     name: str
     timezone: str
     state: str
-    took_s: float | None
-    began: str | None
+    duration_s: float | None
+    started_at: str | None
     late_s: float | None
     worker: str | None
     why: str
@@ -154,8 +154,8 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
         name=schedule_of(run),
         timezone=run.timezone,
         state=run.state,
-        took_s=None if run.state == "Quiesced" else duration_s(attempt),  # its recorded end is the attestation
-        began=attempt.started_at if attempt and run.state == "Active" and not attempt.ended_at else None,
+        duration_s=None if run.state == "Quiesced" else duration_s(attempt),  # its recorded end is the attestation
+        started_at=attempt.started_at if attempt and run.state == "Active" and not attempt.ended_at else None,
         late_s=late_s if late_s >= LATE_S else None,
         worker=(attempt and attempt.worker) or None,
         why=", ".join(_notes(run, status)),

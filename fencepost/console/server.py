@@ -19,7 +19,7 @@ from fencepost.console.sessions import Sessions
 from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
 from fencepost.process.shutdown import on_signal
-from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
+from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.runner.ids import uuid7
 
 SHUTDOWN_S: Final = 1.0
@@ -37,7 +37,7 @@ def run(config: ConsoleConfig) -> int:
         Unfit: the address cannot be bound.
     """
     log_to_stderr(console=config.cluster)
-    collect_rarely()
+    raise_gc_threshold()
     asyncio.run(_serve(config))
     return 0
 

@@ -40,6 +40,6 @@ def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
         own = read_pem(config.tls.certificate, secret=True)
         contexts.load_certificate(own, b"")
         certificate = parse_certificates(own)[0]
-    except CertificateError as fault:
-        raise Unfit(f"tls of {config.name}: {fault}; take its files from where `fencepost init` ran") from None
+    except CertificateError as error:
+        raise Unfit(f"tls of {config.name}: {error}; take its files from where `fencepost init` ran") from None
     return contexts.client, {certificate.name: (certificate.ends_ms - now_ms()) // DAY_MS}

@@ -20,9 +20,9 @@ from fencepost.runner.settings import Timing
 
 Verdict = Literal["good", "note", "wrong"]
 
-SLOW_S: Final = 0.02
+SLOW_FSYNC_S: Final = 0.02
 """An fsync latency that noticeably delays every change."""
-TOO_SLOW_S: Final = 0.2
+CRITICAL_FSYNC_S: Final = 0.2
 """An fsync latency that risks leader elections."""
 SCARCE_BYTES: Final = 1 << 30
 WORKER_LOW_BYTES: Final = 80 << 20
@@ -58,27 +58,27 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
     nodes = [each for each in facts if isinstance(each, NodeFacts)]
     reporters = {each.config.cluster_id: each for each in sorted(nodes, key=_is_running)}.values()
     voter_runs = not nodes or any(map(_is_running, nodes))
-    found = []
+    findings = []
     for each in facts:
         match each:
             case Unreadable():
-                result: Iterable[Check] = [("configuration", "wrong", each.fault)]
+                result: Iterable[Check] = [("configuration", "wrong", each.error)]
             case NodeFacts():
-                result = _node(each, reports_cluster=each in reporters)
+                result = _check_voter(each, reports_cluster=each in reporters)
             case WorkerFacts():
-                result = _worker(each, nodes)
+                result = _check_worker(each, nodes)
             case ClientFacts():
                 result = [
                     *_credential_mismatches(each.config.token, nodes, each.voters),
-                    _management(each.voters, voter_runs=voter_runs),
+                    _check_management(each.voters, voter_runs=voter_runs),
                     *_failing_endpoints(each.voters),
                     *_notification_coverage(each.voters),
                 ]
-        found += [Finding(each.file.name, *one) for one in result]
-    return found
+        findings += [Finding(each.file.name, *one) for one in result]
+    return findings
 
 
-def _node(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
+def _check_voter(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
     """Yield a voter's local checks, and the peer and quorum checks if `reports_cluster`."""
     config = facts.config
     if "elsewhere" in facts.ports.values():
@@ -92,18 +92,18 @@ def _node(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
     holders = {principal.name for principal, _ in config.principals}
     keys = f"{len(holders) + 1} credentials, all private and distinct"
     yield "configuration", "good", f"{config.name} of {plural(len(config.voters), 'voter')}; {keys}"
-    yield _ports(facts)
+    yield _check_ports(facts)
     if facts.sqlite_problem is not None:
         yield "sqlite", "wrong", facts.sqlite_problem
-    if facts.identity is not None:
-        yield "data", "wrong", facts.identity
-    if facts.disk is not None and not (facts.identity and facts.disk.fault):
-        yield from _disk(facts.disk, LOW_BYTES)
-    yield _descriptors(facts.connections)
-    yield from _certificates(facts.certificates)
+    if facts.identity_error is not None:
+        yield "data", "wrong", facts.identity_error
+    if facts.disk is not None and not (facts.identity_error and facts.disk.error):
+        yield from _check_disk(facts.disk, LOW_BYTES)
+    yield _check_open_file_limit(facts.connections)
+    yield from _check_certificates(facts.certificates)
     if reports_cluster:
-        yield from _peers(facts)
-        yield _quorum(facts)
+        yield from _check_peers(facts)
+        yield _check_quorum(facts)
 
 
 def _is_running(facts: NodeFacts) -> bool:
@@ -112,22 +112,22 @@ def _is_running(facts: NodeFacts) -> bool:
     return own is not None and own.cluster.name == facts.config.name
 
 
-def _should_run(facts: NodeFacts) -> bool:
+def _is_expected_to_run(facts: NodeFacts) -> bool:
     """Return whether a stopped voter has run before and still has a valid data directory."""
-    return facts.stopped and facts.identity is None
+    return facts.stopped and facts.identity_error is None
 
 
 def _start_command(role: Literal["runner", "worker"], file: Path) -> str:
     """Suggest how to start a process, using its systemd unit for a packaged installation."""
     if file.parent.name == FOLDER:
         return f"`fencepost dev FILE`, as before, in {file.parent.parent.absolute()}"
-    by_hand = f"`fencepost {role} --config {file}`"
+    manual = f"`fencepost {role} --config {file}`"
     services = {("runner", "/etc/fencepost"): f"runner@{file.stem}", ("worker", "/etc/fencepost-worker"): "worker"}
     service = services.get((role, str(file.parent)))
-    return f"`systemctl start fencepost-{service}`, or {by_hand} without systemd" if service else by_hand
+    return f"`systemctl start fencepost-{service}`, or {manual} without systemd" if service else manual
 
 
-def _ports(facts: NodeFacts) -> Check:
+def _check_ports(facts: NodeFacts) -> Check:
     """Check that the voter is running and ready, or else that its ports are free and it need not run."""
     name = facts.config.name
     if _is_running(facts):
@@ -136,13 +136,13 @@ def _ports(facts: NodeFacts) -> Check:
             return "ports", "wrong", f"{name} is running but not ready: {own.trouble}"
         return "ports", "good", f"{name} is running"
     taken = [address for address, port in facts.ports.items() if port == "taken"]
-    if not taken and _should_run(facts):
+    if not taken and _is_expected_to_run(facts):
         return "ports", "wrong", f"{name} is not running: start it with {_start_command('runner', facts.file)}"
     if not taken:
         return (
             "ports",
             "good",
-            f"ports {_and(str(address.port) for address in facts.ports)} are free; {name} is not running",
+            f"ports {_join_names(str(address.port) for address in facts.ports)} are free; {name} is not running",
         )
     who = f"`ss -ltnp 'sport = :{taken[0].port}'` shows the process"
     result = (
@@ -151,29 +151,32 @@ def _ports(facts: NodeFacts) -> Check:
     return "ports", "wrong", result
 
 
-def _peers(facts: NodeFacts) -> Iterator[Check]:
+def _check_peers(facts: NodeFacts) -> Iterator[Check]:
     """Check the connection to each other voter, then the clocks and versions of those that respond."""
     others = {name: probe for name, probe in facts.voters.items() if name != facts.config.name}
     responding = {name: probe for name, probe in others.items() if probe.cluster.name == name}
     if responding:
-        yield "voters", "good", f"{_and(responding)} {'responds' if len(responding) == 1 else 'respond'}"
+        yield "voters", "good", f"{_join_names(responding)} {'responds' if len(responding) == 1 else 'respond'}"
     for name, probe in others.items():
         if name not in responding:
             yield (
                 "voters",
                 *_connection_problem(
-                    name, facts.config.voters[name], probe, starting=not (_is_running(facts) or _should_run(facts))
+                    name,
+                    facts.config.voters[name],
+                    probe,
+                    starting=not (_is_running(facts) or _is_expected_to_run(facts)),
                 ),
             )
     if responding:
-        yield from _clocks(responding, facts.config.timing.clock_step_s)
-        yield _versions(facts.program, responding)
+        yield from _check_clocks(responding, facts.config.timing.clock_step_s)
+        yield _check_versions(facts.program, responding)
         yield from _mixed_tzdata(facts.voters)
 
 
 def _connection_problem(name: str, url: str, probe: Probe, *, starting: bool) -> tuple[Verdict, str]:
     """Diagnose a failed probe. While `starting` a new cluster, a refused connection is only a note."""
-    match probe.how:
+    match probe.outcome:
         case "refused":
             return (
                 "note" if starting else "wrong",
@@ -193,8 +196,8 @@ def _connection_problem(name: str, url: str, probe: Probe, *, starting: bool) ->
 
 def _unexpected_response(name: str, url: str, probe: Probe) -> str:
     """Explain a TLS failure, a rejected credential or a response from the wrong service."""
-    if probe.why:
-        return f"{name} at {url}: {probe.why}"
+    if probe.tls_error:
+        return f"{name} at {url}: {probe.tls_error}"
     if probe.status == HTTPStatus.FORBIDDEN:
         return f"{name} at {url} accepts this credential only with the certificate of its holder: correct [tls] in this file"
     if probe.status == HTTPStatus.UNAUTHORIZED:
@@ -203,17 +206,17 @@ def _unexpected_response(name: str, url: str, probe: Probe) -> str:
     return f"{name}: {other} responds at {url}: correct the address"
 
 
-def _clocks(responding: Mapping[str, Probe], step_s: float) -> Iterator[Check]:
+def _check_clocks(responding: Mapping[str, Probe], step_s: float) -> Iterator[Check]:
     """Compare each voter's clock with this host's; an offset beyond `step_s` is an error."""
-    off = {name: _clock_offset_s(probe) for name, probe in responding.items()}
-    near = [name for name, off_s in off.items() if abs(off_s) <= CLOCK_TOLERANCE_S]
-    if near:
-        yield "clocks", "good", f"the clock agrees with {_and(near)} (1 s resolution)"
-    for name, off_s in off.items():
-        if name not in near:
-            way = "ahead of" if off_s > 0 else "behind"
-            what = f"the clock of {name} is {abs(off_s):.0f} s {way} this host's"
-            verdict: Verdict = "wrong" if abs(off_s) > step_s else "note"
+    offsets = {name: _clock_offset_s(probe) for name, probe in responding.items()}
+    in_sync = [name for name, offset_s in offsets.items() if abs(offset_s) <= CLOCK_TOLERANCE_S]
+    if in_sync:
+        yield "clocks", "good", f"the clock agrees with {_join_names(in_sync)} (1 s resolution)"
+    for name, offset_s in offsets.items():
+        if name not in in_sync:
+            direction = "ahead of" if offset_s > 0 else "behind"
+            what = f"the clock of {name} is {abs(offset_s):.0f} s {direction} this host's"
+            verdict: Verdict = "wrong" if abs(offset_s) > step_s else "note"
             yield (
                 "clocks",
                 verdict,
@@ -241,24 +244,28 @@ def _mixed_tzdata(probes: Mapping[str, Probe]) -> Iterator[Check]:
         yield "versions", "note", f"tzdata versions differ ({listed}), so a failover can move run times: {fix}"
 
 
-def _versions(own: str, responding: Mapping[str, Probe]) -> Check:
+def _check_versions(own_version: str, responding: Mapping[str, Probe]) -> Check:
     """Check that the responding voters run the same release as this host."""
     versions = {name: probe.cluster.program for name, probe in responding.items()}
-    others = {name: version for name, version in versions.items() if version != own}
+    others = {name: version for name, version in versions.items() if version != own_version}
     if not others:
-        return "versions", "good", f"all voters run fencepost {own}"
+        return "versions", "good", f"all voters run fencepost {own_version}"
     listed = ", ".join(f"{name} runs {version}" for name, version in others.items())
-    return "versions", "note", f"this host has fencepost {own}, {listed}: finish the upgrade, one voter at a time"
+    return (
+        "versions",
+        "note",
+        f"this host has fencepost {own_version}, {listed}: finish the upgrade, one voter at a time",
+    )
 
 
-def _quorum(facts: NodeFacts) -> Check:
+def _check_quorum(facts: NodeFacts) -> Check:
     """Check for a running majority and a leader, and report how many failures the cluster tolerates."""
     running = [probe.cluster for name, probe in facts.voters.items() if probe.cluster.name == name]
     quorum = Quorum(len(facts.config.voters), len(running))
     count = f"voters running: {quorum.available}/{quorum.total}"
-    if not running and any(probe.how != "refused" for probe in facts.voters.values()):
+    if not running and any(probe.outcome != "refused" for probe in facts.voters.values()):
         return "quorum", "wrong", "no voter responded, so the quorum is unknown"
-    if not running and not _should_run(facts):
+    if not running and not _is_expected_to_run(facts):
         return (
             "quorum",
             "note",
@@ -276,13 +283,13 @@ def _quorum(facts: NodeFacts) -> Check:
     return "quorum", "good", f"{count}, leader: {leader.name}. {describe_tolerance(Quorum(quorum.total, voting))}"
 
 
-def _disk(disk: Disk, low_bytes: int) -> Iterator[Check]:
+def _check_disk(disk: Disk, low_bytes: int) -> Iterator[Check]:
     """Yield checks of the measured writability, free space and fsync latency."""
-    if disk.fault is not None:
+    if disk.error is not None:
         yield (
             "disk",
             "wrong",
-            f"{disk.folder} cannot be written ({disk.fault}): correct data_dir, or run this as its user",
+            f"{disk.folder} cannot be written ({disk.error}): correct data_dir, or run this as its user",
         )
         return
     free = f"{disk.free_bytes >> 20:,} MiB are free in {disk.folder}"
@@ -293,16 +300,16 @@ def _disk(disk: Disk, low_bytes: int) -> Iterator[Check]:
         yield "disk", "note" if scarce else "good", free + (": free space soon" if scarce else "")
     if not disk.syncs_s:
         return
-    usual_s, worst_s = median(disk.syncs_s), max(disk.syncs_s)
-    took = f"fsync takes {usual_s * 1000:.1f} ms, {worst_s * 1000:.1f} ms at worst"
-    if usual_s > SLOW_S or worst_s > TOO_SLOW_S:
-        verdict: Verdict = "wrong" if usual_s > TOO_SLOW_S else "note"
-        yield "fsync", verdict, f"{took}: every change waits for it. Move data_dir to a faster or dedicated disk"
+    median_s, worst_s = median(disk.syncs_s), max(disk.syncs_s)
+    latency = f"fsync takes {median_s * 1000:.1f} ms, {worst_s * 1000:.1f} ms at worst"
+    if median_s > SLOW_FSYNC_S or worst_s > CRITICAL_FSYNC_S:
+        verdict: Verdict = "wrong" if median_s > CRITICAL_FSYNC_S else "note"
+        yield "fsync", verdict, f"{latency}: every change waits for it. Move data_dir to a faster or dedicated disk"
     else:
-        yield "fsync", "good", took
+        yield "fsync", "good", latency
 
 
-def _descriptors(connections: int) -> Check:
+def _check_open_file_limit(connections: int) -> Check:
     """Check that the open file limit allows enough connections per listener."""
     if connections >= FEW_CONNECTIONS:
         most = min(connections, DEFAULT_LIMITS.connections)
@@ -311,7 +318,7 @@ def _descriptors(connections: int) -> Check:
     return "limits", "note", f"{few}: raise LimitNOFILE= of its unit, or ulimit -Hn"
 
 
-def _certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
+def _check_certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
     """Yield a check of each holder's days left, which fails below `CERTIFICATE_WARNING_DAYS`.
 
     A running worker renews its certificate long before that.
@@ -328,7 +335,7 @@ def _certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
             )
 
 
-def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
+def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
     """Yield checks of a worker's process, credential, TLS, connectivity, pools, kernel, secrets, disk and limits."""
     config = facts.config
     yield (
@@ -347,23 +354,23 @@ def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
             f"its certificate belongs to {others[0]}: install the one for {config.name} (docs/how-to/tls.md)",
         )
     else:
-        yield from _certificates(facts.certificates)
-    yield from _admission(facts.voters)
+        yield from _check_certificates(facts.certificates)
+    yield from _check_admission(facts.voters)
     yield from _denied_pools(facts, nodes)
     if facts.kernel_warning is not None:
         yield "kernel", "note", facts.kernel_warning
-    if facts.open_secrets:
-        first, more = facts.open_secrets[0], len(facts.open_secrets) - 1
+    if facts.exposed_secrets:
+        first, more = facts.exposed_secrets[0], len(facts.exposed_secrets) - 1
         and_more = f" and {more} more" if more else ""
         yield (
             "secrets",
             "wrong",
             f"{first}{and_more}: accessible to other users, so jobs cannot use them: run chmod 600 on each",
         )
-    yield from _disk(facts.disk, WORKER_LOW_BYTES)
+    yield from _check_disk(facts.disk, WORKER_LOW_BYTES)
     yield (
-        ("limits", "wrong", facts.limits)
-        if facts.limits
+        ("limits", "wrong", facts.limits_error)
+        if facts.limits_error
         else ("limits", "good", f"file and process limits allow {config.slots.in_all} slots")
     )
 
@@ -399,19 +406,23 @@ def _credential_mismatches(
             )
 
 
-def _admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
+def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
     """Check every admission listener, because any voter may become the owner."""
-    if all(probe.how == "refused" for probe in voters.values()):
-        yield "voters", "note", f"no voter is running: connection refused at {_and(voters)}"
+    if all(probe.outcome == "refused" for probe in voters.values()):
+        yield "voters", "note", f"no voter is running: connection refused at {_join_names(voters)}"
         return
     accepting = {url: probe for url, probe in voters.items() if probe.status in _AUTHENTICATED}
     if accepting:
-        yield "voters", "good", f"{_and(accepting)} {'accepts' if len(accepting) == 1 else 'accept'} its credential"
+        yield (
+            "voters",
+            "good",
+            f"{_join_names(accepting)} {'accepts' if len(accepting) == 1 else 'accept'} its credential",
+        )
     for url, probe in voters.items():
         if url not in accepting:
             yield "voters", *_connection_problem("a voter", url, probe, starting=False)
     if accepting:
-        yield from _clocks(accepting, Timing().clock_step_s)
+        yield from _check_clocks(accepting, Timing().clock_step_s)
 
 
 def _failing_endpoints(voters: Mapping[str, Probe]) -> Iterator[Check]:
@@ -430,19 +441,23 @@ def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:
         yield "notify", "note", f"no notification rule covers failures in {', '.join(names)}; {fix}"
 
 
-def _management(voters: Mapping[str, Probe], *, voter_runs: bool) -> Check:
+def _check_management(voters: Mapping[str, Probe], *, voter_runs: bool) -> Check:
     """Check that some management listener accepts the credential. They use loopback, so only local ones respond."""
     accepting = [url for url, probe in voters.items() if probe.status == HTTPStatus.OK]
     if accepting:
-        return "voters", "good", f"{_and(accepting)} {'accepts' if len(accepting) == 1 else 'accept'} its credential"
+        return (
+            "voters",
+            "good",
+            f"{_join_names(accepting)} {'accepts' if len(accepting) == 1 else 'accept'} its credential",
+        )
     for url, probe in voters.items():
-        if probe.how != "refused":
+        if probe.outcome != "refused":
             return "voters", *_connection_problem("a voter", url, probe, starting=False)
     verdict: Verdict = "wrong" if voter_runs else "note"
-    return "voters", verdict, f"no voter is running on this host: connection refused at {_and(voters)}"
+    return "voters", verdict, f"no voter is running on this host: connection refused at {_join_names(voters)}"
 
 
-def _and(names: Iterable[str]) -> str:
+def _join_names(names: Iterable[str]) -> str:
     """Join one or more names as `a, b and c`."""
     *most, last = names
     return f"{', '.join(most)} and {last}" if most else last

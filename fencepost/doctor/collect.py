@@ -49,8 +49,10 @@ def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
     for path in paths:
         if not path.exists():
             raise Mistake(f"{path}: not found; --config takes a configuration file or its directory")
-    files = [file for path in paths for file in _files(path)]
-    facts = [found for file in files if (found := _facts(file, clocks, explicit=file in paths)) is not None]
+    files = [file for path in paths for file in _toml_files(path)]
+    facts = [
+        found for file in files if (found := _collect_file_facts(file, clocks, explicit=file in paths)) is not None
+    ]
     if not facts:
         raise Mistake(
             f"{', '.join(map(str, paths))}: no voter, worker or client configuration; specify one with --config"
@@ -73,20 +75,20 @@ def peer_generation(config: NodeConfig, clocks: Clocks) -> int | None:
     return max((head["generation"] for head in rows), default=None)
 
 
-def _files(path: Path) -> Iterable[Path]:
+def _toml_files(path: Path) -> Iterable[Path]:
     """Return the sorted TOML files of a directory, or `[path]` if it is not a directory."""
     return sorted(path.glob("*.toml")) if path.is_dir() else [path]
 
 
-def _facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
+def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
     """Load a configuration and probe its voters. A file of another kind gives None, or an error if `explicit`."""
     try:
         kind = next((kind for key, kind in _KINDS.items() if key in TomlFile.read(file).table), None)
         match kind:
             case "node":
-                return _node(file, clocks)
+                return _collect_voter_facts(file, clocks)
             case "worker":
-                return _worker(file, clocks)
+                return _collect_worker_facts(file, clocks)
             case "console":
                 load_console(file)  # the operator's file covers the same URLs
             case "client":
@@ -96,12 +98,12 @@ def _facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
                 return ClientFacts(file=file, config=config, voters=probes)
             case _:
                 pass
-    except (Mistake, Unfit) as fault:
-        return Unreadable(file, str(fault))
+    except (Mistake, Unfit) as error:
+        return Unreadable(file, str(error))
     return Unreadable(file, f"{file}: not a voter, worker or client configuration") if explicit else None
 
 
-def _node(file: Path, clocks: Clocks) -> NodeFacts:
+def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
     """Load a voter's config and check its ports.
 
     If it belongs to this host, also probe all voters, time writes to its disk, and collect its certificates, connection
@@ -113,15 +115,15 @@ def _node(file: Path, clocks: Clocks) -> NodeFacts:
         return NodeFacts(file=file, config=config, ports=ports)
     tls, certificates = voter_tls(config, clocks.wall_ms)
     voters = probe_all(config.voters, "/cluster/status", config.cluster_tokens[0], clocks.wall_s, tls)
-    runs = voters[config.name].cluster.name == config.name
+    is_running = voters[config.name].cluster.name == config.name
     return NodeFacts(
         file=file,
         config=config,
         ports=ports,
         voters=voters,
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
-        identity=None if runs or sqlite_problem() else _identity_error(config),
-        stopped=not runs and host.has_stopped(config.data_dir, checkpoint_db_schema.FILE_NAME),
+        identity_error=None if is_running or sqlite_problem() else _identity_error(config),
+        stopped=not is_running and host.has_stopped(config.data_dir, checkpoint_db_schema.FILE_NAME),
         program=version("fencepost"),
         sqlite_problem=sqlite_problem(),
         connections=reserve_listener_connections(),
@@ -133,22 +135,22 @@ def _identity_error(config: NodeConfig) -> str | None:
     """Return why the data directory does not match. Skipped after a crash, when only the voter may open it."""
     try:
         require_disk(config.data_dir)
-        if any(wal.stat().st_size for wal in _logs(config.data_dir)):
+        if any(wal.stat().st_size for wal in _wal_files(config.data_dir)):
             return None
         identity = read_identity(config.data_dir)
         members = config.voters.keys()
         check_identity(identity, config.data_dir, name=config.name, cluster_id=config.cluster_id, members=members)
-    except Unfit as fault:
-        return str(fault)
+    except Unfit as error:
+        return str(error)
     return None
 
 
-def _logs(folder: Path) -> Iterator[Path]:
+def _wal_files(folder: Path) -> Iterator[Path]:
     """Yield the SQLite write-ahead log files in a folder."""
     return folder.glob("*-wal")
 
 
-def _worker(file: Path, clocks: Clocks) -> WorkerFacts:
+def _collect_worker_facts(file: Path, clocks: Clocks) -> WorkerFacts:
     """Load a worker's config, probe its admission URLs, time writes to its disk and inspect the host.
 
     May raise this process's soft open file limit.
@@ -160,9 +162,9 @@ def _worker(file: Path, clocks: Clocks) -> WorkerFacts:
         config=config,
         voters=probe_all({url: url for url in config.admission_urls}, "/v1/scope", config.token, clocks.wall_s, tls),
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
-        limits=host.check_limits(config),
+        limits_error=host.check_limits(config),
         kernel_warning=kernel_warning(),
-        open_secrets=host.exposed_secrets(config.secrets),
+        exposed_secrets=host.exposed_secrets(config.secrets),
         stopped=host.has_stopped(config.data_dir, "ledger.db"),
         certificates=certificates,
     )

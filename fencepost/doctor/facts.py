@@ -49,18 +49,18 @@ class Probe:
     """The result of one request to a listener.
 
     Attributes:
-        how: `refused`: connection refused; `silent`: timeout; `no_host`: DNS failure; `broken`: not valid HTTP or TLS.
+        outcome: `refused`: connection refused; `silent`: timeout; `no_host`: DNS failure; `broken`: not valid HTTP or TLS.
         status: HTTP status; 0 without a response.
         body: empty unless it was a JSON object.
         ahead_s: lower and upper bound of the remote clock's offset; None without a Date header.
-        why: the TLS error, if any.
+        tls_error: the TLS error, if any.
     """
 
-    how: Literal["answered", "refused", "silent", "no_host", "broken"]
+    outcome: Literal["answered", "refused", "silent", "no_host", "broken"]
     status: int = 0
     body: Mapping[str, Any] = field(default_factory=dict)
     ahead_s: tuple[float, float] | None = None
-    why: str = ""
+    tls_error: str = ""
 
     def decode(self, model: type[T]) -> T | None:
         """Return the body as `model`; None if it is something else."""
@@ -79,13 +79,13 @@ class Disk:
     Attributes:
         free_bytes: space available to this user.
         syncs_s: latency of each 4 KiB fsync; empty if the disk is full.
-        fault: a write error other than a full disk.
+        error: a write error other than a full disk.
     """
 
     folder: Path
     free_bytes: int = 0
     syncs_s: tuple[float, ...] = ()
-    fault: str | None = None
+    error: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +95,7 @@ class NodeFacts:
     Attributes:
         ports: the state of each listen address.
         voters: probes of all cluster listeners, including its own.
-        identity: why the data directory does not match the file; None if it does or the voter is running.
+        identity_error: why the data directory does not match the file; None if it does or the voter is running.
         stopped: it has run before and is not running now.
         program: the version of this command.
         sqlite_problem: why the SQLite library is unusable, if it is.
@@ -108,7 +108,7 @@ class NodeFacts:
     ports: Mapping[Address, Port]
     voters: Mapping[str, Probe] = field(default_factory=dict)
     disk: Disk | None = None
-    identity: str | None = None
+    identity_error: str | None = None
     stopped: bool = False
     program: str = ""
     sqlite_problem: str | None = None
@@ -122,9 +122,9 @@ class WorkerFacts:
 
     Attributes:
         voters: probes of the admission listeners.
-        limits: why the host cannot support its slots or users, if it cannot.
+        limits_error: why the host cannot support its slots or users, if it cannot.
         kernel_warning: what the kernel lacks, if anything.
-        open_secrets: secret files that other users can access.
+        exposed_secrets: secret files that other users can access.
         stopped: see `NodeFacts`.
         certificates: see `NodeFacts`.
     """
@@ -133,8 +133,8 @@ class WorkerFacts:
     config: WorkerConfig
     voters: Mapping[str, Probe]
     disk: Disk
-    limits: str | None
-    open_secrets: tuple[Path, ...]
+    limits_error: str | None
+    exposed_secrets: tuple[Path, ...]
     kernel_warning: str | None = None
     stopped: bool = False
     certificates: Mapping[str, int] = field(default_factory=dict)
@@ -154,7 +154,7 @@ class Unreadable:
     """An invalid configuration file and its error message."""
 
     file: Path
-    fault: str
+    error: str
 
 
 Facts = NodeFacts | WorkerFacts | ClientFacts | Unreadable

@@ -32,14 +32,14 @@ def port_state(address: Address) -> Port:
     It connects, because binding the port could make a concurrent start fail.
     """
     family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
-    with socket.socket(family) as own:
+    with socket.socket(family) as local:
         try:
-            own.bind((address.host, 0))
+            local.bind((address.host, 0))
         except OSError:
             return "elsewhere"
-    with socket.socket(family) as dialled:
-        dialled.settimeout(_CONNECT_TIMEOUT_S)
-        return "free" if dialled.connect_ex((_ANY.get(address.host, address.host), address.port)) else "taken"
+    with socket.socket(family) as client:
+        client.settimeout(_CONNECT_TIMEOUT_S)
+        return "free" if client.connect_ex((_ANY.get(address.host, address.host), address.port)) else "taken"
 
 
 def has_stopped(folder: Path, marker: str) -> bool:
@@ -65,22 +65,22 @@ def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:
     An OSError is returned in `fault`, except that a full disk or quota is reported as no free space.
     """
     try:
-        found = os.statvfs(folder)
+        stats = os.statvfs(folder)
         with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
-            syncs_s = tuple(_sync(file.fileno(), mono_s) for _ in range(SYNCS))
-    except OSError as fault:
-        if fault.errno in {errno.ENOSPC, errno.EDQUOT}:
+            syncs_s = tuple(_time_fdatasync(file.fileno(), mono_s) for _ in range(SYNCS))
+    except OSError as error:
+        if error.errno in {errno.ENOSPC, errno.EDQUOT}:
             return Disk(folder=folder)
-        return Disk(folder=folder, fault=fault.strerror or type(fault).__name__)
-    return Disk(folder=folder, free_bytes=found.f_bavail * found.f_frsize, syncs_s=syncs_s)
+        return Disk(folder=folder, error=error.strerror or type(error).__name__)
+    return Disk(folder=folder, free_bytes=stats.f_bavail * stats.f_frsize, syncs_s=syncs_s)
 
 
-def _sync(descriptor: int, mono_s: Callable[[], float]) -> float:
+def _time_fdatasync(descriptor: int, mono_s: Callable[[], float]) -> float:
     """Write one block and return the seconds that its fdatasync takes."""
     os.write(descriptor, _BLOCK)
-    began_s = mono_s()
+    started_s = mono_s()
     os.fdatasync(descriptor)
-    return mono_s() - began_s
+    return mono_s() - started_s
 
 
 def check_limits(config: WorkerConfig) -> str | None:
@@ -88,8 +88,8 @@ def check_limits(config: WorkerConfig) -> str | None:
     try:
         host_limits.ensure_limits(config.slots, KINDS if config.serves is None else config.serves)
         host_limits.check_users(config.users)
-    except Unfit as fault:
-        return str(fault)
+    except Unfit as error:
+        return str(error)
     return None
 
 

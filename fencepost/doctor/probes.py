@@ -36,30 +36,30 @@ def probe_all(
 
 def _probe(url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None) -> Probe:
     """Send one authenticated GET; return the response and clock offset, or the kind of connection failure."""
-    began_s = wall_s()
+    sent_s = wall_s()
     try:
         with closing(new_connection(url, tls, TIMEOUT_S)) as connection:
             response = send_request(connection, token, Request(url, "GET", path, {}, b""))
     except ResponseLost as lost:
         return _classify_failure(lost.__cause__ or lost, uses_tls=urlsplit(url).scheme == "https")
-    ahead_s = _ahead_s(response.headers.get("date"), began_s, wall_s())
-    return Probe(how="answered", status=response.status, body=_json_object(response.body), ahead_s=ahead_s)
+    ahead_s = _clock_offset_bounds_s(response.headers.get("date"), sent_s, wall_s())
+    return Probe(outcome="answered", status=response.status, body=_json_object(response.body), ahead_s=ahead_s)
 
 
 def _classify_failure(error: BaseException, *, uses_tls: bool) -> Probe:
     """Return the probe result for a socket, TLS or HTTP error, with an explanation if TLS caused it."""
     match error:
         case ConnectionRefusedError():
-            return Probe(how="refused")
+            return Probe(outcome="refused")
         case socket.gaierror():
-            return Probe(how="no_host")
+            return Probe(outcome="no_host")
         case TimeoutError():
-            return Probe(how="silent")
+            return Probe(outcome="silent")
         case _:
             was_reached = isinstance(error, ConnectionError | ssl.SSLError)
             unreachable = isinstance(error, OSError) and error.errno is not None and not was_reached
-            why = describe_tls_error(error) if uses_tls else None
-            return Probe(how="silent" if unreachable else "broken", why=why or "")
+            tls_error = describe_tls_error(error) if uses_tls else None
+            return Probe(outcome="silent" if unreachable else "broken", tls_error=tls_error or "")
 
 
 def _json_object(body: bytes) -> dict[str, Any]:
@@ -71,7 +71,7 @@ def _json_object(body: bytes) -> dict[str, Any]:
     return {}
 
 
-def _ahead_s(date: str | None, sent_s: float, received_s: float) -> tuple[float, float] | None:
+def _clock_offset_bounds_s(date: str | None, sent_s: float, received_s: float) -> tuple[float, float] | None:
     """Return bounds on the remote clock's offset. Its Date header has whole seconds and was set during the request."""
     with suppress(ValueError, TypeError):
         remote_s = parsedate_to_datetime(date or "").timestamp()

@@ -14,7 +14,7 @@ from fencepost.client.records import is_attestable
 from fencepost.client.results import Result as ApiResult
 from fencepost.client.results import UnexpectedResponse
 from fencepost.config.nearest import quoted, suggestion
-from fencepost.mcp.paging import REST, Result, ResultPager
+from fencepost.mcp.paging import REST, ResultPager, ToolResult
 from fencepost.mcp.tools import ATTEST_TOOL, PROPOSE, Tool
 from fencepost.mcp.untrusted import mark_untrusted
 from fencepost.models.runs import ShowForm
@@ -57,7 +57,7 @@ class Dispatcher:
         """Return whether this server offers the tool."""
         return name in self._tools
 
-    def call(self, name: str, arguments: Mapping[str, Any]) -> Result:
+    def call(self, name: str, arguments: Mapping[str, Any]) -> ToolResult:
         """Run a tool, blocking like the CLI command; the result matches `tools.OUTCOME`.
 
         Untrusted text is marked. A long result is stored and returned in parts; `REST` selects one without running.
@@ -81,7 +81,7 @@ class Dispatcher:
             result["answer"] = _group_occurrences(result["answer"])
         return self._pager.first_part(_with_untrusted_marked(result))
 
-    def _execute(self, command: str, arguments: Mapping[str, Any]) -> Result:
+    def _execute(self, command: str, arguments: Mapping[str, Any]) -> ToolResult:
         """Run a command as a JSON input line; return its response without `line`, `command` and `text`."""
         line = json.dumps({**arguments, "command": command}).encode()
         answer = msgspec.to_builtins(self._lines.execute(Line(1, line), accept_aliases=False))
@@ -104,12 +104,12 @@ def _argument_error(schema: Mapping[str, Any], arguments: Mapping[str, Any]) -> 
     return f"{missing[0]} is missing" if missing and REST not in arguments else None
 
 
-def _not_done_result(detail: str) -> Result:
+def _not_done_result(detail: str) -> ToolResult:
     """Return a tool result reporting that the call was definitely not performed."""
     return {"certainty": "not_done", "problem": {"detail": detail}}
 
 
-def _attestation_proposal(show_result: Result, n: object, recovery_hint: str | None) -> Result:
+def _attestation_proposal(show_result: ToolResult, n: object, recovery_hint: str | None) -> ToolResult:
     """Turn the result of `show` into the evidence and the command for attesting attempt `n`."""
     if show_result["certainty"] != "done":
         return _with_untrusted_marked(show_result)
@@ -138,6 +138,6 @@ def _attestation_proposal(show_result: Result, n: object, recovery_hint: str | N
     }
 
 
-def _with_untrusted_marked(result: Result) -> Result:
+def _with_untrusted_marked(result: ToolResult) -> ToolResult:
     """Return the result with the untrusted strings in its `answer` and `problem` marked."""
     return result | {name: mark_untrusted(result[name]) for name in ("answer", "problem") if name in result}

@@ -12,7 +12,7 @@ MAX_STORED_RESULTS: Final = 8
 REST: Final = "rest"
 _MIN_LIMIT: Final = 100
 
-Result = dict[str, Any]
+ToolResult = dict[str, Any]
 
 
 class ResultPager:
@@ -20,10 +20,10 @@ class ResultPager:
 
     def __init__(self) -> None:
         """Start empty; only the parts of the latest `MAX_STORED_RESULTS` long results are retained."""
-        self._stored: deque[dict[str, Result]] = deque(maxlen=MAX_STORED_RESULTS)
+        self._stored: deque[dict[str, ToolResult]] = deque(maxlen=MAX_STORED_RESULTS)
         self._numbers = count(1)
 
-    def first_part(self, result: Result) -> Result:
+    def first_part(self, result: ToolResult) -> ToolResult:
         """Return a short result unchanged; otherwise store its parts and return the first, with a cursor in `more`.
 
         Storing evicts the oldest result beyond `MAX_STORED_RESULTS`.
@@ -39,7 +39,7 @@ class ResultPager:
         self._stored.append(dict(zip(cursors, results, strict=True)))
         return results[0]
 
-    def part_at(self, cursor: str) -> Result | None:
+    def part_at(self, cursor: str) -> ToolResult | None:
         """Return the part for a cursor; None if it has been evicted."""
         return next((parts[cursor] for parts in list(self._stored) if cursor in parts), None)
 

@@ -73,7 +73,7 @@ def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
     def client(path: Path | None) -> Client:
         """Return a retrying HTTP client for the configuration file `path`, or for the default one."""
         settings = load_client(path or config)
-        return http_client(settings, RetryPolicy(mono_s=time.monotonic, pause=time.sleep), settings.tls)
+        return http_client(settings, RetryPolicy(mono_s=time.monotonic, sleep=time.sleep), settings.tls)
 
     tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
     lines = LineCommands(client, lambda: time.time_ns() // 1_000_000)

@@ -14,7 +14,7 @@ from fencepost.client.sync import Client, Exchange, RetryPolicy
 from fencepost.config.client_file import load_client
 from fencepost.runner.management.api.routes import StdinHandler
 
-NO_RETRY: Final = RetryPolicy(mono_s=lambda: 0.0, pause=lambda _: None, total_s=0.0)
+NO_RETRY: Final = RetryPolicy(mono_s=lambda: 0.0, sleep=lambda _: None, total_s=0.0)
 
 _log = structlog.get_logger("fencepost.stdin")
 

@@ -91,7 +91,7 @@ def run(
             return None
 
         operator = load_client(folder / "operator.toml")
-        client = http_client(operator, RetryPolicy(mono_s=time.monotonic, pause=sleep))
+        client = http_client(operator, RetryPolicy(mono_s=time.monotonic, sleep=sleep))
         follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, lambda: time.time_ns() // 1_000_000)
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         deadline_s = time.monotonic() + READY_S

@@ -31,7 +31,7 @@ from fencepost.process.local_transport import LocalTransport
 from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
 from fencepost.process.standard_input import StandardInput
 from fencepost.process.standard_streams import Streams, open_standard_streams
-from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
+from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.runner.admission.certificates import certificate_route
 from fencepost.runner.admission.credential_scope import SCOPE_ROUTE
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
@@ -60,7 +60,7 @@ MAX_MANAGEMENT_BODY_BYTES: Final = 1 << 20
 PROBE_CONNECTIONS: Final = 64  # taken from the reserve of descriptors
 READY_POLL_S: Final = 0.02
 LEADERLESS_S: Final = 5.0
-SWITCH_S: Final = 0.0005
+GIL_SWITCH_INTERVAL_S: Final = 0.0005
 """The GIL switch interval. At Python's default of 5 ms, the flush thread often waits longer for the GIL than the disk."""
 
 _log = structlog.get_logger("fencepost.runner")
@@ -76,8 +76,8 @@ def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
     """
     require_sqlite()
     log_to_stderr(node=config.name)
-    sys.setswitchinterval(SWITCH_S)
-    collect_rarely()
+    sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
+    raise_gc_threshold()
     streams = open_standard_streams()
     try:
         asyncio.run(_serve(config, load, streams))

@@ -55,6 +55,6 @@ def _drop_if_stderr_is_full(_: object, __: str, event: structlog.typing.EventDic
     return event
 
 
-def collect_rarely() -> None:
+def raise_gc_threshold() -> None:
     """Set the process's garbage collection threshold to `GC_THRESHOLD` allocations."""
     gc.set_threshold(GC_THRESHOLD)

@@ -16,7 +16,7 @@ from fencepost.process.host_limits import check_users, ensure_limits
 from fencepost.process.ledger_upgrade import await_migrated_voters
 from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engine
 from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signal
-from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
+from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.process.task_modules import discover_tasks
 from fencepost.worker import errors
 from fencepost.worker.engine import cgroup, forks, host
@@ -80,7 +80,7 @@ def run(
     except errors.Unfit as error:
         raise Unfit(str(error)) from error
     if not tasks:  # user code may rely on the collector to close connections and files
-        collect_rarely()
+        raise_gc_threshold()
     forks.reset_signals_in_children()
     try:
         hands_over = hands_over and os.getpid() != 1

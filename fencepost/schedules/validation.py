@@ -52,7 +52,9 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
     rows = [_next_occurrence(spec, now_ms) for spec in specs]
     _check_cycles(rows)
     expired = [f"{row.schedule} has no future occurrence" for row in rows if not (row.at or row.after or row.manual)]
-    undefined = [f"{name} is not defined in these files; it must exist in the cluster" for name in _undefined(body)]
+    undefined = [
+        f"{name} is not defined in these files; it must exist in the cluster" for name in _undefined_references(body)
+    ]
     return Report(rows, [*expired, *filter(None, map(command_warning, specs)), *undefined])
 
 
@@ -84,7 +86,7 @@ def _check_cycles(rows: Sequence[NextOccurrence]) -> None:
         raise Mistake(f"dependency cycle: {cycle}; give one of them a cron, every or at instead") from error
 
 
-def _undefined(body: ApplyBody) -> list[str]:
+def _undefined_references(body: ApplyBody) -> list[str]:
     """Return the pools, schedules and endpoints that `body` refers to but does not define."""
     defined = {
         "pool default",

@@ -147,7 +147,7 @@ async def _load_activity(ctx: PageContext) -> PageData:
         ctx.read(api.events(changes=True, limit=50), fresh_s=SLOW_REFRESH_S),
     )
     return {
-        "running": sorted(run_rows(active.rows), key=lambda row: (row.began is None, row.began or "")),
+        "running": sorted(run_rows(active.rows), key=lambda row: (row.started_at is None, row.started_at or "")),
         "upcoming": upcoming,
         "soon": sorted((row for row in upcoming.rows if row.at <= until), key=lambda row: row.at),
         "waits": WAITING,

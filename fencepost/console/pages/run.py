@@ -65,7 +65,7 @@ async def run_output(ctx: PageContext) -> Mapping[str, object]:
     chunk, excerpt = fetched.value, None
     if chunk is not None:
         excerpt = output.read_backward(chunk, end, max_lines) if offset is None else output.read_forward(chunk, offset)
-    since = _parse_number(ctx.param("since")) or (0 if excerpt is None else excerpt.begins)
+    since = _parse_number(ctx.param("since")) or (0 if excerpt is None else excerpt.start)
     return {
         "fetched": fetched,
         "shown": excerpt,

@@ -60,5 +60,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
 
 async def _load_definition(ctx: PageContext, full_name: str) -> ScheduleBody | None:
     """Return the schedule with its target, if the user may read it."""
-    body = (await ctx.read(api.definition(full_name), fresh_s=SLOW_REFRESH_S)).value if ctx.may(*DEFINITION) else None
+    body = (
+        (await ctx.read(api.definition(full_name), fresh_s=SLOW_REFRESH_S)).value if ctx.may_call(*DEFINITION) else None
+    )
     return body.schedules[0] if body and body.schedules else None

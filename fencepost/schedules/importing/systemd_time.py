@@ -87,7 +87,7 @@ def parse_calendar(text: str) -> Calendar:
         timezone = "UTC"
     if words[0].lower() in _NAMED:
         words[:1] = _NAMED[words[0].lower()].split()
-    weekdays = _weekdays(words.pop(0)) if _is_weekdays(words[0]) else ""
+    weekdays = _translate_weekdays(words.pop(0)) if _is_weekdays(words[0]) else ""
     clock = words.pop() if words and ":" in words[-1] else "0:0"
     date = _DATE.fullmatch(words.pop() if words else "*-*-*")
     parts = clock.split(":")
@@ -96,7 +96,7 @@ def parse_calendar(text: str) -> Calendar:
     hour, minute, second = (_cron_field(part) for part in (*parts, "0")[:3])
     year, month = date["year"] or "*", _cron_field(date["month"])
     if year != "*":
-        return Calendar(_timestamps(text, weekdays, date, (hour, minute, second)), timezone)
+        return Calendar(_timestamp_trigger(text, weekdays, date, (hour, minute, second)), timezone)
     day, weekday, exclude = _day_fields(date["day"], weekdays, from_end=date["from_end"] == "~" and date["day"] != "*")
     cron = " ".join([*([] if second == "0" else [second]), minute, hour, day, month, weekday])
     return Calendar(TriggerBody(cron=cron), timezone, exclude)
@@ -107,10 +107,10 @@ def _is_weekdays(word: str) -> bool:
     return all(_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().removesuffix(",").split(","))
 
 
-def _weekdays(word: str) -> str:
+def _translate_weekdays(word: str) -> str:
     """Translate weekdays to a cron field; raise Untranslatable for a range that wraps past Sunday."""
-    found = (_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().removesuffix(",").split(","))
-    ranges = [(each[1][:3], (each[2] or each[1])[:3]) for each in found if each]
+    matches = (_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().removesuffix(",").split(","))
+    ranges = [(each[1][:3], (each[2] or each[1])[:3]) for each in matches if each]
     if any(_WEEK.index(first) > _WEEK.index(last) for first, last in ranges):
         raise Untranslatable(f"invalid weekday range {word!r}; systemd's week runs from Mon to Sun")
     return ",".join(first if first == last else f"{first}-{last}" for first, last in ranges)
@@ -120,12 +120,12 @@ def _cron_field(text: str) -> str:
     """Translate `*` or a list of numbers, ranges and steps to a cron field; otherwise raise Untranslatable."""
     if text == "*":
         return text
-    found = [_ITEM.fullmatch(item) for item in text.split(",")]
-    if None in found:
+    matches = [_ITEM.fullmatch(item) for item in text.split(",")]
+    if None in matches:
         raise Untranslatable(f"unsupported calendar component {text!r}; expected integers, ranges or steps")
     return ",".join(
         str(int(each[1])) + (f"-{int(each[2])}" if each[2] else "") + (f"/{int(each[3])}" if each[3] else "")
-        for each in found
+        for each in matches
         if each
     )
 
@@ -153,14 +153,14 @@ def _day_fields(text: str, weekdays: str, *, from_end: bool) -> tuple[str, str, 
 
 def _days_from_end(text: str) -> frozenset[int]:
     """Return days counted from the end of the month, 1 being the last. `7/1` is the last seven days."""
-    found = set[int]()
+    days = set[int]()
     for each in _ITEM.finditer(text):
         first, last, step = int(each[1]), int(each[2] or each[1]), int(each[3] or 1)
-        found.update(range(first, last + 1, step) if each[2] or not each[3] else range(first, 0, -step))
-    return frozenset(found)
+        days.update(range(first, last + 1, step) if each[2] or not each[3] else range(first, 0, -step))
+    return frozenset(days)
 
 
-def _timestamps(text: str, weekdays: str, date: re.Match[str], clock: tuple[str, str, str]) -> TriggerBody:
+def _timestamp_trigger(text: str, weekdays: str, date: re.Match[str], clock: tuple[str, str, str]) -> TriggerBody:
     """Return the timestamps of an expression with a year, whose components must be numbers or lists."""
     parts = [
         part.split(",")

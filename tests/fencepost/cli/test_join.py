@@ -16,7 +16,7 @@ def test_a_host_joins_although_the_first_voter_takes_requests_and_does_not_answe
         invitation = Invitation(
             name="vera", role="viewer", secret="s" * 64, admission_urls=urls, management_urls=urls, pools=None, ca=None
         )
-        patience = RetryPolicy(mono_s=lambda: 0.0, pause=lambda _: None)
+        patience = RetryPolicy(mono_s=lambda: 0.0, sleep=lambda _: None)
         assert redeem_invitation(tmp_path / "hers", invitation, patience, lambda: KEY, token_hex).startswith(
             "joined as vera"
         )

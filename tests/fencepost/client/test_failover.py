@@ -39,7 +39,7 @@ class Time:
 def client(*urls: str, time: Time | None = None) -> Client:
     time = time or Time()
     return http_client(
-        ClientConfig(management_urls=urls, token=TOKEN), RetryPolicy(mono_s=time.mono_s, pause=time.pause)
+        ClientConfig(management_urls=urls, token=TOKEN), RetryPolicy(mono_s=time.mono_s, sleep=time.pause)
     )
 
 

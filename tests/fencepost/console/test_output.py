@@ -28,7 +28,7 @@ def test_the_last_lines_and_the_earlier_ones_are_all_of_them_once() -> None:
         shown = read_backward(
             piece(TEXT, max(0, ends - sizes.randrange(200, 3_000)), ends), before, sizes.randrange(1, 60)
         )
-        found, before = [*shown.lines, *found], shown.begins
+        found, before = [*shown.lines, *found], shown.start
     assert found == LINES
 
 
@@ -55,8 +55,8 @@ def test_a_line_without_an_end_does_not_hold_the_page_back_for_ever() -> None:
 
 
 def test_what_was_not_kept_is_counted() -> None:
-    assert read_forward(piece(b"x\n" * 50, 40, 60), 10).lost == 30
-    assert read_backward(piece(b"x\n" * 50, 40, 60), 80, 99).lost == 20
+    assert read_forward(piece(b"x\n" * 50, 40, 60), 10).lost_bytes == 30
+    assert read_backward(piece(b"x\n" * 50, 40, 60), 80, 99).lost_bytes == 20
 
 
 @pytest.mark.parametrize(

@@ -193,10 +193,12 @@ async def test_an_open_page_is_told_what_changes() -> None:
 
 
 def test_nobody_is_shown_what_the_voters_would_refuse() -> None:
-    seen = {role: PageContext(Session(None, "x", role, False), {}, NOW).may("POST", "/v1/cancel") for role in ROLES}
+    seen = {
+        role: PageContext(Session(None, "x", role, False), {}, NOW).may_call("POST", "/v1/cancel") for role in ROLES
+    }
     assert seen == {"operator": True, "recovery": False, "viewer": False}
     tenant = PageContext(Session(None, "x", "operator", True), {}, NOW)
-    assert (tenant.may("POST", "/v1/cancel"), tenant.may("POST", "/v1/freeze")) == (True, False)
+    assert (tenant.may_call("POST", "/v1/cancel"), tenant.may_call("POST", "/v1/freeze")) == (True, False)
 
 
 async def test_a_change_has_one_of_three_ends() -> None:

@@ -44,13 +44,13 @@ WORKER = WorkerConfig(
     credential=Path("/etc/fencepost/credentials/w1.token"),
 )
 DISK = Disk(folder=Path("/srv/node1"), free_bytes=50 << 30, syncs_s=(0.001, 0.002, 0.0125))
-REFUSED, SILENT = Probe(how="refused"), Probe(how="silent")
+REFUSED, SILENT = Probe(outcome="refused"), Probe(outcome="silent")
 
 
 def runs(name: str, *, ahead_s: tuple[float, float] = (-0.4, 0.6), program: str = "1.2", **said: Any) -> Probe:
     body = {"name": name, "role": "leader" if name == "node2" else "follower", "program": program, "trouble": None}
     body["voters"] = [{"name": f"node{n}", "connected": True, "suffrage": "voter"} for n in (1, 2, 3)]
-    return Probe(how="answered", status=200, ahead_s=ahead_s, body=body | said)
+    return Probe(outcome="answered", status=200, ahead_s=ahead_s, body=body | said)
 
 
 def node(voters: Mapping[str, Probe], **more: Any) -> NodeFacts:
@@ -61,7 +61,12 @@ def node(voters: Mapping[str, Probe], **more: Any) -> NodeFacts:
 
 
 def worker(*answers: Probe, **more: Any) -> WorkerFacts:
-    usual = {"config": WORKER, "disk": replace(DISK, folder=WORKER.data_dir), "limits": None, "open_secrets": ()}
+    usual = {
+        "config": WORKER,
+        "disk": replace(DISK, folder=WORKER.data_dir),
+        "limits_error": None,
+        "exposed_secrets": (),
+    }
     voters = dict(zip(WORKER.admission_urls, answers, strict=True))
     return WorkerFacts(file=Path("/etc/fencepost/worker.toml"), voters=voters, **{**usual, **more})
 
@@ -82,7 +87,7 @@ def told(*facts: Facts) -> str:
 
 
 ALL = {f"node{n}": runs(f"node{n}") for n in (1, 2, 3)}
-NOT_FOUND = Probe(how="answered", status=404, ahead_s=(-0.4, 0.6))
+NOT_FOUND = Probe(outcome="answered", status=404, ahead_s=(-0.4, 0.6))
 
 
 def test_before_the_first_start() -> None:
@@ -127,12 +132,12 @@ note   worker.toml: no voter is running: connection refused at http://10.0.0.1:7
     assert "start it with `fencepost worker --config /srv/jobs/worker2.toml`.\n" in told(elsewhere)
     developed = replace(service, file=Path("/home/anna/.fencepost/worker.toml"))
     assert "start it with `fencepost dev FILE`, as before, in /home/anna.\n" in told(developed)
-    grown = node(ALL | {"node1": REFUSED}, stopped=True, identity="/srv/node1: this voter has grown")
+    grown = node(ALL | {"node1": REFUSED}, stopped=True, identity_error="/srv/node1: this voter has grown")
     assert "start it" not in told(grown)
 
 
 def test_a_good_day() -> None:
-    facts = node(ALL), client(Probe(how="answered", status=200)), worker(NOT_FOUND, NOT_FOUND)
+    facts = node(ALL), client(Probe(outcome="answered", status=200)), worker(NOT_FOUND, NOT_FOUND)
     said = """\
 good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
 good   node1.toml: node1 is running.
@@ -164,10 +169,10 @@ def test_a_bad_night() -> None:
     }
     slow = replace(DISK, free_bytes=3 << 20, syncs_s=(0.3, 0.4))
     bad = worker(
-        Probe(how="answered", status=401),
+        Probe(outcome="answered", status=401),
         SILENT,
-        limits="slots = 8 needs 116 open files",
-        open_secrets=(Path("/s/a/b"),),
+        limits_error="slots = 8 needs 116 open files",
+        exposed_secrets=(Path("/s/a/b"),),
     )
     facts = node(voters, disk=slow, connections=16), client(REFUSED, b"s3cret-of-nobody"), bad
     said = """\
@@ -199,16 +204,16 @@ wrong  worker.toml: slots = 8 needs 116 open files.
 def test_a_credential_that_came_by_an_invitation_is_in_no_file() -> None:
     invited = replace(WORKER, token=b"s3cret-by-invitation")
     assert "is not in node1.toml" not in told(node(ALL), worker(NOT_FOUND, NOT_FOUND, config=invited))
-    refused = Probe(how="answered", status=401)
+    refused = Probe(outcome="answered", status=401)
     assert "wrong  worker.toml: the credential of w1 is not in node1.toml" in told(
         node(ALL), worker(refused, refused, config=invited)
     )
 
 
 def test_what_keeps_a_voter_from_its_start() -> None:
-    other = {"node1": Probe(how="broken"), "node2": Probe(how="answered", status=401), "node3": runs("node2")}
+    other = {"node1": Probe(outcome="broken"), "node2": Probe(outcome="answered", status=401), "node3": runs("node2")}
     taken = {LISTEN.cluster: "taken", LISTEN.admission: "free", LISTEN.management: "free"}
-    gone = Disk(folder=NODE.data_dir, fault="No such file or directory")
+    gone = Disk(folder=NODE.data_dir, error="No such file or directory")
     broken = Unreadable(Path("/etc/fencepost/node2.toml"), "credential file x is open to other users; run: chmod 600 x")
     said = """\
 good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
@@ -222,7 +227,7 @@ wrong  node2.toml: credential file x is open to other users; run: chmod 600 x.
 
 6 problems found.
 """
-    assert told(node(other, ports=taken, disk=gone, identity="/srv/node1: no raft.db here"), broken) == said
+    assert told(node(other, ports=taken, disk=gone, identity_error="/srv/node1: no raft.db here"), broken) == said
 
 
 def test_a_file_of_another_host_is_left_alone() -> None:
@@ -241,14 +246,14 @@ def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
 
     assert "the certificate of the authority is valid for 7,299 days" in lines(7_299)[0]
     assert "the certificate of the authority expires in 59 days: see docs/how-to/tls.md" in lines(59)[0]
-    foreign = Probe(how="broken", why="its certificate is of another authority: take ca.pem")
+    foreign = Probe(outcome="broken", tls_error="its certificate is of another authority: take ca.pem")
     assert "node2 at http://10.0.0.2:7101: its certificate is of another authority" in told(
         node(ALL | {"node2": foreign})
     )
 
 
 def test_a_worker_with_the_certificate_of_another_one() -> None:
-    turned_away = Probe(how="answered", status=403)
+    turned_away = Probe(outcome="answered", status=403)
     said = told(worker(turned_away, NOT_FOUND, certificates={"w2": 300}))
     assert "wrong  worker.toml: its certificate belongs to w2: install the one for w1 (docs/how-to/tls.md).\n" in said
     assert (
@@ -277,5 +282,5 @@ def test_a_voter_with_a_full_disk_does_not_count_toward_the_quorum():
 async def test_failing_endpoints_are_reported():
     status = decoded(await cluster()[0].ask("GET", "/v1/status"))
     failing = status | {"held_up": [{"name": "shop/orders", "waiting": 2, "says": "it returns 500"}]}
-    assert "endpoint" not in told(client(Probe(how="answered", status=200, body=status)))
-    assert "endpoint shop/orders: it returns 500" in told(client(Probe(how="answered", status=200, body=failing)))
+    assert "endpoint" not in told(client(Probe(outcome="answered", status=200, body=status)))
+    assert "endpoint shop/orders: it returns 500" in told(client(Probe(outcome="answered", status=200, body=failing)))

@@ -36,7 +36,7 @@ def port() -> Iterator[int]:
 def test_an_answer_tells_its_status_its_object_and_its_clock(port: int, off_s: int) -> None:
     urls = {"node2": f"http://127.0.0.1:{port}"}
     answer = probes.probe_all(urls, "/", b"right", lambda: time.time_ns() / 1e9 - off_s)["node2"]
-    assert (answer.how, answer.status, answer.body) == ("answered", 200, {"name": "node2"})
+    assert (answer.outcome, answer.status, answer.body) == ("answered", 200, {"name": "node2"})
     assert answer.ahead_s is not None
     least_s, most_s = answer.ahead_s
     assert least_s <= off_s <= most_s
@@ -52,4 +52,4 @@ def test_silence_is_told_from_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None
             name: f"http://127.0.0.1:{each.getsockname()[1]}" for name, each in (("mute", mute), ("closed", closed))
         }
         answers = probes.probe_all(urls, "/", b"t", lambda: 0.0)
-    assert {name: answer.how for name, answer in answers.items()} == {"mute": "silent", "closed": "refused"}
+    assert {name: answer.outcome for name, answer in answers.items()} == {"mute": "silent", "closed": "refused"}
