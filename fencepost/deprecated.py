@@ -45,7 +45,7 @@ _PROBLEM_MEMBERS: Final = frozenset({"type", "title", "status", "detail", "certa
 
 
 def warning(old: str, new: str) -> str:
-    """Return the warning for one use of an alias."""
+    """Return the message "OLD is deprecated; use NEW"."""
     return f"{old} is deprecated; use {new}"
 
 
@@ -55,7 +55,7 @@ def with_old_timing_keys(timing: Mapping[str, float]) -> dict[str, float]:
 
 
 def may_bind_current_revision(despite_evidence: str | None) -> bool:
-    """Return whether a script may attest without a row revision: not if it overrides evidence, which it must have read."""
+    """Return whether a script may omit the row revision when attesting: only without --despite-evidence."""
     return despite_evidence is None
 
 
@@ -125,7 +125,10 @@ class StdinAliases:
         return result + rest
 
     def next_page(self, more: Mapping[str, object]) -> dict[str, object]:
-        """Return the `more` member of a reply. For a JSON line it is a complete command."""
+        """Return a reply's `more` member: the original JSON request, if any, merged with the next page's cursor.
+
+        The cursor is renamed from `before` to `after` if the line used the deprecated paging options.
+        """
         return self.merged_request({"after": more["before"]} if self.page else more)
 
     def merged_request(self, added: Mapping[str, object]) -> dict[str, object]:
@@ -165,11 +168,14 @@ def _expects_value(word: str) -> bool:
 
 
 def reply_needs_key(command: str) -> bool:
-    """Return whether a stdin reply has `key` even if no change was sent, as for a dry run of `backfill`."""
+    """Return whether a stdin reply includes an idempotency key even without a change: only for `backfill`."""
     return command == "backfill"
 
 
 def with_old_problem_members(problem: Mapping[str, object], status: HTTPStatus) -> dict[str, object]:
-    """Return the `problem` of a stdin reply with `about`, and with `status` and `title` if no voter supplied them."""
+    """Return a copy of an error with the members that older stdin clients expect.
+
+    `about` repeats any non-standard members; `status` and `title` default to those of the given HTTP status.
+    """
     about = {name: value for name, value in problem.items() if name not in _PROBLEM_MEMBERS}
     return {"status": status.value, "title": status.phrase, **problem, **({"about": about} if about else {})}

@@ -53,7 +53,7 @@ class TargetDigests:
         self._digests[digest_of(msgspec.json.encode(fields))] = target_digest(target)
 
     def convert(self, digest: str) -> str:
-        """Return the new digest. Raises ValueError if no target has the old one, so a damaged target is never run."""
+        """Map an old target digest to its new one. Raises ValueError if it is unknown, so damage is never run."""
         if digest not in self._digests:
             raise ValueError(f"no stored target matches digest {digest}")
         return self._digests[digest]
@@ -134,7 +134,7 @@ def _new_attempt_columns(row: Row) -> Row:
 
 
 def _last_worker_report(evidence: str) -> str | None:
-    """Derive what the attempt's own worker last reported, which `attest` and `rerun` check."""
+    """Return ALIVE, GONE or SUCCEEDED for the last worker report or attestation in the evidence; else None."""
     for line in reversed(evidence.split("\n")):
         if _ATTESTATION.match(line):
             return GONE

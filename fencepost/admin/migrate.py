@@ -258,7 +258,7 @@ def _rename_durably(source: Path, target: Path) -> None:
 
 
 def _success_message(folder: Path, voters: Sequence[_Voter], summary: str) -> str:
-    """Return the success message, with the archive paths and next steps."""
+    """Return the text printed after a migration: the summary, the archive paths and the next steps."""
     lines = [
         f"migrated {folder} from release 052dd86",
         f"  {summary}",

@@ -286,7 +286,10 @@ def _old_voters(origin: image.Origin, parents: set[Path], newest: Event | None) 
 
 
 def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Event | None) -> tuple[int, bool]:
-    """Return `active_until_ms` and `proves_generation` of an `OldVoter`; (0, False) if its tables are unreadable."""
+    """Return an old checkpoint's latest cluster time, and whether it is at least as new as the backup.
+
+    It is if a later restore created it, or it has the backup's `newest` audit event. Returns (0, False) if unreadable.
+    """
     with suppress(Unfit, sqlite3.Error), open_unmodified(checkpoint) as db:
         head = queries.head(db)
         proves_generation = head.restored_ms is not None and head.generation > origin.generation

@@ -38,7 +38,7 @@ _ABANDONED_S: Final = 6 * 3600
 
 
 def create_backup(arguments: Namespace, shell: Shell) -> Exit:
-    """Write a backup, print its path and, if it is sound, apply --keep. Once written, failures only warn.
+    """Write a backup, print its path and, unless it may be stale or corrupt, delete older ones beyond --keep.
 
     Also deletes abandoned temporary files, and records a running voter's current backup in the cluster.
     """
@@ -69,7 +69,10 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
-    """Back up a running voter; return the file, its origin and whether it is current. Record it if so, or warn."""
+    """Download and write a backup; return the file, its header and whether it is current.
+
+    A current backup is recorded in the cluster; a stale one prints a warning.
+    """
     download = shell.client.download_backup
     if download is None:
         raise Mistake("backup writes a local file: run the command in a shell")
@@ -85,7 +88,10 @@ def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bo
 
 
 def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
-    """Lock and back up a data directory; return the file, its origin and whether it is sound, warning if not."""
+    """Lock and back up a stopped voter; return the file, its header, and whether it is both current and intact.
+
+    Prints a warning if it is not.
+    """
     require_disk(data_dir)
     lock = FolderLock.take(data_dir)
     try:

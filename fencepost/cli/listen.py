@@ -67,7 +67,7 @@ class _TemporarySecret(SecretFiles):
 
 
 def _listen(arguments: Namespace, shell: Shell) -> Exit:
-    """Validate the options, then forward webhook deliveries to --forward-to until interrupted."""
+    """Validate the options, then send a copy of each new webhook delivery to --forward-to until interrupted."""
     if shell.sleep is None or arguments.json:
         raise Mistake("`webhook listen` is available only in a shell, without --json")
     if not arguments.forward_to.startswith(("http://", "https://")):

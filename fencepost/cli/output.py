@@ -98,7 +98,7 @@ _STATE_STYLES: Final[dict[str, type[str]]] = {
 
 
 def state(text: str, *, stuck: bool = False) -> str:
-    """Style a run state. `stuck` means that only an operator can resolve it."""
+    """Return a run state tagged with its color; always red if `stuck`, that is, only an operator can resolve it."""
     return (Bad if stuck else _STATE_STYLES.get(text, str))(text)
 
 
@@ -159,7 +159,7 @@ def parse_time(text: str) -> datetime:
 
 
 def cell(value: object) -> str:
-    """Format a value as one printable line; `-` if it is empty."""
+    """Format a value as one printable line: `-` for None or "", and `yes` or `no` for a boolean."""
     match value:
         case None | "":
             return "-"

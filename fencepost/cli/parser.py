@@ -149,7 +149,7 @@ class Parser(argparse.ArgumentParser):
         return [each for choices in found for each in choices.values()]
 
     def schema(self) -> dict[str, Any]:
-        """Return the JSON schema of the input of `json_to_argv`."""
+        """Return a JSON Schema object with one property for each of this command's arguments."""
         named = {
             max(each.option_strings or [each.dest], key=len).lstrip("-").replace("-", "_"): each
             for each in self._actions

@@ -126,7 +126,10 @@ class Shell:
         return self.submit(arguments, call)[0]
 
     def submit(self, arguments: Namespace, call: Change[S], *, to_stderr: bool = False) -> tuple[Exit, Result[S]]:
-        """Like `change`, but also return the response. `to_stderr` leaves standard output to a job's output."""
+        """Send a change, print its outcome and return the exit code and response; a skipped run is REFUSED.
+
+        `to_stderr` leaves standard output to a job's output. A failure to print only warns.
+        """
         key = self.key(arguments)
         result = self.client.change(call, key, arguments.because)
         value = result.value_or_none
@@ -160,7 +163,7 @@ Handler: TypeAlias = Callable[[Namespace, Shell], Exit]
 
 
 def add_read(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
-    """Add a command that changes nothing."""
+    """Add a read-only API command, with `--config`, `--json` and `--local`, and return its parser."""
     command = add_api_command(commands, name, description, handler, group)
     add_output_options(command)
     return command
@@ -185,13 +188,13 @@ def add_change(commands: Commands, name: str, description: str, handler: Handler
 
 
 def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) -> Exit:
-    """Run a mutating command, treating an explicit `--key` as a retry."""
+    """Call `handler`. An explicit `--key` marks its client as retrying, which reverses the order of voters."""
     connect = cache(lambda: replace(shell.connect(), is_retry=arguments.key is not None))
     return handler(arguments, replace(shell, connect=connect))
 
 
 def add_time_range(command: Parser) -> None:
-    """Add `--from` and `--to`, both included."""
+    """Add the required options `--from` and `--to`, an inclusive range stored as `first` and `last`."""
     for name, description in (("from", "first"), ("to", "last")):
         text = f"{description} scheduled time, inclusive (UTC unless it has an offset)"
         command.add_argument(f"--{name}", dest=description, required=True, metavar="ISO", help=text)

@@ -104,7 +104,7 @@ class Terminal:
                     yield from self._wrap_prose(part)
 
     def _wrap_prose(self, line: str) -> Iterator[Text]:
-        """Wrap a line with a hanging indent."""
+        """Yield a line styled and wrapped with a hanging indent, with its timestamps and run IDs shortened."""
         text = self._abbreviate(plain([line]))
         indent = len(text) - len(text.lstrip(" -"))
         style = STYLES.get(type(line), "")
@@ -185,7 +185,10 @@ def wrap_text(text: str, width: int) -> list[str]:
 
 
 def _row_lines(row: Sequence[Cell], widths: Sequence[int], total: int, *, next_repeats_last: bool) -> Iterator[Line]:
-    """Yield a row's lines, `total` columns wide. If the next row `next_repeats_last` its overflowing last cell, omit that here."""
+    """Yield a table row's lines, `total` columns wide. A long first cell goes above, and a long last cell below.
+
+    That last cell is omitted if it is a heading or the next row repeats it.
+    """
     first, last = row[0], row[-1]
     if first.width > widths[0]:
         yield [(first.text, first.style)]

@@ -230,5 +230,5 @@ def _is_transient(response: Response) -> bool:
 
 
 def _is_stale_not_found(response: Response) -> bool:
-    """Return whether a 404 reflects only one voter's local state."""
+    """Return whether this is a 404 from a voter that could not reach the owner, and so may lag behind."""
     return response.status == HTTPStatus.NOT_FOUND and STALE in response.headers

@@ -131,7 +131,7 @@ def migrate_cluster(arguments: Namespace) -> Exit:
 
 
 def run_doctor(arguments: Namespace) -> Exit:
-    """Print the findings for this host; exit with 1 if any check fails."""
+    """Diagnose this host's configuration files, probing voters and disks; print the findings, return 1 on a failure."""
     from fencepost.doctor.checks import evaluate  # noqa: PLC0415 - keeps other commands fast
     from fencepost.doctor.collect import Clocks, collect_facts  # noqa: PLC0415 - the same
     from fencepost.doctor.report import as_page  # noqa: PLC0415 - the same

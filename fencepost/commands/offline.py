@@ -20,7 +20,7 @@ from fencepost.schedules.validation import validate
 
 
 def validate_files(arguments: Namespace) -> Exit:
-    """Check schedule files and print the report."""
+    """Check schedule files offline, print each next occurrence and any warnings; raise InputError if invalid."""
     report = validate(load_schedule_files(arguments.file), time.time_ns() // 1_000_000)
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:

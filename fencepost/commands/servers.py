@@ -52,7 +52,7 @@ def serve(arguments: Namespace) -> int:
 
 
 def serve_mcp(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
-    """Serve MCP on standard input and output."""
+    """Serve MCP on the standard streams; raise InputError for conflicting options or a missing MCP library."""
     if arguments.recovery is not None and not arguments.allow_changes:
         raise Mistake("--recovery requires --allow-changes, because an attestation is a change")
     try:

@@ -14,7 +14,7 @@ from fencepost.errors import Exit, OutputError
 
 
 def render_page(page: Page, local: bool) -> str:  # noqa: FBT001 -- as `Draw` says
-    """Render a page for standard output, loading `rich` only for a terminal."""
+    """Return a page as text, styled if standard output is a terminal. `local` selects local time over UTC."""
     if sys.stdout is None or not sys.stdout.isatty():
         return plain(page, local)
     from rich.console import Console  # noqa: PLC0415 - only a terminal needs it

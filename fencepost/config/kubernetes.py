@@ -24,7 +24,10 @@ class KubernetesForm(Struct, forbid_unknown_fields=True):
 
 
 def served_kinds(file: TomlFile, serves: Sequence[Kind] | None, form: KubernetesForm | None) -> tuple[Kind, ...] | None:
-    """Validate `serves` and return the worker's kinds, or None for `KINDS`. The table adds pods to the default."""
+    """Return the job kinds that the worker accepts, or None for the default kinds.
+
+    A [kubernetes] table adds pods to the default. Raises InputError if `serves` is empty, or lists pods without it.
+    """
     if serves is None:
         return None if form is None else (*KINDS, "pod")
     if not serves:

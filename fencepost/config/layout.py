@@ -57,7 +57,7 @@ class Layout:
         return ("cluster", "operator", "recovery", *self.worker_names())
 
     def data_folders(self) -> tuple[str, ...]:
-        """Return the names under `data/`."""
+        """Return the folder names under `data/`: one for each voter and worker."""
         return (*self.voter_names(), *self.worker_names())
 
     def files(self) -> dict[str, str]:

@@ -113,7 +113,7 @@ class TypeContext:
         return (*self.at, *(self.file_keys.get(key, key) if isinstance(key, str) else key for key in within))
 
     def _keys_at(self, within: Keys) -> list[str]:
-        """Return the keys that the table at this path accepts, as spelled in the file."""
+        """Return the keys that the table at this path accepts, as spelled in the file; `argv` also allows `shell`."""
         info = self._type_at(within)
         fields = info.fields if isinstance(info, inspect.StructType) else ()
         keys = [self.file_keys.get(each.encode_name, each.encode_name) for each in fields]

@@ -25,7 +25,10 @@ class SlotsForm(Struct, forbid_unknown_fields=True):
 def parse_slots(
     file: TomlFile, slots: int | SlotsForm, pools: Collection[str], serves: Collection[Kind] | None
 ) -> Places:
-    """Validate `slots` against the worker's pools and job kinds (`serves`, None for all). Raises Mistake."""
+    """Return the slot limits.
+
+    Raises InputError unless they fit the worker's pools and kinds (`serves`, None for all).
+    """
     if isinstance(slots, int):
         return Places(_check_slot_count(file, ("slots",), slots))
     configured: dict[Kind, int | None] = {kind: getattr(slots, kind) for kind in get_args(Kind)}

@@ -60,7 +60,7 @@ def recent_run_paths(states: tuple[str, ...]) -> list[tuple[Kind, str]]:
 
 
 def describe_recent(states: Sequence[str]) -> str:
-    """Return the text alternative for `paths`."""
+    """Count recent states for screen readers, as in "The last 3 occurrences: 1 Failed, 2 Succeeded"."""
     return f"The last {len(states)} occurrences: {describe_counts([SpanForm('', Counter(states))])}"
 
 
@@ -103,7 +103,7 @@ def _healthy_count(span: SpanForm) -> int:
 
 
 def describe_counts(spans: Sequence[SpanForm]) -> str:
-    """Return the text alternative for `history_posts`."""
+    """Total the buckets by state, as in "1 Failed, 2 Succeeded"; "nothing was due" if there are no runs."""
     totals: dict[str, int] = {}
     for span in spans:
         for state, count in span.states.items():

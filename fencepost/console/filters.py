@@ -31,7 +31,7 @@ def since_presets(now: datetime) -> dict[int, str]:
 
 
 async def resolve_schedule(ctx: PageContext) -> tuple[Mapping[str, str], Sequence[str] | None]:
-    """Complete a partial `schedule` parameter.
+    """Complete a partial `schedule` URL parameter to NAMESPACE/NAME by searching the cluster's schedules.
 
     Returns the parameters and, if the name matches no schedule or several, the candidates; otherwise None.
     """

@@ -55,12 +55,12 @@ class Frame:
 
     @property
     def live(self) -> bool:
-        """Whether the data is current."""
+        """Whether a voter has responded within the last `LIVE_S`."""
         return self.node is not None and self.age_s < LIVE_S
 
     @property
     def voters_text(self) -> str:
-        """The text alternative for the posts."""
+        """The voters' state for screen readers, as in "2 of 3, owner: node1, unreachable: node3"."""
         unreachable = [each.name for each in self.posts if not each.connected]
         connected = f"{len(self.posts) - len(unreachable)} of {len(self.posts)}"
         owner = next((each.name for each in self.posts if each.is_owner), None)
@@ -70,7 +70,7 @@ class Frame:
 
 
 def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
-    """Build the frame from the latest status response."""
+    """Build every page's header data from a status response: voters, owner, quorum, data age and banners."""
     if status.value is None or status.at_ms is None:
         banner = Banner("unknown", "No voter responds.", f"No data is available. {status.error or ''}".strip())
         return Frame(None, 0.0, (), (banner,), None)

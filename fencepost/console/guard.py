@@ -10,7 +10,7 @@ SAFE_METHODS: Final = frozenset({"GET", "HEAD"})
 
 
 def rejection_reason(method: str, headers: Mapping[str, str], public_host: str | None) -> str | None:
-    """Return why a request is rejected, or None.
+    """Return an error for a disallowed Host header or a cross-site request other than GET or HEAD; else None.
 
     IP addresses are always allowed as the host, because DNS rebinding needs a name.
 

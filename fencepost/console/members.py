@@ -62,7 +62,7 @@ class WorkerRow:
 
 
 def voter_rows(status: StatusForm) -> list[VoterRow]:
-    """Return the voters as the responding voter sees them."""
+    """Return a display row for each voter, with its log lag measured from the most advanced one."""
     latest_index = max(voter.applied_index for voter in status.voters)
     return [_voter_row(voter, status, latest_index - voter.applied_index) for voter in status.voters]
 

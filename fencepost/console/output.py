@@ -63,7 +63,7 @@ def read_backward(chunk: OutputForm, before: int, max_lines: int) -> Excerpt:
 
 
 def read_forward(chunk: OutputForm, offset: int) -> Excerpt:
-    """Return the lines of a chunk that was requested at `offset`."""
+    """Split an output chunk requested at `offset` into lines, with any partial line, gap and next offset."""
     data = b64decode(chunk.data)
     lines, rest = _split_lines(data, may_grow=chunk.may_grow)
     return Excerpt(
@@ -101,7 +101,7 @@ async def fetch_failure_lines(ctx: PageContext, runs: Sequence[AnyRun | Cause]) 
 
 
 def output_call(ctx: PageContext, *, offset: int | None = None, before: int | None = None) -> Read[OutputForm]:
-    """Return the call for the run, attempt and stream in the page's URL. The server validates them."""
+    """Build, without sending, the request for an output chunk of the run, attempt and stream in the page's URL."""
     call = api.output(ctx.params["id"], stream=ctx.params.get("stream"), offset=offset, before=before)
     return call.with_query(attempt=ctx.params.get("attempt"))
 

@@ -59,7 +59,7 @@ class Renderer:
         regions: dict[str, str] = {}
 
         def record_region(name: str, text: Markup) -> Markup:
-            """Record a live part's HTML in `kept` under its unique name, and return it unchanged."""
+            """Record a live part's HTML in `regions` under its unique name, and return it unchanged."""
             assert name not in regions, f"{template}: two live parts are named {name}"
             regions[name] = str(text)
             return text

@@ -104,12 +104,12 @@ class UpcomingRow:
 
     @property
     def label(self) -> str:
-        """The expected outcome."""
+        """The expected outcome as display text: "Planned", "Waiting" or "Will be skipped"."""
         return "Planned" if self.skipped is None else "Waiting" if self.skipped in WAITING else "Will be skipped"
 
 
 def upcoming_rows(rows: Sequence[ExplainedForm], limit: int | None) -> list[UpcomingRow]:
-    """Return future occurrences, latest first, collapsing the rows beyond `limit` into one."""
+    """Return future occurrences, latest first, merging adjacent equal skips and the rows beyond `limit`."""
     merged: list[UpcomingRow] = []
     for (skipped, because), same in groupby(rows, key=lambda row: (row.skipped, row.because)):
         group, reason = list(same), because or ""

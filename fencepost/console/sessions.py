@@ -35,7 +35,7 @@ class Session:
     seen_s: float = 0.0
 
     def choose_zone(self, zone: str) -> None:
-        """Select one of `ZONES`; other values are ignored."""
+        """Set the display time zone to one of `ZONES`; other values are ignored."""
         self.zone = zone if zone in ZONES else self.zone
 
     def set_browser_zone(self, name: str) -> None:
@@ -74,7 +74,7 @@ class Sessions:
         return session
 
     def peek(self, cookie: str) -> Session | None:
-        """Like `get`, but without resetting the idle timer. Deletes the session if it has expired."""
+        """Return a cookie's session, or None, without resetting its idle timer. Deletes it if it has expired."""
         key = _digest(cookie)
         session = self._by_digest.get(key)
         if session is not None and self.mono_s() - session.seen_s > IDLE_S:

@@ -65,7 +65,7 @@ class Site:
     proxy: ApiProxy | None = None
 
     def app(self) -> web.Application:
-        """Build the aiohttp application."""
+        """Build the application with security headers and the routes for pages, actions, sign-in, files and `/v1`."""
         app = web.Application()
         app.on_response_prepare.append(_add_security_headers)
         add = app.router.add_route
@@ -172,7 +172,7 @@ class Site:
         return response
 
     async def _page_data(self, page: Page, request: web.Request, session: Session) -> dict[str, object]:
-        """Load a page's template data, including the frame."""
+        """Fetch a page's template data, and the cluster status for the header that all pages share."""
         ctx = self._context(request, session)
         data, status = await asyncio.gather(page.load(ctx), ctx.read(api.status()))
         now = self._now()
@@ -185,7 +185,7 @@ class Site:
         return PageContext(session, params, self._now())
 
     def _common_data(self, request: web.Request) -> dict[str, object]:
-        """Return the template data that needs no session."""
+        """Return the data for every template: the console's root URL, the list of pages and this page's URL."""
         return {"root": _root_url(request), "pages": PAGES, "back": _relative_url(request)}
 
     def _now(self) -> datetime:

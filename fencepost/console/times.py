@@ -44,7 +44,7 @@ class Times:
 
     @property
     def zone_text(self) -> str:
-        """The label of the time zone switch."""
+        """The selected zone's label: "UTC", the browser's zone name or "schedule’s time"."""
         return {"utc": "UTC", "mine": self.browser_zone}.get(self.zone, "schedule’s time")
 
     @property

@@ -62,7 +62,7 @@ def has_stopped(folder: Path, marker: str) -> bool:
 def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:
     """Measure free space and fsync latency, using an anonymous temporary file.
 
-    An OSError is returned in `fault`, except that a full disk or quota is reported as no free space.
+    An OSError is returned in `error`, except that a full disk or quota is reported as no free space.
     """
     try:
         stats = os.statvfs(folder)

@@ -89,7 +89,7 @@ class Dispatcher:
 
 
 def _group_occurrences(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Merge consecutive rows of `why` that differ only in their time, so that they do not bury the others."""
+    """Merge consecutive occurrences that differ only in `at`, adding the last time (`until`) and count (`times`)."""
     groups = (list(same) for _, same in groupby(rows, key=lambda row: {**row, "at": None}))
     return [{**same[0], "until": same[-1]["at"], "times": len(same)} for same in groups]
 
@@ -110,7 +110,7 @@ def _not_done_result(detail: str) -> ToolResult:
 
 
 def _attestation_proposal(show_result: ToolResult, n: object, recovery_hint: str | None) -> ToolResult:
-    """Turn the result of `show` into the evidence and the command for attesting attempt `n`."""
+    """Return the evidence and command for attesting attempt `n` of a fetched run, or an error if not attestable."""
     if show_result["certainty"] != "done":
         return _with_untrusted_marked(show_result)
     try:

@@ -180,6 +180,9 @@ ATTEST_TOOL: Final = Tool(
 
 
 def available_tools(*, allow_changes: bool, attests: bool) -> tuple[Tool, ...]:
-    """Return the tools to offer. `attests` means that the server has a recovery credential."""
+    """Return the read tools, the mutating ones if allowed, and one attestation tool.
+
+    That tool only proposes a command, unless changes are allowed and the server has a recovery credential (`attests`).
+    """
     changing = MUTATING_TOOLS if allow_changes else ()
     return (*READ_TOOLS, *changing, ATTEST_TOOL if allow_changes and attests else PROPOSE_TOOL)

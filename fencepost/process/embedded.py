@@ -110,7 +110,7 @@ async def _wait_drained(worker_task: "asyncio.Task[None]") -> None:
 def _report_failure(
     stop_requested: asyncio.Event, on_failure: Callable[[BaseException], None], worker_task: "asyncio.Task[None]"
 ) -> None:
-    """Log and report a worker that failed, or that stopped without being asked to."""
+    """If the finished worker task failed, or stopped without a request, log that and call `on_failure`."""
     error = None if worker_task.cancelled() else worker_task.exception()
     if error is None and not stop_requested.is_set():
         error = RuntimeError(
@@ -123,7 +123,10 @@ def _report_failure(
 
 
 def _add_fallback_handler() -> None:
-    """Send Fencepost's own log to standard error for as long as the application has no handler."""
+    """If no handler receives Fencepost's log, add one for standard error and default the level to INFO.
+
+    The handler goes silent once the application configures the root logger.
+    """
     logger = logging.getLogger(ROOT)
     if not logger.hasHandlers():
         handler = logging.StreamHandler()

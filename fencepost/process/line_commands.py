@@ -142,7 +142,7 @@ class LineCommands:
 
 
 def _add_old_members(reply: LineResponse, aliases: StdinAliases) -> None:
-    """Add the deprecated response members that older programs expect."""
+    """Update `reply` for older clients: command name, full retry and paging requests, error members, warnings."""
     status = HTTPStatus.SERVICE_UNAVAILABLE if reply.certainty == "unknown" else HTTPStatus.BAD_REQUEST
     reply.command = aliases.command or reply.command
     reply.more = reply.more and aliases.next_page(reply.more)

@@ -31,7 +31,7 @@ class Line:
 
     @property
     def is_blank(self) -> bool:
-        """Return whether the line is empty; it gets no answer."""
+        """Whether the line has only whitespace and no defect; such a line gets no response."""
         return self.defect is None and not self.raw.strip(b" \t\r")
 
 

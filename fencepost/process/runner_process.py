@@ -229,7 +229,10 @@ async def _run_components(
     stdin: StandardInput | None,
     tls: "VoterTls | None",
 ) -> None:
-    """Run all components until a signal. If any but standard input stops early, the process exits."""
+    """Start all components and listeners, and run until SIGTERM or SIGINT; then give up ownership and stop them.
+
+    Logs "ready" once a leader is known. If a component other than standard input stops early, the process exits.
+    """
     stopping = asyncio.Event()
     on_signal(stopping.set)
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
@@ -273,7 +276,7 @@ class Voter(Protocol):
     """The part of a voter that `wait_for_leader` needs."""
 
     def status(self) -> Status:
-        """Return the voter's own view."""
+        """Return this voter's current view of the leader and of its connections to the other voters."""
         ...
 
 

@@ -183,7 +183,7 @@ class ScheduleFollower:
             self._last_event_at = max([self._last_event_at, *(row.at for row in events)])
 
     def report_unrunnable(self) -> None:
-        """Print each schedule that no worker can run, once for as long as the cause lasts."""
+        """Fetch and print the schedules whose task no worker can run, once while the cause lasts; ignore API errors."""
         with suppress(Failure):
             unrunnable = self._client.read(api.status()).value.uncalled or ()
             messages = {f"{each.name} cannot run: {each.says}" for each in unrunnable}
@@ -234,7 +234,7 @@ def plan_toggles(
 
 
 def format_run(row: AnyRun) -> str:
-    """Format a finished run as one line, in local time."""
+    """Format a finished run as one line: local time, schedule, state, duration, and exit code or reason."""
     last = last_attempt(row)
     at = (last and last.ended_at) or first_due(row)
     clock = datetime.fromisoformat(at).astimezone().strftime("%H:%M:%S")

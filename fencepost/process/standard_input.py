@@ -103,7 +103,7 @@ class StandardInput:
     def _encode(self, line: Line, response: LineResponse) -> bytes:
         """Encode a response as a JSON line, or as plain text for shell syntax at a terminal.
 
-        Clears `answer.text` if the input line was JSON.
+        Clears `response.text` if the input line was JSON.
         """
         if is_json(line.raw):
             response.text = None

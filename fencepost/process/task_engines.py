@@ -20,7 +20,10 @@ from fencepost.worker.ports import Clock
 async def task_engines(
     tasks: Mapping[str, Signature], in_process: TaskEngine, clock: Clock, folder: Path
 ) -> AsyncIterator[HostEngine]:
-    """Yield the worker's engine. Keepers start only if a task is isolated, or an earlier incarnation used them."""
+    """Yield `in_process`, combined with an engine for tasks in child processes if one is needed.
+
+    It is needed if a task is isolated, or if an earlier worker process may have left such tasks in `folder`.
+    """
     if not isolated_names(tasks) and not (folder / "keepers").exists():
         yield in_process
         return

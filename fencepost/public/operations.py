@@ -86,7 +86,7 @@ class Operations:
         run_timeout: Duration | None = None,
         **options: Unpack[JobOptions],
     ) -> Steps[JobChanged]:
-        """Call a task once, now or later. The same `id` returns the same job; another call raises `Conflict`."""
+        """Call a task once, now or later. The same `id` returns the same job; a different call raises `Conflict`."""
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
         return self._submit({"call": to_call(task, args) | {"timeout_ms": timeout_ms}}, options)
 

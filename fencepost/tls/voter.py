@@ -31,7 +31,7 @@ class VoterTls:
         return self._authority.issue(request, name=name, role="worker", now_ms=self._now_ms())
 
     def expiry_times_ms(self) -> dict[str, int]:
-        """Return the expiry times of the CA's and this voter's certificates, by name."""
+        """Return the CA's expiry under "authority", and that of this voter's certificate, if any, under its name."""
         certificate = self.renewal.certificate
         own = {} if certificate is None else {self._name: certificate.ends_ms}
         return {"authority": self._authority.ends_ms, **own}

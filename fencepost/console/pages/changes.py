@@ -45,7 +45,7 @@ async def changes(ctx: PageContext) -> Mapping[str, object]:
 
 
 def _pinned_revision(params: Mapping[str, str], newest: Fetched[list[EventForm]]) -> int | None:
-    """Return the latest revision at the time the page was opened; None without a response."""
+    """Return the newest revision when the page was opened: URL parameter `top`, else from `newest`, else None."""
     if params.get("top", "").isdecimal():
         return int(params["top"])
     return None if newest.value is None else max((row.revision for row in newest.rows), default=0)

@@ -59,7 +59,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
 
 
 async def _load_definition(ctx: PageContext, full_name: str) -> ScheduleBody | None:
-    """Return the schedule with its target, if the user may read it."""
+    """Fetch the schedule's full definition; None if the user may not read it or it is unavailable."""
     body = (
         (await ctx.read(api.definition(full_name), fresh_s=SLOW_REFRESH_S)).value if ctx.may_call(*DEFINITION) else None
     )

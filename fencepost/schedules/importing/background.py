@@ -16,7 +16,10 @@ _KILLED: Final = "a command in the background, where it is killed when the job e
 
 
 def in_foreground(line: str, shell: str, review: Review) -> str:
-    """Return the command without its trailing `&`, noting that. Any other background process blocks the job."""
+    """Return the command without its trailing `&`, noting that.
+
+    Any other background process flags the job for review.
+    """
     masked = _mask(line)
     ampersands = list(_BACKGROUND.finditer(masked))
     if len(ampersands) == 1 and not masked[ampersands[0].end() :].strip(" \t)}"):

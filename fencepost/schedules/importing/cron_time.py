@@ -64,7 +64,7 @@ def parse_entry(line: str) -> Entry | None:
 
 
 def cron_timing(entry: Entry, review: Review) -> dict[str, Any]:
-    """Return `ScheduleBody` fields for cron. Random ranges (`0~30`) add a note; `@reboot` blocks the job."""
+    """Return `ScheduleBody` fields for cron. Random ranges (`0~30`) add a note; `@reboot` flags the job for review."""
     if entry.fields == ["@reboot"]:
         review.block("@reboot has no equivalent; use a systemd service, or set `cron`")
         return {"cron": PLACEHOLDER}
@@ -89,7 +89,7 @@ def cron_timing(entry: Entry, review: Review) -> dict[str, Any]:
 def supercronic_timing(fields: Sequence[str], review: Review) -> dict[str, Any]:
     """Return `ScheduleBody` fields for supercronic: a sixth field is the year, and seven start with seconds.
 
-    An unsupported year field blocks the job in `review`.
+    An unsupported year field flags the job in `review`.
     """
     if not STANDARD_FIELDS <= len(fields) <= WITH_SECONDS_AND_YEAR:
         return {"cron": " ".join(fields)}
@@ -106,7 +106,7 @@ def supercronic_timing(fields: Sequence[str], review: Review) -> dict[str, Any]:
 
 
 def review_dialect(fields: Sequence[str], review: Review) -> None:
-    """Block an expression that supercronic and other schedulers would run at different times."""
+    """Flag the job for review if supercronic and other schedulers would read its time fields differently."""
     advice = "import again with --format supercronic to confirm the reading below"
     if len(fields) == WITH_YEAR and not _YEARS.fullmatch(fields[-1]):
         review.block(

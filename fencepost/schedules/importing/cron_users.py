@@ -30,7 +30,7 @@ def has_user_column(commands: Sequence[str]) -> bool:
 
 
 def split_user(text: str, defaults: Defaults, review: Review) -> tuple[str | None, str]:
-    """Split the text after the time fields into user and command. Ambiguity blocks the job."""
+    """Split the text after the time fields into user and command. Ambiguity flags the job for review."""
     match = _USER_COLUMN.fullmatch(text)
     if defaults.system:
         if match and (not _PROGRAM.fullmatch(match[1]) or defaults.is_user(match[1]) or match[1] == "node"):

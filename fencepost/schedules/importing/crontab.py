@@ -43,7 +43,10 @@ _DAEMON_SETTINGS: Final = (
 
 
 def jobs(source: Source, dialect: Dialect, defaults: Defaults) -> Iterator[Job | Rejected]:
-    """Translate each job line. Variables apply only within their own file."""
+    """Yield a schedule or `Rejected` for each job line. Variables apply only within their own file.
+
+    A file whose name Debian's cron would ignore is rejected as a whole.
+    """
     for path, text in source.files.items():
         if re.fullmatch(r"[\w-]*", path.rpartition("/")[2], re.ASCII):
             yield from _Crontab(text, dialect, defaults).jobs(path)
@@ -190,7 +193,7 @@ class _Crontab:
 
 
 def _strip_options(text: str, review: Review) -> str:
-    """Remove and note -n (mail on failure), -q (do not log) and -s (do not overlap); others block the job."""
+    """Remove and note -n (mail on failure), -q (do not log) and -s (do not overlap); others flag the job for review."""
     if options := _OPTIONS.match(text):
         review.note(f"dropped {options[0].strip()}: runs are always logged, do not overlap, and send no mail")
         text = text[options.end() :]

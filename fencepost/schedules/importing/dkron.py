@@ -64,7 +64,7 @@ class _Job(Struct):
 
 
 def jobs(raw_jobs: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
-    """Translate each job, parents before their dependents."""
+    """Yield a schedule for each dkron job, parents before their dependents, or `Rejected` for an invalid one."""
     check_limit(len(raw_jobs), MAX_JOBS, "jobs")
     by_parent: dict[str, list[Job]] = {}
     for number, raw in enumerate(raw_jobs, 1):
@@ -127,7 +127,7 @@ def _review_settings(job: _Job, review: Review) -> None:
 
 
 def _review_tags(tags: Mapping[str, str], review: Review) -> None:
-    """Note how node selection changes, and block a job whose tags give a node count other than one."""
+    """Note how node selection changes, and flag for review a job whose tags give a node count other than one."""
     counts = [int(match[1]) for each in tags.values() if (match := re.search(r":([0-9]{1,9})\Z", each))]
     if not counts:
         review.note("dkron ran this on all nodes that match; it now runs on one worker")
@@ -163,7 +163,7 @@ def _resolve_hashes(name: str, text: str) -> str:
 
 
 def _translate_executor(job: _Job, review: Review) -> CommandTarget:
-    """Translate a shell or HTTP executor; if that fails, block the job and return a placeholder."""
+    """Translate a shell or HTTP executor; if that fails, flag the job for review and return a placeholder."""
     config = job.executor_config or {}
     if job.executor not in _CONFIG_KEYS:
         review.block(f"executor {job.executor!r} has no equivalent; use a command or a webhook")
@@ -207,7 +207,10 @@ def _translate_shell_executor(name: str, config: Mapping[str, str], review: Revi
 
 
 def _split_shell_words(command: str, review: Review) -> tuple[str, ...]:
-    """Split a command as go-shellwords does. Shell syntax blocks the job and yields a `/bin/sh -c` command."""
+    """Split a command as go-shellwords does.
+
+    Shell syntax flags the job for review and yields a `/bin/sh -c` command.
+    """
     words: list[list[str]] = [[]]
     for token in _TOKEN.finditer(command):
         match token.lastgroup:

@@ -29,7 +29,7 @@ _CRONTAB: Final = re.compile(r"^[ \t]*+-?(@[a-z]++[ \t]++|([\d*~]\S*+[ \t]++){2}
 
 
 def schedule_files(source: Source, source_format: Format | None, defaults: Defaults, now_ms: int) -> Output:
-    """Convert another scheduler's jobs.
+    """Convert another scheduler's jobs to the text of schedule files, with advice as comments. Writes nothing.
 
     Args:
         source_format: the source format, or None to detect it.

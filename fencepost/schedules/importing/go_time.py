@@ -18,7 +18,7 @@ _ANY: Final = frozenset({"*", "*/1"})
 def translate_timing(text: str, timezone: str, field_count: int, review: Review) -> dict[str, Any]:
     """Return the trigger fields of a `ScheduleBody`. Times in a DST gap are skipped; those in a fold run twice.
 
-    An invalid expression blocks the job in `review` and gives a placeholder `cron`.
+    An invalid expression flags the job in `review` and gives a placeholder `cron`.
 
     Args:
         text: a cron expression or a name such as `@daily`, optionally preceded by `TZ=ZONE`.
@@ -60,7 +60,10 @@ def explicit_steps(field: str, first: int, last: int) -> str:
 
 
 def _translate_fields(text: str, field_count: int, review: Review) -> str:
-    """Convert five or six Go cron fields to a cron expression; block the job unless there are `field_count`."""
+    """Convert five or six Go cron fields to a cron expression.
+
+    Flag the job for review unless there are `field_count`.
+    """
     fields = text.replace("?", "*").split()
     problem = f"expected {field_count} fields, found {len(fields)}"
     if len(fields) not in {_WITH_SECONDS - 1, _WITH_SECONDS}:

@@ -16,7 +16,7 @@ def timezone(environ: Mapping[str, str], etc: Path = Path("/etc")) -> str | None
 
 
 def _timezones(environ: Mapping[str, str], etc: Path) -> Iterator[str]:
-    """Yield candidate names. The C library follows /etc/localtime; /etc/timezone may be stale."""
+    """Yield unvalidated zone names from $TZ, the /etc/localtime link and /etc/timezone, in that order."""
     yield environ.get("TZ", "").removeprefix(":").rpartition("/zoneinfo/")[2]
     with suppress(OSError):
         yield str((etc / "localtime").readlink()).rpartition("zoneinfo/")[2]

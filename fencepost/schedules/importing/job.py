@@ -79,7 +79,7 @@ class Defaults:
 
     @property
     def source_timezone(self) -> str:
-        """The zone of times that do not specify one."""
+        """The zone of times that do not specify one: --tz, else this host's, else UTC."""
         return canonical_name(self.timezone or self.host_timezone or "UTC")
 
 
@@ -96,7 +96,7 @@ class Review:
     blockers: list[str] = field(default_factory=list)
 
     def note(self, text: str) -> None:
-        """Add a comment beside the schedule."""
+        """Record a harmless difference from the source job, which is written as a comment above the schedule."""
         self.notes.append(text)
 
     def block(self, reason: str) -> None:
@@ -129,5 +129,5 @@ class Rejected:
 
 
 def jitter_window_s(jitter_s: float) -> int:
-    """Return a catch-up window that does not cap the jitter, and leaves the usual time to find a worker."""
+    """Return the default catch-up window plus the jitter, so that a delayed start does not count as missed."""
     return CatchUpBody().window_s + round(jitter_s)

@@ -209,7 +209,7 @@ class _Translator:
         )
 
     def _translate_variable(self, variable: _Variable, earlier: Mapping[str, Value]) -> Value:
-        """Return an expanded value or a secret reference (with a note); any other source blocks the job."""
+        """Return an expanded value or a secret reference (with a note); any other source flags the job for review."""
         source = variable.value_from
         if source is None:
             return self._expand(variable.value or "", earlier)
@@ -224,13 +224,16 @@ class _Translator:
         return PLACEHOLDER
 
     def _expand(self, word: str, env: Mapping[str, Value]) -> str:
-        """Expand `$(NAME)` and `$$` as the kubelet does. A reference to a secret blocks the job.
+        """Expand `$(NAME)` and `$$` as the kubelet does. A reference to a secret flags the job for review.
 
         Unknown names are kept. Expanded characters count toward the job's limit, beyond which it raises Mistake.
         """
 
         def expand_reference(match: re.Match[str]) -> str:
-            """Expand `$$` or `$(NAME)` within the size limit; keep unknown names, and block the job on a secret."""
+            """Expand `$$` or `$(NAME)` within the size limit.
+
+            Keep unknown names, and flag the job for review on a secret.
+            """
             known = env.get(match[2]) if match[2] else "$"
             if isinstance(known, SecretName):
                 self._review.block(f"{match[0]} is a secret; make the command read the variable itself")

@@ -49,7 +49,7 @@ class _Template(Struct, forbid_unknown_fields=True):
 def pod_target(template: dict[str, Any], namespace: str | None, timeout_ms: int | None, review: Review) -> PodTarget:
     """Return a target with the whole template, adding notes and blockers to the review.
 
-    Fields that pod targets forbid, such as `nodeName`, are kept so that validation blocks the job.
+    Fields that pod targets forbid, such as `nodeName`, are kept so that validation flags the job for review.
 
     Raises:
         Untranslatable: the template is malformed.
@@ -91,7 +91,9 @@ def pod_target(template: dict[str, Any], namespace: str | None, timeout_ms: int 
 
 
 def _toml_copy(value: object, path: str, review: Review) -> Any:  # noqa: ANN401 - it has the shape of `value`
-    """Copy a YAML value without null fields, which Kubernetes treats as absent. Text that is not UTF-8 blocks the job.
+    """Copy a YAML value without null fields, which Kubernetes treats as absent.
+
+    Text that is not UTF-8 flags the job for review.
 
     Raises:
         Untranslatable: part of the value at `path` cannot be expressed in both JSON and TOML.

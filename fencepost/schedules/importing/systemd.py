@@ -134,7 +134,10 @@ def _is_system(service: Unit, defaults: Defaults) -> bool | None:
 
 
 def _parse_triggers(timer: Unit, specifiers: Specifiers, review: Review) -> tuple[list[Calendar], list[int]]:
-    """Return calendars and intervals in seconds. Boot triggers add a note; OnUnitInactiveSec blocks the job."""
+    """Return calendars and intervals in seconds. Boot triggers add a note.
+
+    OnUnitInactiveSec flags the job for review.
+    """
     calendars, intervals = [], []
     assignments = dict.fromkeys(timer.assignments("Timer", "OnCalendar", *_INTERVALS, *_AT_BOOT))
     check_limit(len(assignments), MAX_TRIGGERS, "triggers per timer")
@@ -151,7 +154,7 @@ def _parse_triggers(timer: Unit, specifiers: Specifiers, review: Review) -> tupl
 
 
 def _translate_timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) -> dict[str, Any]:
-    """Return the trigger fields of a `ScheduleBody`, blocking the job if its triggers cannot be combined.
+    """Return the trigger fields of a `ScheduleBody`, flagging the job for review if its triggers cannot be combined.
 
     Raises Untranslatable if the timer has neither a calendar nor an interval.
     """
@@ -178,7 +181,10 @@ def _translate_timing(timer: Unit, specifiers: Specifiers, timezone: str, review
 
 
 def _translate_delays(timer: Unit, review: Review) -> dict[str, Any]:
-    """Return the jitter and catch-up fields. An invalid delay blocks the job; one over 24 h is capped and noted."""
+    """Return the jitter and catch-up fields. An invalid delay flags the job for review.
+
+    One over 24 h is capped and noted.
+    """
     delay = timer.value("Timer", "RandomizedDelaySec") or "0"
     try:
         jitter_s = parse_duration_s(delay)

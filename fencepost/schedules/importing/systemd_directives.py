@@ -95,7 +95,7 @@ def _lost_safeguard(unit: Unit, key: str, value: str) -> str | None:
 
 
 def _uses_temporary_path(unit: Unit) -> bool:
-    """Return whether any [Service] value, even an overridden one, matches `_TEMPORARY_PATH`."""
+    """Return whether any [Service] value, even an overridden one, mentions /tmp, /var/tmp, %T or %V."""
     return any(section == "Service" and _TEMPORARY_PATH.search(value) for section, _, value in unit.settings)
 
 

@@ -130,7 +130,7 @@ class ServiceTranslator:
     def _timeout_ms(self) -> int | None:
         """Return the run time limit. The start timeout covers the whole run only for `Type=oneshot`.
 
-        Timeouts that do not apply are noted in the review; an invalid one blocks the job.
+        Timeouts that do not apply are noted in the review; an invalid one flags the job for review.
         """
         start, runtime = ("TimeoutStartSec", "TimeoutSec"), ("RuntimeMaxSec",)
         used, unused = (start, runtime) if self._value("Type") == "oneshot" else (runtime, start)
@@ -146,7 +146,7 @@ class ServiceTranslator:
     def _working_directory(self) -> tuple[str, list[str]]:
         """Return `command.cwd`, and the shell command that changes directory if that must happen at run time.
 
-        A relative path blocks the job.
+        A relative path flags the job for review.
         """
         value = self._value("WorkingDirectory") or ("~" if self._system is False else "/")
         path = value.removeprefix("-")
@@ -194,7 +194,7 @@ class ServiceTranslator:
                         yield self._translate_step(*(";" if word == "\\;" else unquote(word) for word in words))
 
     def _translate_step(self, first: str, *arguments: str) -> _Step:
-        """Expand one Exec command's specifiers and variables; an unsupported prefix blocks the job."""
+        """Expand one Exec command's specifiers and variables; an unsupported prefix flags the job for review."""
         program = first.lstrip("-@:+!|")
         prefix = first.removesuffix(program)
         if self._user and ("+" in prefix or "!" in prefix):
@@ -212,7 +212,8 @@ class ServiceTranslator:
     def _substitute(self, word: str) -> list[str | _SplitVariable]:
         """Expand variables: `${NAME}` within a word, and a word `$NAME` to any number of words.
 
-        An unset variable is kept and blocks the job. A `$NAME` known only at run time becomes a `_SplitVariable`.
+        An unset variable is kept and flags the job for review.
+        A `$NAME` known only at run time becomes a `_SplitVariable`.
         """
         if word.startswith("$") and not word.startswith(("${", "$$")):
             value = self._resolve_variable(word[1:])
@@ -221,14 +222,17 @@ class ServiceTranslator:
             return [_SplitVariable(word[1:])] if is_deferred(value) else [*split_variable(value)]
 
         def expand_reference(match: re.Match[str]) -> str:
-            """Return the expansion of a variable reference or escape; an unset variable is kept and blocks the job."""
+            """Return the expansion of a variable reference or escape.
+
+            An unset variable is kept and flags the job for review.
+            """
             value = match[1] if match[2] is None else self._resolve_variable(match[2])
             return match[0] if value is None else value
 
         return [_REFERENCE.sub(expand_reference, word)]
 
     def _resolve_variable(self, name: str) -> str | None:
-        """Return a variable's value or a run-time reference; if it is unset, block the job and return None.
+        """Return a variable's value or a run-time reference; if it is unset, flag the job for review and return None.
 
         A value counts toward the job's limit on expanded characters.
         """
@@ -247,7 +251,10 @@ class ServiceTranslator:
         check_limit(self._expanded_chars, MAX_LINE_CHARS, "characters of expanded variables per job")
 
     def _env_file_loads(self) -> Iterator[str]:
-        """Yield a shell command and add a review note for each EnvironmentFile=; a wildcard blocks the job."""
+        """Yield a shell command and add a review note for each EnvironmentFile=.
+
+        A wildcard flags the job for review.
+        """
         for value in self._env_files:
             path = shell_quote(value.removeprefix("-"))
             self._review.note(
@@ -269,7 +276,10 @@ class ServiceTranslator:
         return [each for each in (stdin, stdout, stderr) if each]
 
     def _redirection(self, key: str, descriptor: int, operators: dict[str, str]) -> str:
-        """Return a stream's shell redirection, if any; a file adds a note and an unsupported value blocks the job."""
+        """Return a stream's shell redirection, if any.
+
+        A file adds a note and an unsupported value flags the job for review.
+        """
         value = self._value(key)
         mode, _, path = value.partition(":")
         if value == "null":

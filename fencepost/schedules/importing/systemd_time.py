@@ -131,7 +131,10 @@ def _cron_field(text: str) -> str:
 
 
 def _day_fields(text: str, weekdays: str, *, from_end: bool) -> tuple[str, str, str]:
-    """Return day field, weekday field and excluded weekdays. systemd requires both to match; cron, either."""
+    """Translate systemd days and weekdays to cron's day field, its weekday field and weekdays to exclude.
+
+    systemd requires both to match, but cron either. `from_end` counts the days from the end of the month.
+    """
     days = _cron_field(text)
     before_end = _days_from_end(text) if from_end else frozenset[int]()
     if from_end:

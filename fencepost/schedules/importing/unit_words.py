@@ -125,7 +125,7 @@ class Specifiers:
             self._known["h"] = home[1]
 
     def expand(self, text: str) -> str:
-        """Replace specifiers. One that cannot be resolved is kept and blocks the job."""
+        """Replace specifiers. One that cannot be resolved is kept and flags the job for review."""
         return _SPECIFIER.sub(lambda match: self._resolve(match[1]), text)
 
     def _resolve(self, letter: str) -> str:

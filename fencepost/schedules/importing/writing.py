@@ -104,7 +104,10 @@ def _collect_within_limits(translated: Iterable[Job | Rejected]) -> list[Job | R
 
 
 def _review_encoding(job: Job) -> Job:
-    """Block a job whose command is not UTF-8, as conversion changes paths; return it decoded as Windows-1252."""
+    """Flag for review a job whose command is not UTF-8, as conversion changes paths.
+
+    Return it decoded as Windows-1252.
+    """
     command = job.schedule.command
     if command is None:  # pod templates are checked as they are translated
         return job
