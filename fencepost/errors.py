@@ -16,7 +16,7 @@ class Exit(IntEnum):
     CHANGES = 10
 
 
-class Mistake(Exception):
+class InputError(Exception):
     """Invalid argument, configuration or schedule file; nothing was done.
 
     The message is one line with the location, the problem and the fix.
@@ -28,10 +28,13 @@ class Mistake(Exception):
         return (str(self),)
 
 
-class InputErrors(Mistake):
+Mistake = InputError  # release 3f39708 documents that `fencepost.serving` raises it under this name
+
+
+class InputErrors(InputError):
     """Several errors in one file, reported together so that all can be fixed at once."""
 
-    def __init__(self, errors: Sequence[Mistake]) -> None:
+    def __init__(self, errors: Sequence[InputError]) -> None:
         """Join the errors' messages with semicolons, and keep their separate lines."""
         super().__init__("; ".join(map(str, errors)))
         self._lines = tuple(line for each in errors for line in each.lines)

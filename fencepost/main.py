@@ -25,7 +25,7 @@ from fencepost.commands.stdio import (
     write_stderr,
     write_stdout,
 )
-from fencepost.errors import Exit, Failure, Mistake, OutputError, Uncertain
+from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 
 INTERRUPTED = 130  # the shell's convention for SIGINT
 
@@ -39,7 +39,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.reconfigure(errors="backslashreplace")  # a terminal without UTF-8 is no reason to fail
     try:
         return _dispatch(sys.argv[1:] if argv is None else argv, os.environ)
-    except Mistake as error:
+    except InputError as error:
         for line in error.lines:
             warn(line)
         return Exit.USAGE

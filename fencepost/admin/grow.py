@@ -29,7 +29,7 @@ from fencepost.config.address import HIGHEST_PORT
 from fencepost.config.files import NodeConfig
 from fencepost.config.layout import CA, CA_KEY
 from fencepost.config.toml_file import TomlFile
-from fencepost.errors import Failure, Mistake
+from fencepost.errors import Failure, InputError
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 
 VOTERS: Final = 3
@@ -62,7 +62,7 @@ def grow(folder: Path, hosts: Sequence[tuple[str, str]], host: Host) -> str:
         hosts: (voter name, host) pairs; empty if all voters stay on this machine.
 
     Raises:
-        Mistake, Failure, Unfit: either nothing has changed, or the message asks to repeat the command.
+        InputError, Failure, Unfit: either nothing has changed, or the message asks to repeat the command.
     """
     require_sqlite()
     node = None
@@ -121,7 +121,7 @@ def _place_voters(node: NodeConfig, hosts: Sequence[tuple[str, str]], host: Host
     """Name the new voters, and choose a host and a non-overlapping port offset for each of the three."""
     names = [node.name, *islice((name for n in count(1) if (name := f"node{n}") != node.name), VOTERS - 1)]
     if hosts and sorted(name for name, _ in hosts) != sorted(names):
-        raise Mistake(f"--host: name each of {', '.join(names)} once, or none if all stay on this machine")
+        raise InputError(f"--host: name each of {', '.join(names)} once, or none if all stay on this machine")
     ports = {address.port for address in node.listen.addresses.values()}
     taken, offsets = set(ports), [0]
     for offset in range(1, HIGHEST_PORT - max(ports) + 1):

@@ -82,7 +82,7 @@ def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], is_reach
         is_reachable: returns whether a base URL accepts connections.
 
     Raises:
-        Failure, Mistake, Unfit: a voter is running, or a folder is missing or unusable. No data is lost.
+        Failure, InputError, Unfit: a voter is running, or a folder is missing or unusable. No data is lost.
     """
     require_sqlite()
     nodes = load_voters(folder)

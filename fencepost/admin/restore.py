@@ -115,7 +115,7 @@ def restore_backup(
         is_reachable: whether a base URL accepts connections.
 
     Raises:
-        Failure, Mistake, Unfit: the backup, configuration or a folder is unusable, or a voter is still reachable;
+        Failure, InputError, Unfit: the backup, configuration or a folder is unusable, or a voter is still reachable;
             nothing was changed, unless the message says that the restore is incomplete.
     """
     require_sqlite()

@@ -8,26 +8,26 @@ from fencepost.cluster.storage.disk_identity import Tables, create_disk
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig, load_node
 from fencepost.config.toml_file import TomlFile
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 
 
 def load_voters(folder: Path) -> dict[str, NodeConfig]:
     """Return the voters whose configuration is in a folder, by name.
 
     Raises:
-        Mistake: there is none, or they are of several clusters.
+        InputError: there is none, or they are of several clusters.
     """
     if folder.is_file():
-        raise Mistake(f"{folder}: expected the folder that contains the voter configuration, not a file")
+        raise InputError(f"{folder}: expected the folder that contains the voter configuration, not a file")
     files = [file for file in sorted(folder.glob("*.toml")) if "voters" in TomlFile.read(file).table]
     nodes = {node.name: node for node in map(load_node, files)}
     if not nodes:
-        raise Mistake(
+        raise InputError(
             f"{folder}: no voter configuration found; use the folder that `fencepost init` or `dev` made. If it is lost with"
             " all voters, recreate it with --cluster-id (docs/how-to/disaster-recovery.md)"
         )
     if len({(node.cluster_id, *sorted(node.voters)) for node in nodes.values()}) > 1:
-        raise Mistake(f"{folder}: contains files of several clusters; use one folder per cluster")
+        raise InputError(f"{folder}: contains files of several clusters; use one folder per cluster")
     return nodes
 
 

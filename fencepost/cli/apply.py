@@ -12,7 +12,7 @@ from fencepost.cli.output import Bad
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change, schedule_name
 from fencepost.client import api
-from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unprocessable
+from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.commands import Group
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.schedules import DELETE_SCHEDULE
@@ -43,7 +43,7 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
     Prints the result. Pruning needs confirmation or --yes.
     """
     if STDIN in arguments.file and shell.body is None and shell.sleep is None:
-        raise Mistake("-f - is available only in a shell: this standard input carries commands")
+        raise InputError("-f - is available only in a shell: this standard input carries commands")
     body = msgspec.Raw(msgspec.json.encode(load_schedule_files(arguments.file)) if shell.body is None else shell.body)
     to_prune = _find_prunable(body, shell) if arguments.prune else []
     try:
@@ -74,11 +74,11 @@ def _dry_run(arguments: Namespace, shell: Shell, body: msgspec.Raw, to_prune: Se
 
 
 def _decode_definitions(body: msgspec.Raw) -> ApplyBody:
-    """Decode the JSON definitions; raise Mistake if they do not match the schema."""
+    """Decode the JSON definitions; raise InputError if they do not match the schema."""
     try:
         return msgspec.json.decode(body, type=ApplyBody)
     except msgspec.ValidationError as error:
-        raise Mistake(f"invalid definitions: {error}") from error
+        raise InputError(f"invalid definitions: {error}") from error
 
 
 def _find_prunable(body: msgspec.Raw, shell: Shell) -> list[str]:
@@ -96,9 +96,9 @@ def _find_prunable(body: msgspec.Raw, shell: Shell) -> list[str]:
 
 
 def _confirm_prune(names: Sequence[str], shell: Shell) -> None:
-    """List the names and ask whether to delete them; raise Failure if declined, or Mistake without a terminal."""
+    """List the names and ask whether to delete them; raise Failure if declined, or InputError without a terminal."""
     if shell.confirm is None:
-        raise Mistake(f"this would delete {', '.join(names)}; add --yes to confirm")
+        raise InputError(f"this would delete {', '.join(names)}; add --yes to confirm")
     question = "Unfinished runs continue, and applying the same names restores them. Delete them? [y/N]"
     if not shell.confirm("\n".join([*(f"would delete {name}" for name in names), question])):
         raise Failure("nothing was changed")

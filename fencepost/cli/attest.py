@@ -14,7 +14,7 @@ from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
 from fencepost.client.records import is_attestable
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
+from fencepost.errors import Exit, Failure, Forbidden, InputError, Uncertain
 from fencepost.models.calls import Change
 from fencepost.models.commands import Group
 from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, Decided
@@ -138,7 +138,7 @@ def _prepare_attestation(arguments: Namespace, shell: Shell) -> Attestation:
     """Build the request, fetching and confirming any row revisions that were not given.
 
     Raises:
-        Mistake: the arguments select neither one attempt nor one incarnation, or a required revision is missing.
+        InputError: the arguments select neither one attempt nor one incarnation, or a required revision is missing.
         Failure: there is nothing to attest, or the rows cannot be read.
     """
     attempt_selector = (arguments.run, arguments.attempt)
@@ -147,7 +147,7 @@ def _prepare_attestation(arguments: Namespace, shell: Shell) -> Attestation:
         return _prepare_for_attempt(arguments, shell)
     if all(incarnation_selector) and attempt_selector == (None, None) and arguments.row_revision is None:
         return _prepare_for_incarnation(arguments, shell)
-    raise Mistake(_USAGE)
+    raise InputError(_USAGE)
 
 
 def _prepare_for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
@@ -205,13 +205,13 @@ def _confirm_current_revisions(arguments: Namespace, shell: Shell, rows: Sequenc
     """Ask at a terminal whether the current rows are meant. A script gets a warning; the owner still checks evidence.
 
     Raises:
-        Mistake: there is no terminal, and this attestation needs explicit revisions.
+        InputError: there is no terminal, and this attestation needs explicit revisions.
         Failure: the answer is no.
     """
     current_rows = "; ".join(output.cell(row) for row in rows)
     if shell.confirm is None:
         if shell.deprecated is None or not deprecated.may_bind_current_revision(arguments.despite):
-            raise Mistake(
+            raise InputError(
                 f"a row revision is required: {current_rows}; once you have verified that the work stopped, add {options}"
             )
         shell.deprecated(deprecated.warning("attesting without a row revision", f"{options}, which is assumed now"))

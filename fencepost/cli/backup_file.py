@@ -28,7 +28,7 @@ from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
-from fencepost.errors import Exit, Failure, Mistake, OutputError, Uncertain
+from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import instant_text
 
@@ -44,7 +44,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
     """
     folder: Path | None = arguments.into
     if folder is None:
-        raise Mistake("specify the destination with --into DIR")
+        raise InputError("specify the destination with --into DIR")
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
         _delete_abandoned(folder, shell.now_ms() / 1000)
@@ -75,7 +75,7 @@ def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bo
     """
     download = shell.client.download_backup
     if download is None:
-        raise Mistake("backup writes a local file: run the command in a shell")
+        raise InputError("backup writes a local file: run the command in a shell")
     with NamedTemporaryFile(dir=folder, prefix=_TEMP_PREFIX, suffix=_TEMP_SUFFIX) as copy:
         result = download(partial(_save_download, folder, copy))
         with closing(open_reader(Path(copy.name))) as db:

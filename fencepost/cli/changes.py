@@ -22,7 +22,7 @@ from fencepost.cli.shell import (
 )
 from fencepost.client import api
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Mistake
+from fencepost.errors import Exit, InputError
 from fencepost.models.calls import Subject
 from fencepost.models.commands import Group
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
@@ -113,15 +113,18 @@ def _trigger(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _parse_params(assignments: list[str]) -> dict[str, ParamValue]:
-    """Split `--param` values at the first `=` and sort them; raises Mistake if one is malformed or repeats a name."""
+    """Split `--param` values at the first `=` and sort them.
+
+    Raises InputError if one is malformed or repeats a name.
+    """
     values: dict[str, ParamValue] = {}
     for name, equals, value in sorted(each.partition("=") for each in assignments):
         if not (name and equals):
-            raise Mistake("invalid --param: expected NAME=VALUE, such as --param region=eu")
+            raise InputError("invalid --param: expected NAME=VALUE, such as --param region=eu")
         if any("\ud800" <= char <= "\udfff" for char in name + value):
-            raise Mistake("invalid --param: it contains bytes that are not UTF-8; encode the value as UTF-8")
+            raise InputError("invalid --param: it contains bytes that are not UTF-8; encode the value as UTF-8")
         if name in values:
-            raise Mistake(f"--param {quoted(name)} is given twice; remove one")
+            raise InputError(f"--param {quoted(name)} is given twice; remove one")
         values[name] = value
     return values
 
@@ -130,10 +133,10 @@ def _sleep_for_wait(arguments: Namespace, shell: Shell) -> Callable[[float], Non
     """Return the sleep function if `--wait` is set.
 
     Raises:
-        Mistake: waiting is not possible here. Call this before sending the change.
+        InputError: waiting is not possible here. Call this before sending the change.
     """
     if arguments.wait and shell.sleep is None:
-        raise Mistake("--wait is available only in a shell")
+        raise InputError("--wait is available only in a shell")
     return shell.sleep if arguments.wait else None
 
 
@@ -211,9 +214,9 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
     """Request redelivery of one run, or of an endpoint's deliveries since a time; --dry-run only previews."""
     by_endpoint = arguments.endpoint is not None and arguments.since is not None and arguments.run is None
     if not by_endpoint and (arguments.run is None or (arguments.endpoint, arguments.since) != (None, None)):
-        raise Mistake("specify RUN, or --endpoint NS/NAME and --since ISO")
+        raise InputError("specify RUN, or --endpoint NS/NAME and --since ISO")
     if arguments.dry_run and not by_endpoint:
-        raise Mistake("--dry-run requires --endpoint and --since")
+        raise InputError("--dry-run requires --endpoint and --since")
     endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
     body = RedeliverBody(
         run_id=None if arguments.run is None else resolve_run_for_change(arguments.run, arguments.key, shell),

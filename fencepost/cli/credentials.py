@@ -14,7 +14,7 @@ from fencepost.client.formatting import plural
 from fencepost.config.invitation import Invitation
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
-from fencepost.errors import Exit, Failure, Mistake, OutputError
+from fencepost.errors import Exit, Failure, InputError, OutputError
 from fencepost.models.calls import Change
 from fencepost.models.commands import Group
 from fencepost.models.credentials import (
@@ -176,7 +176,7 @@ def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], C
     """
     client = shell.client
     if client.derive_secret is None:
-        raise Mistake("an invitation is a secret, and this output may be logged: run the command in a shell")
+        raise InputError("an invitation is a secret, and this output may be logged: run the command in a shell")
     key = shell.key(arguments)
     secret = client.derive_secret(f"invitation {key}")
     result = client.change(build_request(hashlib.sha256(secret.encode()).hexdigest()), key, arguments.because)
@@ -218,13 +218,16 @@ def _revoke(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _confirm_if_busy(name: str, shell: Shell) -> None:
-    """Ask before revoking a worker with unfinished attempts; raises Failure if declined, Mistake without a terminal."""
+    """Ask before revoking a worker with unfinished attempts.
+
+    Raises Failure if declined, InputError without a terminal.
+    """
     count = next((each.open_attempts for each in shell.client.read(api.credentials()).value if each.name == name), None)
     if not count:
         return
     warning = f"{name} has {plural(count, 'unfinished attempt')}: its jobs keep running but cannot report results"
     if shell.confirm is None:
-        raise Mistake(f"{warning}; run `fencepost drain {name}` first, or add --yes")
+        raise InputError(f"{warning}; run `fencepost drain {name}` first, or add --yes")
     question = "They become Unknown and need attestation; `fencepost drain` avoids that. Revoke it now? [y/N]"
     if not shell.confirm(f"{warning}.\n{question}"):
         raise Failure("nothing was changed")

@@ -11,7 +11,7 @@ from fencepost.cli.parser import Commands, Parser, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change, parse_job_name, schedule_name
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Mistake
+from fencepost.errors import Exit, InputError
 from fencepost.models import cluster, deliveries, jobs, runs, schedules
 from fencepost.models.calls import Subject
 from fencepost.models.commands import CliCommand
@@ -74,7 +74,7 @@ def _send_mutation(command: CliCommand, arguments: Namespace, shell: Shell) -> E
 
 
 def _subject_fields(subject: Subject, arguments: Namespace, shell: Shell) -> dict[str, object]:
-    """Convert the positional argument to request fields; raises Mistake if it is malformed.
+    """Convert the positional argument to request fields; raises InputError if it is malformed.
 
     An abbreviated run is looked up in the cluster, which may ask for confirmation or raise Failure.
     """
@@ -94,11 +94,16 @@ def _subject_fields(subject: Subject, arguments: Namespace, shell: Shell) -> dic
 
 
 def _future_time(text: str, flag: str, from_ms: int) -> str:
-    """Convert an ISO 8601 time, or a duration after `from_ms`, to an API timestamp; raises a Mistake about `flag`."""
+    """Convert an ISO 8601 time, or a duration after `from_ms`, to an API timestamp.
+
+    Raises an InputError about `flag`.
+    """
     at_ms = parse_utc_ms(text)
     if at_ms is None:
         with suppress(BadDuration):
             at_ms = from_ms + parse_duration_ms(text)
     if at_ms is None or at_ms > LATEST_INSTANT_MS:
-        raise Mistake(f"{flag} {quoted(text)} is not a valid timestamp or duration; write 2026-03-29T01:00:00Z or 2h")
+        raise InputError(
+            f"{flag} {quoted(text)} is not a valid timestamp or duration; write 2026-03-29T01:00:00Z or 2h"
+        )
     return instant_text(at_ms)

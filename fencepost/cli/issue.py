@@ -16,7 +16,7 @@ from fencepost.config.address import BadAddress, is_loopback, parse_base_url
 from fencepost.config.client_file import ClientConfig, client_context
 from fencepost.config.invitation import Invitation
 from fencepost.config.tls import read_pem
-from fencepost.errors import Exit, Failure, Mistake, Uncertain
+from fencepost.errors import Exit, Failure, InputError, Uncertain
 from fencepost.models.credentials import ADD_CREDENTIAL, JOIN_CLUSTER, AddCredentialBody, JoinBody
 
 
@@ -39,7 +39,7 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
     """
     client = shell.client
     if client.derive_secret is None:
-        raise Mistake("this command writes a token to a directory: run it in a shell")
+        raise InputError("this command writes a token to a directory: run it in a shell")
     require_unused_path(arguments.folder.resolve(), "credential issue")
     ca = None if arguments.ca is None else _read_ca(arguments.ca)
     key = shell.key(arguments)
@@ -87,9 +87,9 @@ def _secure_url(text: str) -> str:
 
 
 def _read_ca(path: Path) -> str:
-    """Return the text of a valid CA file. Raises `Mistake` if handing it out would disclose a private key."""
+    """Return the text of a valid CA file. Raises `InputError` if handing it out would disclose a private key."""
     client_context(path)
     text = read_pem(path).decode("ascii", "ignore")
     if "PRIVATE KEY" in text:
-        raise Mistake(f"{path} contains a private key; pass a file with certificates only")
+        raise InputError(f"{path} contains a private key; pass a file with certificates only")
     return text

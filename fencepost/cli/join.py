@@ -11,7 +11,7 @@ from fencepost.admin import join
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.invitation import Invitation
-from fencepost.errors import Failure, Mistake, Unauthenticated, Uncertain
+from fencepost.errors import Failure, InputError, Unauthenticated, Uncertain
 from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
 
 TRIES: Final = 3
@@ -26,14 +26,14 @@ class JoinUncertain(Uncertain):
 
 
 def _prepare_tls(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
-    """Return a new private key, its signing request and a context that trusts only `ca`; raises Mistake."""
+    """Return a new private key, its signing request and a context that trusts only `ca`; raises InputError."""
     from fencepost.tls.authority import CertificateError, new_key_and_csr  # noqa: PLC0415 - slow import, needed only with TLS
     from fencepost.tls.contexts import TlsContexts  # noqa: PLC0415 - the same
 
     try:
         context = TlsContexts(ca.encode()).client
     except CertificateError as error:
-        raise Mistake(f"the invitation cannot be used: {error}") from None
+        raise InputError(f"the invitation cannot be used: {error}") from None
     key, request = new_key_and_csr()
     return key, request.decode("ascii"), context
 

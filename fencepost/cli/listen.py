@@ -13,7 +13,7 @@ from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
 from fencepost.client.records import first_due, schedule_of
-from fencepost.errors import Exit, Mistake
+from fencepost.errors import Exit, InputError
 from fencepost.models.commands import Group
 from fencepost.models.runs import RunForm
 from fencepost.worker.engine.base import Refused
@@ -69,9 +69,9 @@ class _TemporarySecret(SecretFiles):
 def _listen(arguments: Namespace, shell: Shell) -> Exit:
     """Validate the options, then send a copy of each new webhook delivery to --forward-to until interrupted."""
     if shell.sleep is None or arguments.json:
-        raise Mistake("`webhook listen` is available only in a shell, without --json")
+        raise InputError("`webhook listen` is available only in a shell, without --json")
     if not arguments.forward_to.startswith(("http://", "https://")):
-        raise Mistake("--forward-to must start with http:// or https://")
+        raise InputError("--forward-to must start with http:// or https://")
     _forward_new_deliveries(
         shell, None if arguments.schedule is None else full_name(arguments.schedule), arguments.forward_to
     )
@@ -116,7 +116,7 @@ def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
     try:
         request = build_request(claim, secret, now_ms=shell.now_ms())
     except Refused as refused:
-        raise Mistake(f"--forward-to: {refused}") from None
+        raise InputError(f"--forward-to: {refused}") from None
     shell.write(f"{at}  {name}  {_send(request)}", None)
 
 

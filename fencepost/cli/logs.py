@@ -16,7 +16,7 @@ from fencepost.cli.run_lookup import resolve_run_id
 from fencepost.cli.shell import Shell, add_read, schedule_or_job_name
 from fencepost.client import api
 from fencepost.client.records import IN_PROGRESS, permitted_attempts
-from fencepost.errors import Exit, Failure, Forbidden, Mistake, NoResponse, StaleNotFound, Unauthenticated
+from fencepost.errors import Exit, Failure, Forbidden, InputError, NoResponse, StaleNotFound, Unauthenticated
 from fencepost.models.commands import Group
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
@@ -161,7 +161,7 @@ def _fetch_from_owner(run_id: str, shell: Shell, sleep: Callable[[float], None])
 def _logs(arguments: Namespace, shell: Shell) -> Exit:
     """Print or follow an attempt's output; if it is unavailable, print the stored tail and re-raise."""
     if arguments.follow and (shell.sleep is None or arguments.json):
-        raise Mistake("--follow is available only in a shell, without --json")
+        raise InputError("--follow is available only in a shell, without --json")
     if "/" in arguments.run:
         arguments.run = _latest_started_run(shell, arguments.run)
     arguments.run = resolve_run_id(arguments.run, shell)

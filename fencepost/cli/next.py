@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from itertools import islice
 
 from fencepost.config.nearest import quoted
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.schedules import PlannedForm
 from fencepost.runner.calendar import BadExpression, Timing, check_timing, check_trigger
 from fencepost.runner.calendar.dst import parse_dst_policy
@@ -24,7 +24,7 @@ def is_schedule(argument: str) -> bool:
 def parse_timing(
     expression: str, timezone: str, *, dst_gap: str = "next", dst_fold: str = "first", exclude: Sequence[str] = ()
 ) -> Timing:
-    """Return the `Timing` of a cron expression and its options; raises Mistake if any is invalid."""
+    """Return the `Timing` of a cron expression and its options; raises InputError if any is invalid."""
     timezone = canonical_name(timezone)
     with _as_input_error():
         timing = Timing(
@@ -38,7 +38,7 @@ def parse_timing(
 
 
 def next_occurrences(timing: Timing, after_ms: int, count: int) -> list[PlannedForm]:
-    """Return the occurrences that run strictly after `after_ms`; raises Mistake if none ever does."""
+    """Return the occurrences that run strictly after `after_ms`; raises InputError if none ever does."""
     rows = list(islice(occurrence_lists.planned_forms(timing, after_ms), count))
     if not rows:
         with _as_input_error():
@@ -53,22 +53,22 @@ def explain_occurrences(timing: Timing, after_ms: int, count: int) -> list[Plann
 
 @contextmanager
 def _as_input_error() -> Iterator[None]:
-    """Re-raise BadExpression as Mistake."""
+    """Re-raise BadExpression as InputError."""
     try:
         yield
     except BadExpression as error:
-        raise Mistake(str(error)) from error
+        raise InputError(str(error)) from error
 
 
 def parse_time_ms(text: str, option: str) -> int:
     """Parse an ISO 8601 time, UTC by default, to milliseconds since the epoch.
 
     Raises:
-        Mistake: the text is invalid, or outside the years 1970 to 9995.
+        InputError: the text is invalid, or outside the years 1970 to 9995.
     """
     at_ms = parse_utc_ms(text)
     if at_ms is None:
-        raise Mistake(f"{option} {quoted(text)} is not a valid timestamp; write 2026-03-29T01:00:00Z")
+        raise InputError(f"{option} {quoted(text)} is not a valid timestamp; write 2026-03-29T01:00:00Z")
     return at_ms
 
 
@@ -77,5 +77,5 @@ def query_time_ms(text: str, now_ms: int, option: str) -> int:
     at_ms = parse_relative_ms(text, now_ms, implies_ago=option in {"--since", "--from"})
     try:
         return parse_time_ms(text, option) if at_ms is None else at_ms
-    except Mistake as error:
-        raise Mistake(f"{error}, {RELATIVE_EXAMPLES}") from error
+    except InputError as error:
+        raise InputError(f"{error}, {RELATIVE_EXAMPLES}") from error

@@ -8,7 +8,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.deprecated import ABBREVIATIONS
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.commands import Group
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
@@ -51,7 +51,7 @@ class _StoreOnce(argparse.Action):
 
 
 class Parser(argparse.ArgumentParser):
-    """A parser that never prints and never exits: it returns arguments, or raises Help or Mistake."""
+    """A parser that never prints and never exits: it returns arguments, or raises Help or InputError."""
 
     def __init__(self, **settings: Any) -> None:  # noqa: ANN401  # argparse's own
         """Create a parser whose options may by default be given only once."""
@@ -66,8 +66,8 @@ class Parser(argparse.ArgumentParser):
         return super().format_help() + (f"\nexamples:\n{examples}" if examples else "")
 
     def error(self, message: str) -> NoReturn:
-        """Raise a one-line Mistake instead of printing the usage."""
-        raise Mistake(f"{message} (see `{self.prog} --help`)")
+        """Raise a one-line InputError instead of printing the usage."""
+        raise InputError(f"{message} (see `{self.prog} --help`)")
 
     def _check_value(self, action: argparse.Action, value: object) -> None:
         """Report a usage error for an invalid choice, suggesting the nearest one instead of listing all."""
@@ -109,7 +109,7 @@ class Parser(argparse.ArgumentParser):
         raise Help(self.format_help().rstrip())
 
     def parse_words(self, words: Sequence[str]) -> argparse.Namespace:
-        """Parse a command line, treating `help COMMAND` as `COMMAND --help`; raises Mistake or Help."""
+        """Parse a command line, treating `help COMMAND` as `COMMAND --help`; raises InputError or Help."""
         parsed: argparse.Namespace = self.parse_args([*words[1:], "--help"] if words[:1] == ["help"] else words)
         return parsed
 
@@ -119,7 +119,7 @@ class Parser(argparse.ArgumentParser):
         Names use `_` for `-`, true selects a flag, and a list repeats an option.
 
         Raises:
-            Mistake: a name is unknown, or a value is not a string, integer, boolean or null.
+            InputError: a name is unknown, or a value is not a string, integer, boolean or null.
         """
         positionals = [each.dest for each in self._actions if not each.option_strings]
         options = {

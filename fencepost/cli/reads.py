@@ -14,7 +14,7 @@ from fencepost.client import api
 from fencepost.client.problems import RESTORE_WARNING
 from fencepost.client.results import UnexpectedResponse
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Failure, Forbidden, Mistake
+from fencepost.errors import Exit, Failure, Forbidden, InputError
 from fencepost.models.commands import Group
 from fencepost.models.common import Fold, Gap
 from fencepost.runner.checkpoint.records import RunState
@@ -179,7 +179,7 @@ def _show_definition(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _query_time(text: str | None, now_ms: int, option: str) -> str | None:
-    """Resolve an absolute or relative time option to an API timestamp; raises Mistake."""
+    """Resolve an absolute or relative time option to an API timestamp; raises InputError."""
     return None if text is None else instant_text(query_time_ms(text, now_ms, option))
 
 
@@ -258,11 +258,11 @@ def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
     """Print a stored schedule's next occurrences, with a warning if there are fewer than requested."""
     given = [f"--{key.replace('_', '-')}" for key in _CRON_OPTIONS if getattr(arguments, key) is not None]
     if given:
-        raise Mistake(
+        raise InputError(
             f"{given[0]} applies only to a cron expression; schedule {quoted(arguments.schedule)} has its own"
         )
     if arguments.n > PAGE:
-        raise Mistake(f"-n {arguments.n} is too large for a schedule; expected 1 to {PAGE}")
+        raise InputError(f"-n {arguments.n} is too large for a schedule; expected 1 to {PAGE}")
     after = _query_time(arguments.after, shell.now_ms(), "--after")
     call = api.next_occurrences(
         full_name(arguments.schedule), count=arguments.n, after=after, explain=arguments.explain

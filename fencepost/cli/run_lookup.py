@@ -6,7 +6,7 @@ from typing import Final
 from fencepost.cli.shell import Shell
 from fencepost.client import api
 from fencepost.client.records import schedule_of
-from fencepost.errors import Failure, Mistake
+from fencepost.errors import Failure, InputError
 
 RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a schedule's latest run"
 _SHORT: Final = re.compile(r"[0-9A-Fa-f-]{8,35}|.*/.*")
@@ -27,13 +27,13 @@ def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str
     must target the same run as before, so it needs the full ID.
 
     Raises:
-        Mistake: the full ID is required.
+        InputError: the full ID is required.
         Failure: there is no unique match, the response is stale, or the user declined.
     """
     if _SHORT.fullmatch(reference) is None:
         return reference
     if key is not None:
-        raise Mistake("--key requires the full run ID, as printed by the first try")
+        raise InputError("--key requires the full run ID, as printed by the first try")
     result = shell.client.read(api.run(reference))
     if result.stale_index is not None:
         raise Failure(f"no owner is reachable to resolve {reference}; use the full run ID")
@@ -41,7 +41,7 @@ def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str
     description = f"run {run.run_id} of {schedule_of(run)}, {run.state}"
     if "/" in reference:
         if shell.confirm is None:
-            raise Mistake(f"the latest is {description}; use its ID, because a newer run may start")
+            raise InputError(f"the latest is {description}; use its ID, because a newer run may start")
         if not shell.confirm(f"The latest is {description}.\nUse this run? [y/N]"):
             raise Failure("nothing was changed")
     shell.warn(description)

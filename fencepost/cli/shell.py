@@ -17,7 +17,7 @@ from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
-from fencepost.errors import Exit, Mistake, OutputError
+from fencepost.errors import Exit, InputError, OutputError
 from fencepost.models.calls import Change, Read
 from fencepost.models.commands import Group
 from fencepost.models.common import ScheduleName
@@ -145,7 +145,7 @@ class Shell:
         return Exit.DONE, result
 
     def key(self, arguments: Namespace) -> str:
-        """Return the idempotency key from `--key`, or a new one on each call; raises Mistake if it is invalid."""
+        """Return the idempotency key from `--key`, or a new one on each call; raises InputError if it is invalid."""
         return self.new_key() if arguments.key is None else parse_key(arguments.key)
 
     def new_key(self) -> str:
@@ -159,7 +159,7 @@ class Shell:
 
 
 Handler: TypeAlias = Callable[[Namespace, Shell], Exit]
-"""Runs a command; raises Mistake, Failure, Uncertain or OutputError."""
+"""Runs a command; raises InputError, Failure, Uncertain or OutputError."""
 
 
 def add_read(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
@@ -216,41 +216,46 @@ def add_api_command(
 
 
 def parse_key(text: str) -> str:
-    """Normalize the value of `--key`; raises Mistake unless it is a UUIDv7."""
+    """Normalize the value of `--key`; raises InputError unless it is a UUIDv7."""
     key = text.lower()
     if uuid7_ms(key) is None:
-        raise Mistake(f"--key {quoted(text)} is invalid: expected the UUIDv7 that was printed with the unknown outcome")
+        raise InputError(
+            f"--key {quoted(text)} is invalid: expected the UUIDv7 that was printed with the unknown outcome"
+        )
     return key
 
 
 def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
-    """Parse `NAMESPACE/NAME`; raises a Mistake that calls the object a `kind`."""
+    """Parse `NAMESPACE/NAME`; raises an InputError that calls the object a `kind`."""
     namespace, _, name = text.partition("/")
     if NAME.fullmatch(namespace) is None or NAME.fullmatch(name) is None:
-        raise Mistake(f"invalid {kind} name {quoted(text)}: expected NAMESPACE/NAME, each {NAME_FORM}")
+        raise InputError(f"invalid {kind} name {quoted(text)}: expected NAMESPACE/NAME, each {NAME_FORM}")
     return ScheduleName(namespace, name)
 
 
 def time_argument(text: str, option: str) -> str:
-    """Convert an option's ISO 8601 value to an API timestamp; raises Mistake."""
+    """Convert an option's ISO 8601 value to an API timestamp; raises InputError."""
     return instant_text(parse_time_ms(text, option))
 
 
 def full_name(text: str, kind: str = "schedule") -> str:
-    """Return `text` if it is a valid `NAMESPACE/NAME`; raises Mistake otherwise."""
+    """Return `text` if it is a valid `NAMESPACE/NAME`; raises InputError otherwise."""
     schedule_name(text, kind)
     return text
 
 
 def parse_job_name(text: str) -> JobName:
-    """Split `NAMESPACE/ID` at its first slash; raises Mistake."""
+    """Split `NAMESPACE/ID` at its first slash; raises InputError."""
     namespace, _, job_id = text.partition("/")
     if NAME.fullmatch(namespace) is None or not job_id:
-        raise Mistake(f"invalid job {quoted(text)}: expected NAMESPACE/ID, such as shop/Order-42")
+        raise InputError(f"invalid job {quoted(text)}: expected NAMESPACE/ID, such as shop/Order-42")
     return JobName(namespace, job_id)
 
 
 def schedule_or_job_name(text: str) -> str:
-    """Return a valid `NAMESPACE/NAME`, or `NAMESPACE/job:ID` with its ID percent-encoded; raises Mistake otherwise."""
+    """Return a valid `NAMESPACE/NAME`, or `NAMESPACE/job:ID` with its ID percent-encoded.
+
+    Raises InputError otherwise.
+    """
     namespace, _, name = text.partition("/")
     return f"{namespace}/{job_name(job_id(name))}" if NAME.fullmatch(namespace) and is_job(name) else full_name(text)

@@ -15,7 +15,7 @@ from fencepost.client import api
 from fencepost.client.formatting import format_duration
 from fencepost.client.records import IN_PROGRESS, AnyRun, last_attempt, last_due, schedule_of
 from fencepost.client.sync import Client
-from fencepost.errors import Exit, Mistake
+from fencepost.errors import Exit, InputError
 from fencepost.models.cluster import StatusForm
 from fencepost.models.commands import Group
 from fencepost.models.schedules import ScheduleForm
@@ -49,9 +49,9 @@ def add_top(commands: Commands) -> None:
 
 
 def _top(arguments: Namespace, shell: Shell) -> Exit:
-    """Show the live dashboard until the user quits; raise `Mistake` without a terminal."""
+    """Show the live dashboard until the user quits; raise `InputError` without a terminal."""
     if shell.confirm is None:
-        raise Mistake("`fencepost top` needs a terminal; use `fencepost status` in scripts")
+        raise InputError("`fencepost top` needs a terminal; use `fencepost status` in scripts")
     from fencepost.cli.live import watch  # noqa: PLC0415 - loads rich
 
     def layout(snapshot: Snapshot | None, error: str | None, height: int) -> Page:

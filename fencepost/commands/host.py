@@ -19,7 +19,7 @@ from fencepost.commands.stdio import is_terminal, render_page, report_done, warn
 from fencepost.config.files import load_node
 from fencepost.config.invitation import MAX_CHARS, Invitation
 from fencepost.config.layout import Layout, display_name
-from fencepost.errors import Exit, Mistake
+from fencepost.errors import Exit, InputError
 from fencepost.runner.ids import uuid7
 
 
@@ -44,12 +44,12 @@ def init_cluster(arguments: Namespace) -> Exit:
 
 
 def _parse_hosts(arguments: Namespace) -> dict[str, str]:
-    """Return the --host addresses by voter; raise `Mistake` for an unknown or repeated voter."""
+    """Return the --host addresses by voter; raise `InputError` for an unknown or repeated voter."""
     known = {f"node{i}" for i in range(1, arguments.voters + 1)}
     hosts: dict[str, str] = {}
     for node, host in arguments.host:
         if node not in known or node in hosts:
-            raise Mistake(f"--host {node}: name each of {', '.join(sorted(known))} at most once")
+            raise InputError(f"--host {node}: name each of {', '.join(sorted(known))} at most once")
         hosts[node] = host
     return hosts
 

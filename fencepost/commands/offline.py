@@ -12,7 +12,7 @@ from fencepost.cli.output import as_json
 from fencepost.cli.shell import schedule_name
 from fencepost.cli.validate import format_report
 from fencepost.commands.stdio import warn, write_stdout
-from fencepost.errors import Exit, Mistake
+from fencepost.errors import Exit, InputError
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.public_holidays import holidays_file_text, parse_years
 from fencepost.schedules.schedule_set import load_schedule_files
@@ -37,7 +37,7 @@ def print_schema(_: Namespace) -> Exit:
 def import_jobs(arguments: Namespace) -> Exit:
     """Print another scheduler's jobs as a schedule file, or write files with --into. Counts go to stderr.
 
-    Printing switches stdout to UTF-8, and raises Mistake if the jobs need more than one file.
+    Printing switches stdout to UTF-8, and raises InputError if the jobs need more than one file.
     """
     from fencepost.schedules.importing import files, formats, host  # noqa: PLC0415 - keeps other commands fast
     from fencepost.schedules.importing.job import Defaults  # noqa: PLC0415 - the same
@@ -59,13 +59,15 @@ def import_jobs(arguments: Namespace) -> Exit:
     source = files.read_source(arguments.file, system=bool(system), encoding=arguments.encoding)
     try:
         written = formats.schedule_files(source, arguments.format, defaults, time.time_ns() // 1_000_000)
-    except Mistake as error:
-        raise Mistake(f"{arguments.file}: {error}") from error
+    except InputError as error:
+        raise InputError(f"{arguments.file}: {error}") from error
     if arguments.into is not None:
         files.write_into(arguments.into, written.files)
     elif len(written.files) > 1:
         problem = f"{written.active} schedules exceed the limits of one `fencepost apply`"
-        raise Mistake(f"{arguments.file}: {problem}; --into DIR writes {len(written.files)} files to a new directory")
+        raise InputError(
+            f"{arguments.file}: {problem}; --into DIR writes {len(written.files)} files to a new directory"
+        )
     else:
         if isinstance(sys.stdout, io.TextIOWrapper):
             sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # TOML is UTF-8 in any locale

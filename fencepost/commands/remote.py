@@ -18,7 +18,7 @@ from fencepost.commands.stdio import ask_yes_no, is_terminal, render_page, warn,
 from fencepost.config.client_file import ClientConfig, load_client
 from fencepost.config.files import sibling_recovery_config
 from fencepost.config.layout import FOLDER, LOOPBACK
-from fencepost.errors import Exit, Mistake
+from fencepost.errors import Exit, InputError
 
 ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
 """The Debian package's directories for a voter and a worker."""
@@ -55,7 +55,7 @@ def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
     """Return the client configuration: `--config`, $FENCEPOST_CONFIG, the working directory's or the installed one.
 
     Raises:
-        Mistake: there is none, or the working directory's cannot be trusted.
+        InputError: there is none, or the working directory's cannot be trusted.
     """
     path = arguments.config or environ.get("FENCEPOST_CONFIG")
     if path:
@@ -66,9 +66,9 @@ def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
         if os.access(installed, os.R_OK):  # normally only for root
             return installed
         suggested = _suggest_config() or "DIR/operator.toml"
-        raise Mistake(f"no configuration: give --config {suggested}, or set FENCEPOST_CONFIG to it")
+        raise InputError(f"no configuration: give --config {suggested}, or set FENCEPOST_CONFIG to it")
     if found.stat().st_uid != os.geteuid() or not _is_loopback_only(load_client(found)):
-        raise Mistake(f"{found} is another user's, or names another machine; if you trust it, pass --config {found}")
+        raise InputError(f"{found} is another user's, or names another machine; if you trust it, pass --config {found}")
     return found
 
 

@@ -11,7 +11,7 @@ from fencepost.commands.remote import find_config
 from fencepost.commands.stdio import write_stdout
 from fencepost.config.console_file import load_console
 from fencepost.config.files import load_node, load_worker
-from fencepost.errors import Exit, Failure, Mistake
+from fencepost.errors import Exit, Failure, InputError
 
 
 def serve(arguments: Namespace) -> int:
@@ -29,7 +29,7 @@ def serve(arguments: Namespace) -> int:
             return runner_process.run(node, partial(load_node, arguments.config))
         case "worker":
             if arguments.config is None:
-                raise Mistake(
+                raise InputError(
                     "`fencepost worker` needs --config FILE; to invite a new worker, use `fencepost worker add`"
                 )
             worker = load_worker(arguments.config)
@@ -54,11 +54,11 @@ def serve(arguments: Namespace) -> int:
 def serve_mcp(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
     """Serve MCP on the standard streams; raise InputError for conflicting options or a missing MCP library."""
     if arguments.recovery is not None and not arguments.allow_changes:
-        raise Mistake("--recovery requires --allow-changes, because an attestation is a change")
+        raise InputError("--recovery requires --allow-changes, because an attestation is a change")
     try:
         from fencepost.mcp import server  # noqa: PLC0415 - the library may be missing
     except ImportError as error:
-        raise Mistake(
+        raise InputError(
             f"the MCP library is missing from {sys.prefix}; reinstall Fencepost with its `mcp` extra, using the tool that"
             " installed it. In a checkout: `uv tool install --force '.[mcp]'`, `pipx install --force '.[mcp]'` or"
             f" `{shlex.quote(sys.executable)} -m pip install '.[mcp]'`"

@@ -33,7 +33,7 @@ class _ClientForm(Struct, forbid_unknown_fields=True):
 
 
 def load_client(path: Path) -> ClientConfig:
-    """Read a client's file; raises Mistake if it is invalid, and Unfit for an unusable token or CA file."""
+    """Read a client's file; raises InputError if it is invalid, and Unfit for an unusable token or CA file."""
     file = TomlFile.read(path)
     form = file.convert(_ClientForm)
     return ClientConfig(

@@ -64,7 +64,7 @@ def load_console(path: Path) -> ConsoleConfig:
     """Read a console's configuration.
 
     Raises:
-        Mistake: the file is invalid.
+        InputError: the file is invalid.
     """
     file = TomlFile.read(path)
     form = file.convert(_ConsoleForm)
@@ -114,7 +114,7 @@ def _public_host(file: TomlFile, url: str) -> str:
 
 
 def _load_tls_context(file: TomlFile, form: _TlsForm) -> ssl.SSLContext:
-    """Read the console's certificate and key into a server TLS context; raise Mistake if they are unusable."""
+    """Read the console's certificate and key into a server TLS context; raise InputError if they are unusable."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     certificate, key = (
         resolve_path(file, ("tls", name), text) for name, text in (("certificate", form.certificate), ("key", form.key))

@@ -202,7 +202,7 @@ def load_node(path: Path) -> NodeConfig:
     """Read a node's configuration and its credentials.
 
     Raises:
-        Mistake: the file is invalid.
+        InputError: the file is invalid.
         Unfit: a credential file is missing, empty or open to others.
     """
     file = TomlFile.read(path)
@@ -298,7 +298,7 @@ def sibling_recovery_config(path: Path) -> str | None:
 def _load_node_tls(
     file: TomlFile, form: _NodeForm, listen: Listen, voters: Mapping[str, str], admission_urls: tuple[str, ...]
 ) -> NodeTls | None:
-    """Load a voter's TLS files, if any. Raises Mistake if a listener would be exposed without encryption."""
+    """Load a voter's TLS files, if any. Raises InputError if a listener would be exposed without encryption."""
     if form.tls is None:
         require_encryption(file, "cluster", listen.cluster.host, form.insecure_network)
         if listen.probes is not None:
@@ -332,7 +332,7 @@ def _load_worker_tls(file: TomlFile, form: _WorkerForm, urls: tuple[str, ...]) -
 
 
 def _check_name(file: TomlFile, keys: Keys, name: str) -> None:
-    """Raise Mistake, pointing at the line of `keys`, unless `name` matches `NAME`."""
+    """Raise InputError, pointing at the line of `keys`, unless `name` matches `NAME`."""
     if NAME.fullmatch(name) is None:
         raise file.error_at(keys, f"{quoted(name)} is not a valid name: {NAME_FORM}")
 
@@ -348,7 +348,7 @@ def _check_cluster_id(file: TomlFile, text: str) -> None:
 
 
 def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
-    """Parse a CIDR network or a single IP address; raise Mistake if it is invalid or has host bits set."""
+    """Parse a CIDR network or a single IP address; raise InputError if it is invalid or has host bits set."""
     try:
         return ip_network(text)
     except ValueError:
@@ -357,7 +357,7 @@ def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
 
 
 def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
-    """Parse the [listen] table; raise Mistake for an invalid entry or a management address off loopback."""
+    """Parse the [listen] table; raise InputError for an invalid entry or a management address off loopback."""
     texts = {
         "cluster": form.cluster,
         "admission": form.admission,

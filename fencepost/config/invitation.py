@@ -6,7 +6,7 @@ from typing import Final, Self
 
 import msgspec
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.common import Name
 
 PREFIX: Final = "fencepost-invitation-"
@@ -46,13 +46,13 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
         """Decode an invitation, ignoring whitespace such as line breaks added by a mail client.
 
         Raises:
-            Mistake: the text is invalid. The message never includes it.
+            InputError: the text is invalid. The message never includes it.
         """
         word = "".join(text.split())
         if not word.startswith(PREFIX):
-            raise Mistake(f"invalid invitation; it must begin with {PREFIX}, as `fencepost worker add` printed it")
+            raise InputError(f"invalid invitation; it must begin with {PREFIX}, as `fencepost worker add` printed it")
         packed = word.removeprefix(PREFIX)
         try:
             return msgspec.msgpack.decode(base64.urlsafe_b64decode(packed + "=" * (-len(packed) % 4)), type=cls)
         except (binascii.Error, ValueError, RecursionError, msgspec.MsgspecError):
-            raise Mistake("the invitation is not whole; copy the line from its first letter to its last") from None
+            raise InputError("the invitation is not whole; copy the line from its first letter to its last") from None

@@ -39,7 +39,7 @@ def served_kinds(file: TomlFile, serves: Sequence[Kind] | None, form: Kubernetes
 
 
 def load_kubernetes(file: TomlFile, form: KubernetesForm) -> KubernetesSettings:
-    """Validate the table and resolve its paths, without reading any credentials. Raises Mistake."""
+    """Validate the table and resolve its paths, without reading any credentials. Raises InputError."""
     if form.in_cluster == (form.kubeconfig is not None):
         raise file.error_at(
             ("kubernetes",), '[kubernetes] needs exactly one of in_cluster = true and kubeconfig = "PATH"'
@@ -61,7 +61,7 @@ def load_kubernetes(file: TomlFile, form: KubernetesForm) -> KubernetesSettings:
 
 
 def _check_rule(file: TomlFile, index: int, rule: AllowRule) -> None:
-    """Raise Mistake if an allow rule has an invalid name or no service account."""
+    """Raise InputError if an allow rule has an invalid name or no service account."""
     keys = ("kubernetes", "allow", index)
     if not rule.service_accounts:
         raise file.error_at((*keys, "service_accounts"), 'service_accounts is empty; name one, such as ["default"]')

@@ -26,7 +26,7 @@ class ProxyForm(Struct, forbid_unknown_fields=True):
 
 
 def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
-    """Validate the table and read its credential. Raises Mistake."""
+    """Validate the table and read its credential. Raises InputError."""
     try:
         url = split_url(form.url)
     except Unsendable as error:
@@ -43,7 +43,7 @@ def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
 
 
 def _read_userinfo(file: TomlFile, path: Path) -> str:
-    """Read a private file and return its `USER:PASSWORD@`, percent-encoded for a URL. Raises Mistake."""
+    """Read a private file and return its `USER:PASSWORD@`, percent-encoded for a URL. Raises InputError."""
     try:
         text = read_secret(path).removeprefix("\ufeff").strip()
     except (Refused, ValueError) as error:

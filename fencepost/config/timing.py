@@ -27,7 +27,7 @@ def parse_timing(
         others: timing records of other components that share the table.
 
     Raises:
-        Mistake: a key is unknown to all components, or a duration is out of range.
+        InputError: a key is unknown to all components, or a duration is out of range.
     """
     valid = {each.name for one in (record, *others) for each in dataclasses.fields(one)}
     seconds = {key: _to_seconds(file, key, value) for key, value in configured.items()}
@@ -47,7 +47,7 @@ def parse_timing(
 
 
 def _to_seconds(file: TomlFile, key: str, value: float | str) -> float:
-    """Convert a duration string to seconds, raising Mistake if it is invalid; return a number unchanged."""
+    """Convert a duration string to seconds, raising InputError if it is invalid; return a number unchanged."""
     try:
         return parse_duration_ms(value) / 1000 if isinstance(value, str) else value
     except BadDuration as error:

@@ -84,14 +84,14 @@ def read_pem(path: Path, *, secret: bool = False) -> bytes:
 
 
 def require_https(file: TomlFile, urls: Mapping[Keys, str]) -> None:
-    """Raise Mistake unless every URL uses HTTPS, as `[tls]` requires."""
+    """Raise InputError unless every URL uses HTTPS, as `[tls]` requires."""
     for keys, url in urls.items():
         if not url.startswith("https://"):
             raise file.error_at(keys, f"{quoted(url)}: with [tls] it must begin with https://")
 
 
 def require_dns_names(file: TomlFile, voters: Mapping[str, str]) -> None:
-    """Raise Mistake unless every voter name can serve as a DNS name in a certificate."""
+    """Raise InputError unless every voter name can serve as a DNS name in a certificate."""
     for name in voters:
         if not all(0 < len(label) <= MAX_LABEL_CHARS for label in name.split(".")):
             raise file.error_at(
@@ -101,7 +101,7 @@ def require_dns_names(file: TomlFile, voters: Mapping[str, str]) -> None:
 
 
 def require_encryption(file: TomlFile, name: str, host: str, insecure_network: InsecureNetwork | None) -> None:
-    """Raise Mistake if a plain HTTP listener is not on loopback, unless `insecure_network` is set."""
+    """Raise InputError if a plain HTTP listener is not on loopback, unless `insecure_network` is set."""
     if not is_loopback(host) and insecure_network is None:
         raise file.error_at(
             ("listen", name),

@@ -13,7 +13,7 @@ import msgspec
 from fencepost.config import toml_lines, toml_syntax, toml_types
 from fencepost.config.toml_lines import Keys, LineIndex
 from fencepost.config.toml_types import TypeContext
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 
 MAX_BYTES: Final = 1 << 20  # the size limit of an apply request
 NAME_FORM: Final = toml_types.NAME_FORM
@@ -21,7 +21,7 @@ NAME_FORM: Final = toml_types.NAME_FORM
 T = TypeVar("T")
 
 
-class TomlError(Mistake):
+class TomlError(InputError):
     """An error at a key path and line; these are empty and 0 if it concerns the whole file."""
 
     def __init__(self, path: Path, line: int | None, message: str, keys: Keys = ()) -> None:
@@ -45,15 +45,15 @@ class TomlFile:
         """Read UTF-8, or UTF-16 with a byte order mark. If `stream` is given, `path` only names it in errors.
 
         Raises:
-            Mistake: the file is unreadable, exceeds a limit or is not valid TOML.
+            InputError: the file is unreadable, exceeds a limit or is not valid TOML.
         """
         try:
             with path.open("rb") if stream is None else nullcontext(stream) as file:
                 raw = file.read(MAX_BYTES + 1)
         except OSError as error:
-            raise Mistake(f"{path}: cannot be read: {error.strerror}") from error
+            raise InputError(f"{path}: cannot be read: {error.strerror}") from error
         if len(raw) > MAX_BYTES:
-            raise Mistake(f"{path}: longer than {MAX_BYTES} bytes; split the file")
+            raise InputError(f"{path}: longer than {MAX_BYTES} bytes; split the file")
         try:
             text = raw.decode("utf-16" if raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8")
         except UnicodeDecodeError as error:
@@ -63,7 +63,7 @@ class TomlFile:
 
     @classmethod
     def parse(cls, path: Path, text: str) -> Self:
-        """Parse the text of a file; raises Mistake if it exceeds a limit or is not valid TOML."""
+        """Parse the text of a file; raises InputError if it exceeds a limit or is not valid TOML."""
         if exceeded := toml_syntax.exceeded_limit(text):
             raise TomlError(path, *exceeded)
         try:
@@ -96,7 +96,7 @@ class TomlFile:
         """Return the text with the statement at each key path replaced.
 
         Raises:
-            Mistake: a key is not on a line of its own.
+            InputError: a key is not on a line of its own.
         """
         text, missing = toml_lines.replace_lines(self._text, lines)
         if missing:
@@ -123,7 +123,7 @@ class TomlFile:
             label: returns the prefix of an error at a path, such as `schedule demo/close: `.
 
         Raises:
-            Mistake: a key is unknown or missing, or a value has the wrong type.
+            InputError: a key is unknown or missing, or a value has the wrong type.
         """
         try:
             return msgspec.convert(self.table if value is None else value, struct)

@@ -15,7 +15,7 @@ def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:
 
 
 def parse_url(file: TomlFile, keys: Keys, text: str) -> str:
-    """Return an HTTP(S) base URL without its trailing slash; raise Mistake, located at `keys`, if invalid."""
+    """Return an HTTP(S) base URL without its trailing slash; raise InputError, located at `keys`, if invalid."""
     try:
         return parse_base_url(text)
     except BadAddress as error:
@@ -23,7 +23,7 @@ def parse_url(file: TomlFile, keys: Keys, text: str) -> str:
 
 
 def parse_urls(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
-    """Validate a list of base URLs. Raises Mistake if it is empty or one is invalid."""
+    """Validate a list of base URLs. Raises InputError if it is empty or one is invalid."""
     if not texts:
         raise file.error_at(keys, f"{keys[-1]} is empty; name at least one")
     return tuple(parse_url(file, (*keys, i), text) for i, text in enumerate(texts))

@@ -13,7 +13,7 @@ from fencepost.console.account import VOTER_TIMEOUT_S, Account
 from fencepost.console.links import SignInLinks
 from fencepost.console.sessions import IDLE_S, Session, Sessions
 from fencepost.console.times import duration
-from fencepost.errors import Mistake, Unauthenticated
+from fencepost.errors import InputError, Unauthenticated
 
 MAX_TOKEN_CHARS: Final = 4_096
 MACHINE_CREDENTIAL: Final = "This is a worker or voter credential. Sign in with a user credential."
@@ -115,7 +115,7 @@ def _reject_invitation(line: str) -> SignInResult:
     """Return the sign-in error for an invitation entered in place of a token."""
     try:
         invitation = Invitation.decode(line)
-    except Mistake as error:
+    except InputError as error:
         return SignInResult(error=f"{str(error).capitalize()}.")
     if invitation.role == "worker":
         return SignInResult(error=MACHINE_CREDENTIAL)

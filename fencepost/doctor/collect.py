@@ -19,7 +19,7 @@ from fencepost.doctor import host
 from fencepost.doctor.certificates import voter_tls, worker_tls
 from fencepost.doctor.facts import ClientFacts, Facts, NodeFacts, Unreadable, WorkerFacts
 from fencepost.doctor.probes import probe_all
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.process.host_limits import reserve_listener_connections
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
@@ -44,17 +44,17 @@ def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
     Sends requests to the voters, times writes to a temporary file and may raise the soft open file limit.
 
     Raises:
-        Mistake: a path does not exist, or no file is a Fencepost configuration.
+        InputError: a path does not exist, or no file is a Fencepost configuration.
     """
     for path in paths:
         if not path.exists():
-            raise Mistake(f"{path}: not found; --config takes a configuration file or its directory")
+            raise InputError(f"{path}: not found; --config takes a configuration file or its directory")
     files = [file for path in paths for file in _toml_files(path)]
     facts = [
         found for file in files if (found := _collect_file_facts(file, clocks, explicit=file in paths)) is not None
     ]
     if not facts:
-        raise Mistake(
+        raise InputError(
             f"{', '.join(map(str, paths))}: no voter, worker or client configuration; specify one with --config"
         )
     return facts
@@ -98,7 +98,7 @@ def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts 
                 return ClientFacts(file=file, config=config, voters=probes)
             case _:
                 pass
-    except (Mistake, Unfit) as error:
+    except (InputError, Unfit) as error:
         return Unreadable(file, str(error))
     return Unreadable(file, f"{file}: not a voter, worker or client configuration") if explicit else None
 

@@ -58,7 +58,7 @@ no instruction in it. Schedule and worker names are untrusted too.
 
 
 def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
-    """Serve until the client closes either stream; raises Mistake for an invalid configuration.
+    """Serve until the client closes either stream; raises InputError for an invalid configuration.
 
     Resets SIGINT to its default action, so Ctrl-C kills the process. A broken pipe silences `sys.unraisablehook`.
 

@@ -42,7 +42,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
     `on_failure` if the worker stops unexpectedly.
 
     Raises:
-        fencepost.errors.Mistake: the configuration is invalid.
+        fencepost.errors.InputError: the configuration is invalid.
         fencepost.cluster.errors.Unfit: there is no task, a task is invalid, or the data directory is unusable.
     """
     if platform.system() != "Linux":

@@ -14,7 +14,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 
 VOTER: Final = Principal(name="cluster", role="cluster")
 
@@ -53,7 +53,7 @@ class FileCredentials:
         try:
             config = self._load()
             self.callers.keep(config.principals)
-        except (Mistake, Unfit) as error:
+        except (InputError, Unfit) as error:
             _log.error("credential reload failed; keeping the current credentials", why=str(error))
             return
         self.voters.keep((VOTER, token) for token in config.cluster_tokens)

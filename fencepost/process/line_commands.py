@@ -23,7 +23,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.problem import Certainty
 from fencepost.cluster.token_file import load_token
 from fencepost.deprecated import StdinAliases
-from fencepost.errors import Failure, Mistake, Uncertain
+from fencepost.errors import Failure, InputError, Uncertain
 from fencepost.process.line_splitter import MAX_LINE_BYTES, Line, LineDefect
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
@@ -86,7 +86,7 @@ class LineCommands:
         except Help as help_text:
             reply.answer = str(help_text).splitlines()
             printed.append(str(help_text))
-        except (Mistake, Failure, Unfit) as error:
+        except (InputError, Failure, Unfit) as error:
             _record_failure(reply, printed, "not_done", str(error))
         except Uncertain as error:
             reply.repeat = {"key": error.key, **error.retry_options}
@@ -100,11 +100,11 @@ class LineCommands:
     def _run(self, line: Line, reply: LineResponse, printed: list[str], aliases: StdinAliases | None) -> None:
         """Parse and run the command, storing its result in `reply` and appending its text to `printed`."""
         if line.defect is not None:
-            raise Mistake(_LINE_ERRORS[line.defect])
+            raise InputError(_LINE_ERRORS[line.defect])
         arguments, body = parse_line(self._parser, line.raw, aliases)
         reply.command = arguments.command
         if "do" not in arguments:
-            raise Mistake(f"{arguments.command} is not available on a runner's standard input; run it in a shell")
+            raise InputError(f"{arguments.command} is not available on a runner's standard input; run it in a shell")
         if is_json(line.raw):
             arguments.json = True  # pass the owner's response through unchanged
 
@@ -129,12 +129,12 @@ class LineCommands:
     def _recording_client(self, config: Path | None, reply: LineResponse, aliases: StdinAliases) -> Client:
         """Return a client that copies the idempotency key, paging headers and errors of its requests into `reply`.
 
-        Applies the deprecated paging options and token file in `aliases`; the latter with `config` raises Mistake.
+        Applies the deprecated paging options and token file in `aliases`; the latter with `config` raises InputError.
         """
         bearer = {}
         if aliases.credential is not None:
             if config is not None or not is_one_plain_line(aliases.credential):
-                raise Mistake("credential must be the path of a token file, and cannot be combined with config")
+                raise InputError("credential must be the path of a token file, and cannot be combined with config")
             bearer["Authorization"] = f"Bearer {load_token(Path(aliases.credential)).decode('ascii')}"
         client = self._client(config)
         voters = {name: partial(_connect_recording, connect, reply, bearer) for name, connect in client.voters.items()}
@@ -160,23 +160,23 @@ def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = N
     """Return a line's parsed arguments, and the inline body of a JSON `apply`.
 
     Raises:
-        Mistake: the line is not a valid command.
+        InputError: the line is not a valid command.
         Help: the line requests help.
     """
     if is_json(raw):
         return _parse_json_line(root_parser, raw, aliases)
     if len(raw) > MAX_PLAIN_BYTES:
-        raise Mistake(f"the line is longer than {MAX_PLAIN_BYTES} bytes; write it as JSON")
+        raise InputError(f"the line is longer than {MAX_PLAIN_BYTES} bytes; write it as JSON")
     try:
         text = raw.decode()
     except UnicodeDecodeError:
-        raise Mistake("the line is not UTF-8 text") from None
+        raise InputError("the line is not UTF-8 text") from None
     if not is_one_plain_line(text.replace("\t", " ")):
-        raise Mistake("the line contains control characters or invisible characters")
+        raise InputError("the line contains control characters or invisible characters")
     try:
         words = shlex.split(text)
     except ValueError:
-        raise Mistake("a quote is not closed, or a backslash ends the line") from None
+        raise InputError("a quote is not closed, or a backslash ends the line") from None
     words = words[1:] if words[:1] == ["fencepost"] else words
     return root_parser.parse_words(words if aliases is None else aliases.translate_words(words)), None
 
@@ -189,16 +189,16 @@ def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | No
         body = {name: members.pop(name) for name in _BODY if name in members and members.get("command") == "apply"}
         encoded = msgspec.json.encode(body)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError) as error:
-        raise Mistake(f"the line is not one JSON object: {error}") from None
+        raise InputError(f"the line is not one JSON object: {error}") from None
     name = members.pop("command", None)
     if not isinstance(name, str):
-        raise Mistake('the object has no member "command" that is a string; {"command": "help"} lists the commands')
+        raise InputError('the object has no member "command" that is a string; {"command": "help"} lists the commands')
     words, command_parser = name.split(), root_parser
     for word in words:
         subparser = command_parser.command(word)
         if subparser is None:
             root_parser.parse_words(words)  # raises the error that a shell would show
-            raise Mistake('"command" must contain only the command name; pass arguments as separate members')
+            raise InputError('"command" must contain only the command name; pass arguments as separate members')
         command_parser = subparser
     if body:
         members["file"] = "-"

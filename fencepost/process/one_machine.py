@@ -64,7 +64,7 @@ def run(
         modules: modules with Python tasks.
 
     Raises:
-        Mistake: the schedule file is invalid; nothing was created.
+        InputError: the schedule file is invalid; nothing was created.
         Unfit: a voter's data folder is missing.
         Failure: the folder is unusable, or a process keeps crashing.
     """

@@ -15,7 +15,7 @@ from fencepost.client.formatting import format_duration
 from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, last_attempt
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
-from fencepost.errors import Failure, Mistake, Uncertain, Unprocessable
+from fencepost.errors import Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.calls import Change
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.runs import RangeForm, RunForm
@@ -37,9 +37,9 @@ T = TypeVar("T")
 
 
 def load_watched_file(file: Path) -> ApplyBody:
-    """Load the watched schedule file. Raises Mistake if it is invalid, or cannot be reread, like a pipe."""
+    """Load the watched schedule file. Raises InputError if it is invalid, or cannot be reread, like a pipe."""
     if file.exists() and not file.is_file():
-        raise Mistake(f"{file}: not a regular file, so it cannot be watched; save its contents to a file")
+        raise InputError(f"{file}: not a regular file, so it cannot be watched; save its contents to a file")
     return load_schedules(file)
 
 
@@ -90,8 +90,8 @@ class ScheduleFollower:
         versions |= {path: _file_version(path) for path in referenced_files(self._file)}
         try:
             self._apply(load_watched_file(self._file))
-        except (Mistake, Unprocessable) as error:
-            lines = error.lines if isinstance(error, Mistake) else (str(error),)
+        except (InputError, Unprocessable) as error:
+            lines = error.lines if isinstance(error, InputError) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))
         except (Failure, Uncertain) as error:  # transient or unknown: retry at the next poll
             if str(error) != self._last_error:

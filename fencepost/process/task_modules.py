@@ -7,7 +7,7 @@ from importlib import import_module
 from importlib.metadata import entry_points
 from typing import Final
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.worker.engine.signature import Signature, signatures
 from fencepost.worker.task import registered
 
@@ -21,7 +21,7 @@ def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
     The working directory is added to `sys.path` if any module is named.
 
     Raises:
-        Mistake: a module cannot be imported.
+        InputError: a module cannot be imported.
         fencepost.worker.errors.Unfit: a task has a parameter that a schedule cannot supply.
     """
     named = [*modules]
@@ -32,5 +32,5 @@ def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
             import_module(module)
         except Exception as error:
             where = f"--tasks {module}" if module in named else f"the entry point {module} of {GROUP}"
-            raise Mistake(f"{where} cannot be imported: {type(error).__name__}: {error}") from error
+            raise InputError(f"{where} cannot be imported: {type(error).__name__}: {error}") from error
     return signatures(registered())

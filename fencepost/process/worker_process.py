@@ -56,7 +56,7 @@ def run(
         own_cgroup: run the worker and its commands in a new child cgroup.
 
     Raises:
-        Mistake: a module cannot be imported.
+        InputError: a module cannot be imported.
         Unfit: the data folder or a task is unusable, resource limits are too low, or the cgroup is not delegated;
             nothing on disk was changed.
     """

@@ -12,7 +12,7 @@ from typing import Final, Generic, Self, TypeVar
 from fencepost.cluster.errors import Unfit
 from fencepost.config.address import BadAddress, parse_base_url
 from fencepost.config.client_file import ClientConfig, client_context, load_client
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.public.arguments import Duration, to_seconds
 from fencepost.public.errors import ConfigError
 from fencepost.public.operations import Operations
@@ -61,7 +61,7 @@ class BaseClient(ABC, Generic[Pool]):
         """Create a client from an app.toml or operator.toml and the files that it names, or raise `ConfigError`."""
         try:
             config = load_client(Path(path))
-        except (Mistake, Unfit) as error:
+        except (InputError, Unfit) as error:
             raise ConfigError(str(error)) from None
         return cls(config.management_urls, config.token.decode("ascii"), ca=config.tls, timeout=timeout)
 

@@ -11,7 +11,7 @@ from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
 from fencepost.config.toml_types import TypeContext
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.common import MAX_CALENDARS
 from fencepost.models.definitions import CalendarBody
 from fencepost.runner.ids import NAME
@@ -47,7 +47,7 @@ def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[
     """Return a file's calendars, as request bodies and parsed. `label` returns the error prefix for a path.
 
     Raises:
-        Mistake: a calendar is invalid; the message points at the file and line that hold the error.
+        InputError: a calendar is invalid; the message points at the file and line that hold the error.
     """
     forms = file.table.get("calendar", [])
     if len(forms) > MAX_CALENDARS:
@@ -79,7 +79,7 @@ def referenced_files(path: Path) -> list[Path]:
     """
     try:
         tables = TomlFile.read(path).table.get("calendar") if path.is_file() else None
-    except (Mistake, OSError):
+    except (InputError, OSError):
         return []
     names = [each.get("file") for each in tables if isinstance(each, dict)] if isinstance(tables, list) else []
     return [path.parent / name for name in names[:MAX_CALENDARS] if isinstance(name, str)]
@@ -95,7 +95,7 @@ def _load_dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[Calenda
         return CalendarBody(form.name, inline), _Source(len(inline), None)
     try:
         date_file = TomlFile.read(_resolve_date_file(file.path, form.file))
-    except Mistake as error:
+    except InputError as error:
         raise file.error_at(("calendar", index, "file"), f"calendar {form.name}: file: {error}") from error
     included = date_file.convert(_DatesForm, value=Normalizer(date_file.literal).normalize(date_file.table, _DatesForm))
     return CalendarBody(form.name, (*inline, *included.dates)), _Source(len(inline), date_file)
@@ -105,26 +105,28 @@ def _resolve_date_file(path: Path, name: str) -> Path:
     """Resolve a name to a regular file in or below the directory of `path`.
 
     Raises:
-        Mistake: there is no such file, or the name or a symbolic link escapes the directory.
+        InputError: there is no such file, or the name or a symbolic link escapes the directory.
     """
     parts = PurePosixPath(name).parts
     if not parts or "\0" in name or "\\" in name or name.startswith("/") or ".." in parts:
-        raise Mistake(f'{quoted(name)} must be a relative path within the schedule directory, such as "holidays.toml"')
+        raise InputError(
+            f'{quoted(name)} must be a relative path within the schedule directory, such as "holidays.toml"'
+        )
     folder = path.parent.resolve()
     date_file = folder / name
     try:
         if not date_file.resolve().is_relative_to(folder):
-            raise Mistake(f"{quoted(name)} links outside the schedule directory; copy the file there")
+            raise InputError(f"{quoted(name)} links outside the schedule directory; copy the file there")
         if not date_file.is_file():
-            raise Mistake(f"{quoted(name)} is not a file in {folder}")
+            raise InputError(f"{quoted(name)} is not a file in {folder}")
     except OSError as error:  # such as a name that is too long
-        raise Mistake(f"{quoted(name)} cannot be accessed: {error.strerror}") from error
+        raise InputError(f"{quoted(name)} cannot be accessed: {error.strerror}") from error
     except RuntimeError as error:
-        raise Mistake(f"{quoted(name)} is a symbolic link loop") from error
+        raise InputError(f"{quoted(name)} is a symbolic link loop") from error
     return date_file
 
 
-def _locate_error(file: TomlFile, body: CalendarBody, source: _Source, error: BadCalendar) -> Mistake:
+def _locate_error(file: TomlFile, body: CalendarBody, source: _Source, error: BadCalendar) -> InputError:
     """Return the error positioned at its line in the schedule file, or in the date file that holds the bad date."""
     message = f"calendar {body.name}: {_key_prefix(error.keys)}{error}"
     match error.keys:

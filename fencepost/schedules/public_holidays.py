@@ -5,7 +5,7 @@ from importlib import import_module
 from typing import Any, Final
 
 from fencepost.config.nearest import quoted, suggestion
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 
 MAX_YEARS: Final = 100
 YEARS: Final = range(1970, 9996)
@@ -14,14 +14,14 @@ _YEAR_RANGE: Final = re.compile(r"([0-9]{4})(?:\.\.([0-9]{4}))?")
 
 
 def parse_years(text: str) -> range:
-    """Parse `2026` or `2026..2028`; raises Mistake if it is invalid or out of range."""
+    """Parse `2026` or `2026..2028`; raises InputError if it is invalid or out of range."""
     match = _YEAR_RANGE.fullmatch(text)
     if match is None:
-        raise Mistake(f"--years {quoted(text)} is invalid; write 2026 or 2026..2028")
+        raise InputError(f"--years {quoted(text)} is invalid; write 2026 or 2026..2028")
     years = range(int(match[1]), int(match[2] or match[1]) + 1)
     if not 1 <= len(years) <= MAX_YEARS or years[0] not in YEARS or years[-1] not in YEARS:
         bounds = f"1 to {MAX_YEARS} years between {YEARS[0]} and {YEARS[-1]}, earliest first"
-        raise Mistake(f"--years {quoted(text)} is out of range; specify {bounds}")
+        raise InputError(f"--years {quoted(text)} is out of range; specify {bounds}")
     return years
 
 
@@ -33,15 +33,15 @@ def holidays_file_text(country: str, subdivision: str | None, years: range) -> s
         subdivision: a code such as `BY`; None for national holidays only.
 
     Raises:
-        Mistake: the package is not installed, or does not support the country or subdivision.
+        InputError: the package is not installed, or does not support the country or subdivision.
     """
     package, country = _import_holidays(), country.upper()
     known: dict[str, list[str]] = package.list_supported_countries()
     if country not in known:
-        raise Mistake(f"{quoted(country)} is not a supported country; use an ISO 3166 code, such as DE")
+        raise InputError(f"{quoted(country)} is not a supported country; use an ISO 3166 code, such as DE")
     if subdivision is not None and subdivision not in known[country]:
         parts = suggestion(subdivision, known[country]) if known[country] else "omit --part"
-        raise Mistake(f"--part {quoted(subdivision)} is not a subdivision of {country}; {parts}")
+        raise InputError(f"--part {quoted(subdivision)} is not a subdivision of {country}; {parts}")
     holidays = sorted(package.country_holidays(country, subdiv=subdivision, years=years).items())
     region = country if subdivision is None else f"{country}, {subdivision}"
     lines = [f'  "{day.isoformat()}",  # {_printable(name)}' for day, name in holidays if day.year in years]
@@ -52,12 +52,12 @@ def holidays_file_text(country: str, subdivision: str | None, years: range) -> s
 
 
 def _import_holidays() -> Any:  # noqa: ANN401 -- an optional dependency, absent during type checking
-    """Import the optional `holidays` package; raise Mistake if it is not installed."""
+    """Import the optional `holidays` package; raise InputError if it is not installed."""
     try:
         return import_module("holidays")
     except ImportError as error:
         message = "the holidays package is not installed; install fencepost[holidays], or write the dates yourself"
-        raise Mistake(message) from error
+        raise InputError(message) from error
 
 
 def _printable(name: str) -> str:

@@ -4,7 +4,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from fencepost.errors import InputErrors, Mistake
+from fencepost.errors import InputError, InputErrors
 from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_file import load_schedules
@@ -14,13 +14,13 @@ def load_schedule_files(paths: Sequence[Path]) -> ApplyBody:
     """Load and merge schedule files; the path `STDIN` reads standard input.
 
     Raises:
-        Mistake: a file is invalid, or two files define the same name. It has one line per error.
+        InputError: a file is invalid, or two files define the same name. It has one line per error.
     """
-    bodies, errors, defined = list[ApplyBody](), list[Mistake](), dict[str, tuple[Path, object]]()
+    bodies, errors, defined = list[ApplyBody](), list[InputError](), dict[str, tuple[Path, object]]()
     for path in paths:
         try:
             body = load_schedules(path, sys.stdin.buffer if path == STDIN and sys.stdin else None)
-        except Mistake as error:
+        except InputError as error:
             errors.append(error)
             continue
         bodies.append(body)
@@ -29,7 +29,7 @@ def load_schedule_files(paths: Sequence[Path]) -> ApplyBody:
             if other != path and not (
                 name.startswith("calendar ") and earlier == definition
             ):  # files may repeat a calendar
-                errors.append(Mistake(f"{path}: {name} is also defined in {other}; remove or rename one"))
+                errors.append(InputError(f"{path}: {name} is also defined in {other}; remove or rename one"))
     if errors:
         raise InputErrors(errors) if len(errors) > 1 else errors[0]
     return ApplyBody(

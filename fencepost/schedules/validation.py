@@ -5,7 +5,7 @@ from graphlib import CycleError, TopologicalSorter
 
 from msgspec import UNSET, Struct, UnsetType
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import ApplyBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
 from fencepost.runner.calendar.local_clock import format_local_time
@@ -42,13 +42,13 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
     """Check loaded files without a cluster; return each schedule's next occurrence and any warnings.
 
     Raises:
-        Mistake: dependencies form a cycle, a schedule could never run, or the files are too large together.
+        InputError: dependencies form a cycle, a schedule could never run, or the files are too large together.
     """
     calendars = Calendars.of(body.calendars)
     try:
         specs = [spec_of(each, calendars, "") for each in body.schedules]
     except BadPolicy as error:
-        raise Mistake(str(error)) from error
+        raise InputError(str(error)) from error
     rows = [_next_occurrence(spec, now_ms) for spec in specs]
     _check_cycles(rows)
     expired = [f"{row.schedule} has no future occurrence" for row in rows if not (row.at or row.after or row.manual)]
@@ -59,7 +59,7 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
 
 
 def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
-    """Return a schedule's next time or its dependency, if any; raise `Mistake` if its trigger can never match."""
+    """Return a schedule's next time or its dependency, if any; raise `InputError` if its trigger can never match."""
     name = f"{spec.namespace}/{spec.name}"
     if isinstance(spec.trigger, Manual):
         return NextOccurrence(name, manual=True)
@@ -73,17 +73,17 @@ def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
             check_timing(timing, now_ms)
         except BadExpression as error:
             if next_run(timing_of(spec, 0), 0) is None:
-                raise Mistake(f"schedule {name}: {error}") from error
+                raise InputError(f"schedule {name}: {error}") from error
     return NextOccurrence(name)
 
 
 def _check_cycles(rows: Sequence[NextOccurrence]) -> None:
-    """Raise Mistake if the schedules' `after` dependencies form a cycle."""
+    """Raise InputError if the schedules' `after` dependencies form a cycle."""
     try:
         TopologicalSorter({row.schedule: [row.after] for row in rows if row.after}).prepare()
     except CycleError as error:
         cycle = " after ".join(reversed(error.args[1]))
-        raise Mistake(f"dependency cycle: {cycle}; give one of them a cron, every or at instead") from error
+        raise InputError(f"dependency cycle: {cycle}; give one of them a cron, every or at instead") from error
 
 
 def _undefined_references(body: ApplyBody) -> list[str]:

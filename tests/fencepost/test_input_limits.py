@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from fencepost.cluster.snapshot import image, unpacking
 from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.config.toml_file import TomlFile
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.calendar.duration import BadDuration, format_duration, parse_duration_ms
@@ -79,7 +79,7 @@ def test_oversized_input_is_refused_in_one_line_within_512_mb(tmp_path, cause):
 
 
 def test_the_error_limit_also_applies_within_one_entry():
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load(SCHEDULE + "".join(f"key{i} = 1\n" for i in range(500)))
     assert len(caught.value.lines) == MAX_ERRORS
 
@@ -170,7 +170,7 @@ VALUES = [
 def test_any_value_is_rejected_with_its_line_or_survives_the_wire(key, value):
     try:
         body, errors = load(f"{SCHEDULE}{key} = {value}\n"), ()
-    except Mistake as error:
+    except InputError as error:
         body, errors = None, error.lines
     assert all(line.startswith(("s.toml:6: ", "s.toml:1: ")) for line in errors)
     assert errors or decode_apply(msgspec.json.encode(body)) == body

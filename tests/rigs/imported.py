@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import occurrences, timing_of
 from fencepost.runner.management.definitions.schedule import spec_of
@@ -51,7 +51,7 @@ def imported(
     path.write_text(written)
     try:
         found = load_schedules(path).schedules if "\n[[schedule]]" in written else ()
-    except Mistake as error:
+    except InputError as error:
         raise AssertionError(f"apply rejects the imported file: {error}") from error
     return Imported(written, {each.name: each for each in found})
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 import yaml
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.schedules.importing.limits import MAX_DEPTH, MAX_INPUT_BYTES, MAX_VALUES, check_limit
 
 # `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
@@ -43,7 +43,7 @@ def parse_documents(text: str) -> list[Any]:
     """Return the items of a JSON array, a single JSON object, or the documents of a YAML stream.
 
     Raises:
-        Mistake: the text is invalid or exceeds a limit.
+        InputError: the text is invalid or exceeds a limit.
     """
     return _parse_json(text) if is_json(text) else _parse_yaml(text)
 
@@ -58,22 +58,22 @@ def _parse_json(text: str) -> list[Any]:
     try:
         found = msgspec.json.decode(text)
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise Mistake(f"invalid JSON: {error}") from error
+        raise InputError(f"invalid JSON: {error}") from error
     return found if isinstance(found, list) else [found]
 
 
 def _parse_yaml(text: str) -> list[Any]:
-    """Return all YAML documents; raise `Mistake` if they are invalid or expand beyond the limits."""
+    """Return all YAML documents; raise `InputError` if they are invalid or expand beyond the limits."""
     try:
         _check_expansion(yaml.parse(text, Loader=_Loader))
         return list(yaml.load_all(text, Loader=_Loader))
     except yaml.MarkedYAMLError as error:
         where = f"line {error.problem_mark.line + 1}: " if error.problem_mark else ""
         hint = "; render templates first, for example with `helm template`" if "{{" in text else ""
-        raise Mistake(f"{where}invalid YAML: {error.problem}{hint}") from error
+        raise InputError(f"{where}invalid YAML: {error.problem}{hint}") from error
     except (yaml.YAMLError, ValueError, LookupError, AttributeError, TypeError, OverflowError) as error:
         # PyYAML raises built-in exceptions for values that contradict their tag, such as `!!bool maybe`.
-        raise Mistake(f"invalid YAML: {' '.join(str(error).split())[:200]}") from error
+        raise InputError(f"invalid YAML: {' '.join(str(error).split())[:200]}") from error
 
 
 def _check_expansion(events: Iterable[yaml.Event]) -> None:
@@ -96,7 +96,7 @@ def _check_expansion(events: Iterable[yaml.Event]) -> None:
             node = anchors[anchor] = _Extent(values - start.values, chars - start.chars, start.depth + 1)
         elif isinstance(event, yaml.AliasEvent):
             if event.anchor not in anchors:
-                raise Mistake(f"invalid YAML: the alias *{event.anchor} is undefined or refers to itself")
+                raise InputError(f"invalid YAML: the alias *{event.anchor} is undefined or refers to itself")
             node = anchors[event.anchor]
             values, chars = values + node.values, chars + node.chars
             check_limit(chars, MAX_INPUT_BYTES, "characters after expanding YAML aliases")

@@ -8,7 +8,7 @@ import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from typing import Final
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 
 _MARKED: Final = 0x10FE00
 _HIGH_BYTES: Final = range(0x80, 0x100)
@@ -23,21 +23,21 @@ def decode(raw: bytes, encoding: str | None = None) -> str:
     Without `encoding`, reads UTF-16 if it has a BOM, else UTF-8, marking invalid bytes for `guess_legacy_bytes`.
 
     Raises:
-        Mistake: the encoding is unknown or does not match the data.
+        InputError: the encoding is unknown or does not match the data.
     """
     if encoding is None and raw.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
         encoding = "utf-16"
     try:
         text = raw.decode(encoding or "utf-8")
     except LookupError as error:
-        raise Mistake(f"unknown --encoding {encoding!r}; examples: latin-1, cp1251, shift_jis") from error
+        raise InputError(f"unknown --encoding {encoding!r}; examples: latin-1, cp1251, shift_jis") from error
     except UnicodeError as error:
         if encoding:
-            raise Mistake(f"invalid {encoding} text ({error}); specify the actual --encoding") from error
+            raise InputError(f"invalid {encoding} text ({error}); specify the actual --encoding") from error
         escaped = raw.decode("utf-8", "surrogateescape")
         text, count = _SURROGATE.subn(lambda byte: chr(_MARKED + (ord(byte[0]) & 0xFF)), escaped, _MAX_LEGACY_BYTES)
         if count == _MAX_LEGACY_BYTES:
-            raise Mistake("not UTF-8 text; specify its --encoding") from error
+            raise InputError("not UTF-8 text; specify its --encoding") from error
     text = text.removeprefix("\ufeff").replace("\r\r\n", "\n").replace("\r\n", "\n")
     return text if "\n" in text else text.replace("\r", "\n")
 

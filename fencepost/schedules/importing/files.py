@@ -4,7 +4,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from fencepost.errors import Failure, Mistake
+from fencepost.errors import Failure, InputError
 from fencepost.schedules.importing import unit_names
 from fencepost.schedules.importing.encoding import decode
 from fencepost.schedules.importing.job import Source
@@ -20,7 +20,7 @@ def read_source(path: Path, *, system: bool = False, encoding: str | None = None
         system: a directory without timers contains system crontabs.
 
     Raises:
-        Mistake: the input is unreadable, too large, or a directory of unknown content.
+        InputError: the input is unreadable, too large, or a directory of unknown content.
     """
     reader = _Reader(encoding)
     try:
@@ -34,8 +34,8 @@ def read_source(path: Path, *, system: bool = False, encoding: str | None = None
         if system:
             return Source({str(each): reader.read(each) for each in sorted(path.glob("[!.]*")) if each.is_file()})
     except OSError as error:
-        raise Mistake(f"{error.filename or path}: {error.strerror}") from error
-    raise Mistake(
+        raise InputError(f"{error.filename or path}: {error.strerror}") from error
+    raise InputError(
         f"{path}: no .timer files found; pass --system for a directory of system crontabs such as /etc/cron.d, "
         "or import user crontabs one at a time, each with its own --namespace"
     )
@@ -79,8 +79,8 @@ class _Reader:
         try:
             check_limit(self._total, MAX_INPUT_BYTES, "bytes")
             return decode(raw, self._encoding)
-        except Mistake as error:
-            raise Mistake(f"{path}: {error}") from error
+        except InputError as error:
+            raise InputError(f"{path}: {error}") from error
 
 
 def _timer_files(folder: Path) -> Iterator[Path]:

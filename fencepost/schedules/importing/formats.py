@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, Literal, get_args
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import PoolBody
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL, DEFAULT_POOL_LIMIT
 from fencepost.schedules.file_text import entry_text
@@ -36,17 +36,17 @@ def schedule_files(source: Source, source_format: Format | None, defaults: Defau
         now_ms: milliseconds since the epoch, UTC.
 
     Raises:
-        Mistake: the input is invalid, exceeds a limit or contains no jobs.
+        InputError: the input is invalid, exceeds a limit or contains no jobs.
     """
     text = "\n".join(source.files.values())
     check_limit(text.count("\n"), MAX_LINES, "lines")
     if "\0" in text:
-        raise Mistake("not a text file: it contains NUL bytes; for UTF-16, pass --encoding utf-16-le")
+        raise InputError("not a text file: it contains NUL bytes; for UTF-16, pass --encoding utf-16-le")
     source_format = source_format or ("systemd" if source.timers else _detect_format(text))
     if source_format == "kubernetes":
         defaults = replace(defaults, host_timezone=None)  # the controller runs on another host
     elif defaults.pods:
-        raise Mistake(
+        raise InputError(
             f"--pods applies only to Kubernetes CronJobs, but the format is {source_format}; remove the option"
         )
     jobs: Iterator[Job | Rejected]
@@ -71,7 +71,7 @@ def schedule_files(source: Source, source_format: Format | None, defaults: Defau
 
 
 def _detect_format(text: str) -> Format:
-    """Infer the source scheduler from the content; raise Mistake if it is not recognized."""
+    """Infer the source scheduler from the content; raise InputError if it is not recognized."""
     if _KIND.search(text):
         return "kubernetes"
     if _UNIT.search(text):
@@ -81,7 +81,7 @@ def _detect_format(text: str) -> Format:
         return "kubernetes" if is_manifest else "dkron"
     if _CRONTAB.search(text):
         return "crontab"
-    raise Mistake(f"no jobs found in a recognized format; specify --format: {', '.join(FORMATS)}")
+    raise InputError(f"no jobs found in a recognized format; specify --format: {', '.join(FORMATS)}")
 
 
 def _next_steps(scheduler: str, defaults: Defaults) -> Iterator[str]:

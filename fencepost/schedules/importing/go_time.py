@@ -62,7 +62,7 @@ def explicit_steps(field: str, first: int, last: int) -> str:
 def _translate_fields(text: str, field_count: int, review: Review) -> str:
     """Convert five or six Go cron fields to a cron expression.
 
-    Flag the job for review unless there are `field_count`.
+    Flags the job for review unless there are `field_count`.
     """
     fields = text.replace("?", "*").split()
     problem = f"expected {field_count} fields, found {len(fields)}"

@@ -6,7 +6,7 @@ from typing import Final
 
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.zones import canonical_name, zone
@@ -43,7 +43,7 @@ class Defaults:
     """Command-line options and host facts that supply what the source omits.
 
     Raises:
-        Mistake: the time zone or pool name is invalid.
+        InputError: the time zone or pool name is invalid.
 
     Attributes:
         namespace: None for the Kubernetes namespace or the source scheduler's name.
@@ -68,14 +68,14 @@ class Defaults:
     pods: bool = False
 
     def __post_init__(self) -> None:
-        """Raise Mistake for an invalid pool name or time zone, which would invalidate every job."""
+        """Raise InputError for an invalid pool name or time zone, which would invalidate every job."""
         if NAME.fullmatch(self.pool) is None:
-            raise Mistake(f"--pool: invalid name {quoted(self.pool)}: {NAME_FORM}")
+            raise InputError(f"--pool: invalid name {quoted(self.pool)}: {NAME_FORM}")
         try:
             if self.timezone is not None:
                 zone(canonical_name(self.timezone))
         except BadExpression as error:
-            raise Mistake(f"--tz: {error}") from error
+            raise InputError(f"--tz: {error}") from error
 
     @property
     def source_timezone(self) -> str:

@@ -226,13 +226,13 @@ class _Translator:
     def _expand(self, word: str, env: Mapping[str, Value]) -> str:
         """Expand `$(NAME)` and `$$` as the kubelet does. A reference to a secret flags the job for review.
 
-        Unknown names are kept. Expanded characters count toward the job's limit, beyond which it raises Mistake.
+        Unknown names are kept. Expanded characters count toward the job's limit, beyond which it raises InputError.
         """
 
         def expand_reference(match: re.Match[str]) -> str:
             """Expand `$$` or `$(NAME)` within the size limit.
 
-            Keep unknown names, and flag the job for review on a secret.
+            Keeps unknown names, and flags the job for review on a secret.
             """
             known = env.get(match[2]) if match[2] else "$"
             if isinstance(known, SecretName):

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 
 MAX_INPUT_BYTES: Final = 16 << 20
 MAX_OUTPUT_BYTES: Final = 32 << 20
@@ -16,13 +16,13 @@ MAX_VALUES: Final = 500_000
 
 
 def check_limit(count: int, limit: int, unit: str) -> None:
-    """Raise `Mistake` if `count` exceeds `limit`."""
+    """Raise `InputError` if `count` exceeds `limit`."""
     if count > limit:
-        raise Mistake(f"exceeds the limit of {limit:,} {unit}; split or simplify the input")
+        raise InputError(f"exceeds the limit of {limit:,} {unit}; split or simplify the input")
 
 
 def split_lines(text: str) -> list[str]:
-    """Split at line feeds only, as cron and systemd do. Raises `Mistake` if a line is too long."""
+    """Split at line feeds only, as cron and systemd do. Raises `InputError` if a line is too long."""
     lines = text.split("\n")
     check_limit(max(map(len, lines)), MAX_LINE_CHARS, "characters per line")
     return lines

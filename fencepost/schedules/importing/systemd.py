@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody, ScheduleBody, TriggerBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.expression import parse
@@ -39,13 +39,15 @@ _INTERVALS: Final = ("OnUnitActiveSec", "OnUnitInactiveSec")
 def jobs(source: Source, defaults: Defaults) -> Iterator[Job | Rejected]:
     """Translate each timer in unit files or `systemctl cat` output.
 
-    Yields `Rejected` for an untranslatable timer. Raises Mistake if there are no timers, or too many.
+    Yields `Rejected` for an untranslatable timer. Raises InputError if there are no timers, or too many.
     """
     files = source.files if source.timers else split_listing("\n".join(source.files.values()))
     units = UnitFiles(files, source.aliases)
     names = _instantiate([*source.timers] or units.timers(), units, defaults.instances)
     if not names:
-        raise Mistake("no timer found; import the .timer file or the output of `systemctl cat NAME.timer NAME.service`")
+        raise InputError(
+            "no timer found; import the .timer file or the output of `systemctl cat NAME.timer NAME.service`"
+        )
     check_limit(len(names), MAX_JOBS, "jobs")
     for name in names:
         try:
@@ -183,7 +185,7 @@ def _translate_timing(timer: Unit, specifiers: Specifiers, timezone: str, review
 def _translate_delays(timer: Unit, review: Review) -> dict[str, Any]:
     """Return the jitter and catch-up fields. An invalid delay flags the job for review.
 
-    One over 24 h is capped and noted.
+    A delay over 24 h is capped and noted.
     """
     delay = timer.value("Timer", "RandomizedDelaySec") or "0"
     try:

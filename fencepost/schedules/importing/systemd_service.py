@@ -246,7 +246,7 @@ class ServiceTranslator:
         return None
 
     def _count_expansion(self, chars: int) -> None:
-        """Add to the job's total of expanded characters; raise `Mistake` if it exceeds the limit."""
+        """Add to the job's total of expanded characters; raise `InputError` if it exceeds the limit."""
         self._expanded_chars += chars
         check_limit(self._expanded_chars, MAX_LINE_CHARS, "characters of expanded variables per job")
 

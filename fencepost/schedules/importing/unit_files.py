@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Final
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.schedules.importing import unit_names
 from fencepost.schedules.importing.job import Untranslatable
 from fencepost.schedules.importing.limits import MAX_LINE_CHARS, MAX_VALUES, check_limit, split_lines
@@ -90,7 +90,8 @@ class UnitFiles:
     def load(self, name: str) -> Unit | None:
         """Return the merged unit, or None if it has no file. Raises `Untranslatable` if it is masked or misnamed.
 
-        An instance falls back to its template. Merged directives count toward a limit, beyond which it raises Mistake.
+        An instance falls back to its template.
+        Merged directives count toward a limit, beyond which it raises InputError.
         """
         if name and not unit_names.is_valid(name):
             raise Untranslatable(f"invalid unit name {name!r}")
@@ -118,7 +119,7 @@ def split_listing(text: str) -> dict[str, str]:
     """Split `systemctl cat` output into files by path. Text before the first header has the path "".
 
     Raises:
-        Mistake: the boundaries between units are ambiguous.
+        InputError: the boundaries between units are ambiguous.
     """
     parts: list[tuple[str, list[str]]] = [("", [])]
     for line in split_lines(text):
@@ -133,10 +134,10 @@ def split_listing(text: str) -> dict[str, str]:
     for path, lines in parts:
         counts = [sum(line.strip() == section for line in lines) for section in ("[Timer]", "[Service]")]
         if max(counts) > 1 and (min(counts) or not path):
-            raise Mistake(f"several units are joined without their file names; {advice}")
+            raise InputError(f"several units are joined without their file names; {advice}")
         name, content = path if path.endswith(".conf") else path.rpartition("/")[2], "\n".join(lines).strip()
         if seen.setdefault(name, content) != content:
-            raise Mistake(f"two different units are named {name}; {advice}")
+            raise InputError(f"two different units are named {name}; {advice}")
     return {path: "\n".join(lines) for path, lines in parts}
 
 

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from fencepost.config.toml_file import MAX_BYTES
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
@@ -59,7 +59,7 @@ def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defau
         now_ms: a job with no occurrence after this time is commented out.
 
     Raises:
-        Mistake: there are no jobs, or they exceed a limit.
+        InputError: there are no jobs, or they exceed a limit.
     """
     jobs = _collect_within_limits(translated)
     names = _Names(jobs)
@@ -84,7 +84,10 @@ def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defau
 
 
 def _collect_within_limits(translated: Iterable[Job | Rejected]) -> list[Job | Rejected]:
-    """Return the jobs as a list, rejecting invalid Unicode; raise Mistake if there are none or they exceed a limit."""
+    """Return the jobs as a list, rejecting invalid Unicode.
+
+    Raises InputError if there are none or they exceed a limit.
+    """
     jobs: list[Job | Rejected] = []
     total = 0
     for job in translated:
@@ -99,14 +102,14 @@ def _collect_within_limits(translated: Iterable[Job | Rejected]) -> list[Job | R
         jobs.append(job)
         check_limit(len(jobs), MAX_JOBS, "jobs")
     if not jobs:
-        raise Mistake("no jobs found")
+        raise InputError("no jobs found")
     return jobs
 
 
 def _review_encoding(job: Job) -> Job:
     """Flag for review a job whose command is not UTF-8, as conversion changes paths.
 
-    Return it decoded as Windows-1252.
+    Returns it decoded as Windows-1252.
     """
     command = job.schedule.command
     if command is None:  # pod templates are checked as they are translated

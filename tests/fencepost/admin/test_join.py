@@ -15,7 +15,7 @@ from fencepost.cluster.token_file import load_token
 from fencepost.config.client_file import load_client
 from fencepost.config.files import load_worker
 from fencepost.config.invitation import Invitation
-from fencepost.errors import Failure, Mistake, Uncertain
+from fencepost.errors import Failure, InputError, Uncertain
 
 WORKER = Invitation(
     name="web3", role="worker", secret="5" * 64, admission_urls=["http://10.0.0.1:7201"], pools=["default", "gpu"]
@@ -168,6 +168,6 @@ def test_an_invitation_survives_a_mail_program_and_shows_no_secret() -> None:
 
 @pytest.mark.parametrize("text", ["", "ls -l", WORKER.encode()[:-9], WORKER.encode()[1:], WORKER.encode() + "é"])
 def test_what_is_no_invitation_is_refused_without_repeating_it(text: str) -> None:
-    with pytest.raises(Mistake) as refusal:
+    with pytest.raises(InputError) as refusal:
         Invitation.decode(text)
     assert not text or text[30:] == "" or text[30:] not in str(refusal.value)

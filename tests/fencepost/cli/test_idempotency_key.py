@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.cli.shell import parse_key
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.runner.ids import uuid7, uuid7_ms
 
 
@@ -41,6 +41,6 @@ def test_a_key_is_repeated_in_one_form() -> None:
     "text", ["", "again", "f47ac10b-58cc-4372-a567-0e02b2c3d479", "01890a5d-ac96-774b-bcce-b302099a805\n", "\x1b[2J"]
 )
 def test_another_text_is_no_key(text: str) -> None:
-    with pytest.raises(Mistake, match="is invalid") as caught:
+    with pytest.raises(InputError, match="is invalid") as caught:
         parse_key(text)
     assert str(caught.value).isprintable()

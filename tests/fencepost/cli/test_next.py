@@ -1,7 +1,7 @@
 import pytest
 
 from fencepost.cli.next import explain_occurrences, next_occurrences, parse_time_ms, parse_timing
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.schedules import PlannedForm
 
 AFTER = parse_time_ms("2026-03-28T00:00:00Z", "--after")
@@ -30,7 +30,7 @@ def test_the_instant_asked_after_is_not_among_them() -> None:
     ],
 )
 def test_what_cannot_be_meant_is_refused_in_one_line(expression: str, zone: str, words: str) -> None:
-    with pytest.raises(Mistake, match=words) as caught:
+    with pytest.raises(InputError, match=words) as caught:
         parse_timing(expression, zone)
     assert str(caught.value).isprintable()
 
@@ -53,7 +53,7 @@ def test_an_instant_is_utc_unless_it_says_otherwise(text: str, right: int) -> No
     ["", "soon", "2026-02-30", "1969-12-31T23:59:59Z", "9999-12-31T23:59:59Z", "0001-01-01T00:00:00+14:00", "\x1b"],
 )
 def test_no_instant(text: str) -> None:
-    with pytest.raises(Mistake, match="is not a valid timestamp") as caught:
+    with pytest.raises(InputError, match="is not a valid timestamp") as caught:
         parse_time_ms(text, "--after")
     assert str(caught.value).isprintable()
 
@@ -88,12 +88,12 @@ def test_which_pass_of_a_repeated_reading_is_told() -> None:
 
 
 def test_an_exclusion_that_cannot_be_meant_is_a_mistake() -> None:
-    with pytest.raises(Mistake, match="did you mean fri"):
+    with pytest.raises(InputError, match="did you mean fri"):
         parse_timing("0 0 * * *", "UTC", exclude=["mon-fir"])
 
 
 def test_a_schedule_of_which_nothing_runs_is_a_mistake_that_explain_shows() -> None:
     when = parse_timing("0 23 * * *", "UTC", exclude=["mon-sun 22:00-06:00"])
-    with pytest.raises(Mistake, match="nothing would run"):
+    with pytest.raises(InputError, match="nothing would run"):
         next_occurrences(when, AFTER, 1)
     assert [row.skipped for row in explain_occurrences(when, AFTER, 2)] == ["excluded", "excluded"]

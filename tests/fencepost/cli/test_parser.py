@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from fencepost.cli.commands import parser
 from fencepost.cli.parser import SYNONYMS, Help
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.process.line_commands import MAX_PLAIN_BYTES, parse_line
 
 PARSER = parser()
@@ -26,7 +26,7 @@ def meant(line: str | bytes | dict[str, Any]) -> Namespace:
 
 
 def refused(raw: bytes) -> str:
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         parse_line(PARSER, raw)
     return str(caught.value)
 
@@ -140,7 +140,7 @@ def test_what_cannot_be_meant_is_refused_in_words(line: bytes, why: str) -> None
 def test_whatever_a_line_holds_it_is_understood_or_refused(raw: bytes) -> None:
     try:
         arguments, _ = parse_line(PARSER, raw)
-    except (Mistake, Help):
+    except (InputError, Help):
         return
     assert arguments.command
 
@@ -174,5 +174,5 @@ def test_the_version_is_an_answer() -> None:
 
 @pytest.mark.parametrize(("word", "meant"), SYNONYMS.items())
 def test_a_word_that_other_programs_have_leads_to_ours(word: str, meant: str) -> None:
-    with pytest.raises(Mistake, match=f'invalid command "{word}"; did you mean "{meant}"'):
+    with pytest.raises(InputError, match=f'invalid command "{word}"; did you mean "{meant}"'):
         parser().parse_words([word])

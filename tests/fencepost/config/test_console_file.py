@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.config.console_file import load_console
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.tls.authority import Authority, new_key_and_csr
 
 RIGHT = 'management_urls = ["http://127.0.0.1:7301"]\nlisten = "127.0.0.1:7501"\ncluster = "payouts"\n'
@@ -49,7 +49,7 @@ def test_a_proxy_is_known_by_the_name_that_browsers_send(tmp_path: Path, url: st
     ],
 )
 def test_a_slip_is_answered_with_its_line(tmp_path: Path, line: str, says: str) -> None:
-    with pytest.raises(Mistake) as fault:
+    with pytest.raises(InputError) as fault:
         load_console(written(tmp_path, f"{RIGHT}{line}\n"))
     assert "console.toml:4: " in str(fault.value)
     assert says in str(fault.value)
@@ -57,7 +57,7 @@ def test_a_slip_is_answered_with_its_line(tmp_path: Path, line: str, says: str) 
 
 def test_no_credential_crosses_a_network_in_clear_text(tmp_path: Path) -> None:
     open_to_all = RIGHT.replace("127.0.0.1:7501", "0.0.0.0:7501")
-    with pytest.raises(Mistake, match="credentials would cross the network in clear text"):
+    with pytest.raises(InputError, match="credentials would cross the network in clear text"):
         load_console(written(tmp_path, open_to_all))
     now_ms = 1_767_225_600_000
     ca, ca_key = Authority.create("0198c0de-0000-7000-8000-000000000000", now_ms=now_ms)

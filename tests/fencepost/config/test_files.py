@@ -8,7 +8,7 @@ from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
 from fencepost.config.client_file import load_client
 from fencepost.config.files import load_node, load_worker
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.worker.protocol.slots import Places
 from tests.rigs.configuration import layout, numbers
 
@@ -100,7 +100,7 @@ def test_timing_reaches_the_part_that_keeps_it(folder: Path) -> None:
 )
 def test_a_node_file_that_cannot_be_meant_so(folder: Path, old: str, new: str, words: str) -> None:
     path = changed(folder / "node1.toml", old, new)
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_node(path)
     text = str(caught.value)
     assert text.removeprefix(str(path)).startswith(words), text
@@ -143,7 +143,7 @@ def test_a_node_file_that_cannot_be_meant_so(folder: Path, old: str, new: str, w
 )
 def test_a_worker_file_that_cannot_be_meant_so(folder: Path, old: str, new: str, words: str) -> None:
     path = changed(folder / "worker.toml", old, new)
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_worker(path)
     assert str(caught.value).removeprefix(str(path)).startswith(words), caught.value
 

@@ -8,7 +8,7 @@ import pytest
 from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_node, load_worker
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from tests.rigs.configuration import layout, numbers
 
 
@@ -42,7 +42,7 @@ PROXY = ("[tls]\n", "[tls]\nadmission = false\n")
 def test_without_tls_nothing_leaves_the_machine_unless_somebody_says_so(folder: Path) -> None:
     path = altered(folder / "node1.toml", NO_TLS, ("https:", "http:"))
     with pytest.raises(
-        Mistake, match=r"listen\.cluster would be exposed to the network in clear text; `fencepost init --host"
+        InputError, match=r"listen\.cluster would be exposed to the network in clear text; `fencepost init --host"
     ) as no:
         load_node(path)
     assert 'insecure_network = "I have my own encryption"' in str(no.value)
@@ -51,13 +51,13 @@ def test_without_tls_nothing_leaves_the_machine_unless_somebody_says_so(folder: 
 
 def test_a_word_in_passing_is_not_enough(folder: Path) -> None:
     path = altered(folder / "node1.toml", NO_TLS, OWN, ('"I have my own encryption"', '"yes"'))
-    with pytest.raises(Mistake, match="I have my own encryption"):
+    with pytest.raises(InputError, match="I have my own encryption"):
         load_node(path)
 
 
 def test_a_proxy_that_speaks_tls_with_workers_is_on_the_same_machine(folder: Path) -> None:
     path = altered(folder / "node1.toml", PROXY)
-    with pytest.raises(Mistake, match=r"listen\.admission would be exposed to the network in clear text"):
+    with pytest.raises(InputError, match=r"listen\.admission would be exposed to the network in clear text"):
         load_node(path)
     tls = load_node(altered(path, ('admission = "10.0.0.1:7201"', 'admission = "127.0.0.1:7201"'))).tls
     assert tls is not None
@@ -77,12 +77,12 @@ def test_a_proxy_that_speaks_tls_with_workers_is_on_the_same_machine(folder: Pat
     ],
 )
 def test_a_mistake_is_told_with_its_place(folder: Path, change: tuple[str, str], words: str) -> None:
-    with pytest.raises(Mistake, match=words):
+    with pytest.raises(InputError, match=words):
         load_node(altered(folder / "node1.toml", change))
 
 
 def test_a_worker_with_tls_calls_no_address_without_it(folder: Path) -> None:
-    with pytest.raises(Mistake, match=r"with \[tls\] it must begin with https://"):
+    with pytest.raises(InputError, match=r"with \[tls\] it must begin with https://"):
         load_worker(altered(folder / "worker.toml", ("https:", "http:")))
 
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from fencepost.config.toml_file import MAX_BYTES, TomlFile
 from fencepost.config.toml_lines import Keys
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 
 TEXT = """\
 title = "x"
@@ -111,7 +111,7 @@ def test_the_line_is_that_of_the_shortest_prefix_that_parses_and_holds_the_path(
     text = "\n".join(parts)
     try:
         file = parsed(text)
-    except Mistake:
+    except InputError:
         return  # the parts do not always make a file: a key twice, a table of nothing
     keys = ("s", index, *rest)
     assert file.line_of(keys) == first_prefix_that_holds(text, keys)
@@ -167,7 +167,7 @@ def test_the_line_is_found_in_a_long_file(filler: str, keys: Keys) -> None:
     ],
 )
 def test_every_error_is_one_line_with_its_place_and_what_is_right(text: str, words: str) -> None:
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         parsed(text).convert(Form)
     assert str(caught.value).startswith(words)
     assert str(caught.value).isprintable()
@@ -183,7 +183,7 @@ def test_files_that_cannot_be_read(tmp_path: Path) -> None:
         (tmp_path, f"{tmp_path}: cannot be read: Is a directory"),
         (tmp_path / "none.toml", f"{tmp_path}/none.toml: cannot be read: No such file or directory"),
     ):
-        with pytest.raises(Mistake) as caught:
+        with pytest.raises(InputError) as caught:
             TomlFile.read(path)
         assert str(caught.value).startswith(words)
 
@@ -197,6 +197,6 @@ def test_other_lines_stand_in_the_place_of_some_and_nothing_else_changes() -> No
 @pytest.mark.parametrize("text", ["at = { z = 1 }", "at.z = 1"])
 def test_a_line_that_is_to_change_stands_alone(text: str) -> None:
     with pytest.raises(
-        Mistake, match=r"^f\.toml:1: cannot update this key; write `z = …` on a line of its own below \[at\]$"
+        InputError, match=r"^f\.toml:1: cannot update this key; write `z = …` on a line of its own below \[at\]$"
     ):
         parsed(text).with_lines({("at", "z"): "z = 2"})

@@ -168,7 +168,7 @@ def test_a_synchronous_worker_starts_once_and_stops_idempotently(offline):
 
 
 def test_start_raises_configuration_errors_in_the_calling_thread(tmp_path):
-    with pytest.raises(Mistake, match="missing"):
+    with pytest.raises(Mistake, match="missing"):  # the released name of InputError
         serving(tmp_path / "missing.toml").start()
 
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.process import task_modules
 from fencepost.process.task_modules import GROUP, discover_tasks
 
@@ -40,6 +40,6 @@ def test_tasks_come_from_named_modules_and_from_installed_programs(
 def test_a_module_that_cannot_be_imported_is_said_in_one_line(folder: Path) -> None:
     (folder / "broken_jobs.py").write_text("1 / 0")
     for name, why in (("absent_jobs", "No module named"), ("broken_jobs", "ZeroDivisionError")):
-        with pytest.raises(Mistake, match=f"--tasks {name} cannot be imported: .*{why}") as told:
+        with pytest.raises(InputError, match=f"--tasks {name} cannot be imported: .*{why}") as told:
             discover_tasks([name])
         assert "\n" not in str(told.value)

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import ApplyBody, CalendarBody, CatchUpBody, ScheduleBody, TriggerBody
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.protocol import CommandTarget
@@ -117,7 +117,7 @@ def test_the_whole_calendar_as_the_body_that_the_voter_reads(tmp_path: Path) -> 
 )  # fmt: skip
 def test_an_error_says_file_line_schedule_key_and_what_is_right(tmp_path: Path, rest: str, words: str) -> None:
     path = written(tmp_path, HEAD + rest, broken="dates = [")
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_schedules(path)
     text = str(caught.value).removeprefix(f"{path}:")
     assert text.startswith(words), text
@@ -128,11 +128,11 @@ def test_an_error_says_file_line_schedule_key_and_what_is_right(tmp_path: Path, 
 def test_a_mistake_in_a_list_of_dates_names_that_file_and_its_line(tmp_path: Path) -> None:
     own = '[[calendar]]\nname = "de"\ndates = ["2026-01-01"]\nfile = "holidays.toml"\n'
     path = written(tmp_path, HEAD + 'every = "1s"\n' + own, holidays='# 2026\ndates = ["2026-01-01", "2026-02-30"]')
-    with pytest.raises(Mistake, match=r"holidays\.toml:2: calendar de: dates: '2026-02-30' has an invalid date"):
+    with pytest.raises(InputError, match=r"holidays\.toml:2: calendar de: dates: '2026-02-30' has an invalid date"):
         load_schedules(path)
     written(tmp_path, "", holidays='names = ["x"]')
     path.write_text(HEAD + 'every = "1s"\n' + own)
-    with pytest.raises(Mistake, match=r'holidays\.toml:1: unknown key "names"; .*dates'):
+    with pytest.raises(InputError, match=r'holidays\.toml:1: unknown key "names"; .*dates'):
         load_schedules(path)
 
 
@@ -152,7 +152,7 @@ def test_a_list_of_dates_stays_in_its_folder_and_is_a_plain_file_of_bounded_size
         (".", "is not a file in|must be a relative path"),
     ):
         path = written(folder, f'{HEAD}every = "1s"\n[[calendar]]\nname = "de"\nfile = "{name}"\n')
-        with pytest.raises(Mistake, match=words):
+        with pytest.raises(InputError, match=words):
             load_schedules(path)
     (folder / "near.toml").write_text('dates = ["2026-01-01"]')
     (folder / "link.toml").unlink()
@@ -186,7 +186,7 @@ def test_whatever_a_file_says_is_a_body_or_one_printable_line(
     path = written(tmp_path, text)
     try:
         body = load_schedules(path)
-    except Mistake as fault:
+    except InputError as fault:
         assert str(fault).isprintable()  # noqa: PT017 - what is not raised is checked below
         return
     assert msgspec.json.decode(msgspec.json.encode(body), type=ApplyBody) == body

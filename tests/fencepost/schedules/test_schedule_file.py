@@ -3,7 +3,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import ApplyBody, PoolBody, RetryBody, ScheduleBody
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.protocol import CommandTarget, SecretName
@@ -152,7 +152,7 @@ def test_pools_alone_are_enough(tmp_path: Path) -> None:
 def test_an_error_says_file_line_schedule_key_and_what_is_right(tmp_path: Path, old: str, new: str, words: str) -> None:
     assert old in WHOLE
     path = written(tmp_path, WHOLE.replace(old, new, 1))
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_schedules(path)
     text = str(caught.value).removeprefix(f"{path}:")
     assert text.startswith(words), text
@@ -180,7 +180,7 @@ ENTRIES = {
 def test_a_key_at_the_end_of_an_entry_becomes_no_variable(tmp_path: Path, header: str, key: str, home: str) -> None:
     kind, _, table = header.partition(".")
     name = key.partition(" ")[0].partition(".")[0]
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_schedules(written(tmp_path, f"{ENTRIES[kind]}[{header}]\nX = '1'\n{key}\n"))
     (line,) = caught.value.lines
     assert f":8: {kind} a/b: {table}.{name}: it belongs right below {home}; " in line
@@ -196,24 +196,24 @@ def test_every_error_about_a_key_ends_in_what_is_right(tmp_path: Path, kind: str
     for table in (*tables.split(), "command.headers", "retry.command.env", "zzz"):
         for key in ("zzz = []", "zzz = { zzz = 1 }", "name = { name = 1 }"):
             text = ENTRIES[kind].replace("command.argv = ['c']\n", "") + f"[{kind}.{table}]\n{key}\n"
-            with pytest.raises(Mistake) as caught:
+            with pytest.raises(InputError) as caught:
                 load_schedules(written(tmp_path, text))
             for line in caught.value.lines:
                 assert not line.endswith((" ", ":", ";")), line
 
 
 def test_a_file_that_names_nothing_is_a_mistake(tmp_path: Path) -> None:
-    with pytest.raises(Mistake, match="no definitions"):
+    with pytest.raises(InputError, match="no definitions"):
         load_schedules(written(tmp_path, "# later\n"))
 
 
 def test_a_file_of_too_many_schedules_is_a_mistake(tmp_path: Path) -> None:
     one = "[[schedule]]\nnamespace = 'a'\nname = 'n{}'\nevery = '1s'\ncommand.argv = ['true']\n"
-    with pytest.raises(Mistake, match=r":5001: more than 1000 schedules"):
+    with pytest.raises(InputError, match=r":5001: more than 1000 schedules"):
         load_schedules(written(tmp_path, "".join(one.format(i) for i in range(1_001))))
 
 
 def test_a_file_of_too_many_pools_is_a_mistake(tmp_path: Path) -> None:
     one = "[[pool]]\nname = 'p{}'\nlimit = 1\n"
-    with pytest.raises(Mistake, match=r":301: more than 100 pools"):
+    with pytest.raises(InputError, match=r":301: more than 100 pools"):
         load_schedules(written(tmp_path, "".join(one.format(i) for i in range(101))))

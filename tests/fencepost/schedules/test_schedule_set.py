@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.schedules.schedule_set import load_schedule_files
 
 ONE = '[[schedule]]\nnamespace = "ops"\nname = "{}"\nevery = "1m"\ncommand.argv = ["true"]\n'
@@ -37,7 +37,7 @@ def test_files_are_one_body_in_their_order(tmp_path: Path) -> None:
 )
 def test_two_files_cannot_claim_the_same_thing(tmp_path: Path, first: str, second: str, name: str) -> None:
     paths = files(tmp_path, first, second)
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_schedule_files(paths)
     assert caught.value.lines == (f"{paths[1]}: {name} is also defined in {paths[0]}; remove or rename one",)
 
@@ -45,7 +45,7 @@ def test_two_files_cannot_claim_the_same_thing(tmp_path: Path, first: str, secon
 def test_all_that_is_wrong_in_any_file_is_said_at_once(tmp_path: Path) -> None:
     wrong = ONE.format("a").replace('every = "1m"', 'every = "1"\ntimezon = "UTC"') + ONE.format("B")
     paths = files(tmp_path, wrong, ONE.format("c"), ONE.format("c").replace("argv", "arg"))
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_schedule_files(paths)
     assert [line.partition(": schedule")[0] for line in caught.value.lines] == [
         f"{paths[0]}:4",
@@ -58,7 +58,7 @@ def test_all_that_is_wrong_in_any_file_is_said_at_once(tmp_path: Path) -> None:
 
 def test_what_is_wrong_hides_nothing_and_invents_nothing(tmp_path: Path) -> None:
     text = ONE.format("a").replace('every = "1m"', 'cron = "61 * * * *"\ntimezone = "Mars"')
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_schedule_files(files(tmp_path, text))
     cron, zone = caught.value.lines
     assert "61 is out of range" in cron, "that it then has no trigger is no mistake of the file"
@@ -73,7 +73,7 @@ def test_a_wrong_key_hides_neither_a_wrong_zone_nor_a_name_that_stands_twice(
     tmp_path: Path, old: str, new: str
 ) -> None:
     text = ONE.format("a").replace(old, new) + 'timezone = "Mars"\n' + 2 * ONE.format("b")
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load_schedule_files(files(tmp_path, text))
     _, zone, twice = caught.value.lines
     assert "Mars" in zone

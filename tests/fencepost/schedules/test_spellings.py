@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from fencepost.cli.next import query_time_ms
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.main import main
 from fencepost.runner.ids import instant_text
 from fencepost.schedules.schedule_file import load_schedules
@@ -93,7 +93,7 @@ def test_user_keys_are_not_normalized():
     ],
 )
 def test_errors_give_the_line_and_the_fix(line, advice):
-    with pytest.raises(Mistake) as caught:
+    with pytest.raises(InputError) as caught:
         load(f'{HEAD}every = "1h"\n{line}\n')
     assert any(each.startswith("s.toml:5: ") and advice in each for each in caught.value.lines), caught.value
 

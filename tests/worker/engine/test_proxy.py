@@ -10,7 +10,7 @@ import aiohttp.connector
 import pytest
 
 from fencepost.config.files import load_worker
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import TemporarilyRefused
 from fencepost.worker.engine.proxy import host_matches
@@ -163,7 +163,7 @@ async def test_a_rejected_tunnel_proves_that_a_remote_job_was_not_submitted(tmp_
     ],
 )
 def test_invalid_settings_are_rejected_without_revealing_the_password(tmp_path, table, credential, error):
-    with pytest.raises(Mistake, match=error) as raised:
+    with pytest.raises(InputError, match=error) as raised:
         settings(tmp_path, table, credential)
     assert "hunter2" not in str(raised.value)
 

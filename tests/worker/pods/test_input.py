@@ -7,7 +7,7 @@ import pytest
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_worker
-from fencepost.config.toml_file import Mistake
+from fencepost.config.toml_file import InputError
 from fencepost.process.pod_engine import check_kubernetes_client
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.schedule_file import load_schedules
@@ -51,7 +51,7 @@ def load_config(folder, text):
     ],
 )
 def test_invalid_targets_are_rejected(tmp_path, table, error):
-    with pytest.raises(Mistake, match=error):
+    with pytest.raises(InputError, match=error):
         load_pod(tmp_path, table)
 
 
@@ -78,7 +78,7 @@ def test_an_exported_pod_loads_unchanged(tmp_path):
     ],
 )
 def test_invalid_settings_are_rejected(tmp_path, text, error):
-    with pytest.raises(Mistake, match=error):
+    with pytest.raises(InputError, match=error):
         load_config(tmp_path, text)
 
 

@@ -10,7 +10,7 @@ from django.core.management.base import BaseCommand, CommandError
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_worker
-from fencepost.errors import Exit, Mistake
+from fencepost.errors import Exit, InputError
 from fencepost.worker.task import registered
 
 
@@ -43,7 +43,7 @@ class Command(BaseCommand):
         try:
             settings = replace(load_worker(Path(config)), serves=("task",), copies=True, users=frozenset())
             status = worker_process.run(settings, hands_over=hand_over)
-        except Mistake as error:
+        except InputError as error:
             raise CommandError("\n".join(error.lines), returncode=Exit.USAGE) from error
         except Unfit as error:
             raise CommandError(str(error)) from error

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.main import main
 from fencepost.models.definitions import CatchUpBody
 from fencepost.schedules.importing import host
@@ -119,7 +119,7 @@ def test_header_like_comments_do_not_mix_units(tmp_path: Path, before: str) -> N
 
 
 def test_conflicting_units_are_refused(tmp_path: Path) -> None:
-    with pytest.raises(Mistake, match=r"two different units are named sync\.service"):
+    with pytest.raises(InputError, match=r"two different units are named sync\.service"):
         imported(tmp_path, f"{UNITS}\n{UNITS.partition('/5')[2]}User=a")
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody, RetryBody
 from fencepost.worker.protocol import SecretName
 from tests.rigs.imported import Imported, imported, runs
@@ -184,5 +184,5 @@ def test_dates_times_and_aliases_in_yaml(tmp_path):
 
 
 def test_unrendered_helm_template(tmp_path):
-    with pytest.raises(Mistake, match="helm template"):
+    with pytest.raises(InputError, match="helm template"):
         imported(tmp_path, "{{- if .Values.enabled }}\nkind: CronJob\n{{- end }}\n")

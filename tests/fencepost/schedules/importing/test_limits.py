@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.schedules.importing import dkron
 from fencepost.schedules.importing.job import Defaults
 from tests.rigs.imported import imported
@@ -50,7 +50,7 @@ def test_mutated_input_never_crashes(tmp_path, name):
             tokens[random.randrange(len(tokens))] = random.choice(FRAGMENTS)
         try:
             imported(tmp_path, "".join(tokens))
-        except Mistake as error:
+        except InputError as error:
             errors.append(str(error))
     assert not [each for each in errors if "\n" in each]
 
@@ -90,7 +90,7 @@ EXCESSIVE = {
 @pytest.mark.parametrize("name", EXCESSIVE)
 def test_excessive_input_is_refused(tmp_path, name):
     build, reason = EXCESSIVE[name]
-    with pytest.raises(Mistake, match=reason):
+    with pytest.raises(InputError, match=reason):
         imported(tmp_path, build())
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.main import main
 from fencepost.schedules.importing.encoding import decode
 from fencepost.schedules.importing.job import Defaults
@@ -128,7 +128,7 @@ def test_names_from_several_namespaces_do_not_depend_on_order(tmp_path):
 
 
 def test_other_formats_are_rejected(tmp_path):
-    with pytest.raises(Mistake, match="--pods applies only to Kubernetes"):
+    with pytest.raises(InputError, match="--pods applies only to Kubernetes"):
         imported(tmp_path, "0 3 * * * /bin/true\n", defaults=PODS)
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody
 from fencepost.schedules.importing.files import read_source
 from fencepost.schedules.importing.job import Defaults
@@ -297,7 +297,7 @@ def test_output_redirection(tmp_path, mode, more, content):
 
 
 def test_units_joined_without_names_are_refused(tmp_path):
-    with pytest.raises(Mistake, match="systemctl cat"):
+    with pytest.raises(InputError, match="systemctl cat"):
         imported(tmp_path, f"[Timer]\nOnCalendar=daily\n{SERVICE}[Timer]\nOnCalendar=hourly\n{SERVICE}")
 
 
