@@ -9,7 +9,7 @@ from fencepost.cluster.http.auth import INVITED, Bearers, Principal
 from fencepost.cluster.ports import Clock
 from fencepost.runner.checkpoint.records import Credential
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.ports import CredentialMemory, Node
+from fencepost.runner.ports import CredentialHook, Node
 
 CATCH_UP_EVERY_S: Final = 0.02
 MAX_EXPIRY_CHECK_S: Final = 60.0
@@ -19,7 +19,7 @@ MAX_EXPIRY_CHECK_S: Final = 60.0
 class CredentialSync:
     """Updates the listeners' credentials whenever they change or a rotated token expires."""
 
-    def __init__(self, *, node: Node, memory: CredentialMemory, clock: Clock, bearers: Bearers) -> None:
+    def __init__(self, *, node: Node, memory: CredentialHook, clock: Clock, bearers: Bearers) -> None:
         """Install the hooks `memory.on_credentials` and `bearers.catch_up`. `run` fills the listeners' `bearers`."""
         self._node, self._clock, self._bearers = node, clock, bearers
         self._changed = asyncio.Event()

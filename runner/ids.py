@@ -18,7 +18,7 @@ WORKER: Final = re.compile(rf"(?=.{{1,64}}\Z){NAME_PATTERN}(/{COPY_PATTERN})?")
 """A worker name: `CREDENTIAL`, or `CREDENTIAL/INSTANCE` if several share the credential."""
 LATEST_INSTANT_MS: Final = 253_402_300_799_999
 """9999-12-31T23:59:59.999Z. Later times cannot be formatted, so they are never stored."""
-EARLIEST_INSTANT_MS: Final = -62_135_596_800_000
+MIN_TIMESTAMP_MS: Final = -62_135_596_800_000
 """0001-01-01T00:00:00Z."""
 
 NOTIFICATION_PREFIX: Final = "notice/"

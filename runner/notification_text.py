@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
-from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.tables.notifications import SUBJECT_TYPES, Draft, subject_key
 from fencepost.runner.ids import instant_text, is_job
 
@@ -66,7 +66,7 @@ def render(draft: Draft) -> RenderedNotification:
     return RenderedNotification(draft.count, env=_command_env(draft))
 
 
-def event_text(event: News) -> str:
+def event_text(event: NotificationEvent) -> str:
     """Return an event's headline, followed by any advice."""
     headline, advice = _headline_and_advice(event)
     return f"{headline}. {advice}".rstrip()
@@ -107,7 +107,7 @@ def _teams_body(draft: Draft) -> dict[str, object]:
     }
 
 
-def _pagerduty_body(event: News, cluster_id: str) -> dict[str, object]:
+def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, object]:
     """Return an Events API v2 event that triggers an alert or, on recovery, resolves it. It lacks the routing key."""
     key = f"fencepost/{cluster_id}/{subject_key(event)}"
     if event.is_over or event.kind in {"recovered", "endpoint_recovered"}:
@@ -137,7 +137,7 @@ def _overflow_lines(draft: Draft) -> list[str]:
     return [f"… and {unlisted} more: `fencepost runs` lists them."] if unlisted else []
 
 
-def _headline_and_advice(event: News) -> tuple[str, str]:
+def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
     """Fill in the headline and advice templates for an event's kind and reason. The advice may be empty."""
     at = "" if event.planned_ms is None else instant_text(event.planned_ms)
     runs = (
@@ -151,7 +151,7 @@ def _headline_and_advice(event: News) -> tuple[str, str]:
     return headline.format_map(fields), advice.format_map(fields)
 
 
-def _cause_suffix(event: News) -> str:
+def _cause_suffix(event: NotificationEvent) -> str:
     """Return a parenthesized suffix with the exit code, HTTP status or sanitized reason, or an empty string."""
     if event.reason != "timeout":  # after a timeout, the exit code only reflects the kill signal
         if event.exit_code is not None:
@@ -162,7 +162,7 @@ def _cause_suffix(event: News) -> str:
     return f" ({re.sub('[^A-Za-z0-9]', ' ', event.reason)})" if event.reason else ""
 
 
-def _event_json(event: News) -> dict[str, object]:
+def _event_json(event: NotificationEvent) -> dict[str, object]:
     """Return an event's JSON object, without fields that do not apply."""
     subject_type = SUBJECT_TYPES.get(event.kind, "schedule")
     fields: dict[str, object] = {

@@ -7,7 +7,7 @@ from typing import Protocol, TypeVar
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.ports import Leadership, PeerClock, Status
 from fencepost.runner.checkpoint.records import Pool, Run, Schedule
-from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.run_counts import RunCount
 
 T = TypeVar("T")
@@ -58,16 +58,16 @@ class Node(Protocol):
         ...
 
 
-class CredentialMemory(Protocol):
+class CredentialHook(Protocol):
     """The state machine's hook for possible credential changes."""
 
     on_credentials: Callable[[], None]
 
 
-class Memory(Protocol):
+class CheckpointCache(Protocol):
     """The state machine's cache of committed rows."""
 
-    def open_attempts(self, db: sqlite3.Connection) -> ByWorker:
+    def open_attempts(self, db: sqlite3.Connection) -> AttemptsByWorker:
         """Return open attempts by worker and key. `db` comes from `Node.read`."""
         ...
 

@@ -10,14 +10,19 @@ from fencepost.runner.owner.loop import Loop
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.ownership import Ownership
 from fencepost.runner.owner.ticker import Ticker
-from fencepost.runner.owner.trusted_time import state_of
-from fencepost.runner.ports import Memory, Node
+from fencepost.runner.owner.trusted_time import clock_state_of
+from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.runner.workers.output_requests import OutputUnavailable
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.runner.workers.target_support import diagnose_outdated_workers
-from fencepost.runner.workers.task_fit import CallTrouble, check_call, denied_pool_problem, diagnose_unserved_pool
+from fencepost.runner.workers.task_fit import (
+    TargetProblem,
+    denied_pool_problem,
+    diagnose_task_call,
+    diagnose_unserved_pool,
+)
 from fencepost.worker.protocol import OutputPiece, StreamName, Target, TaskTarget
 from fencepost.worker.protocol.targets import extensions_of
 
@@ -25,7 +30,9 @@ from fencepost.worker.protocol.targets import extensions_of
 class Runner:
     """One per voter. Runs the scheduling loop while that voter is the owner."""
 
-    def __init__(self, *, node: Node, memory: Memory, clock: Clock, name: str, voters: int, timing: Timing) -> None:
+    def __init__(
+        self, *, node: Node, memory: CheckpointCache, clock: Clock, name: str, voters: int, timing: Timing
+    ) -> None:
         """Build the ticker, loop and ownership tracker, which `run` starts.
 
         `clock` must be the node's clock, and `voters` is the cluster size.
@@ -131,14 +138,14 @@ class Runner:
             for contact in (owned.workers if owned is not None else ())
         ]
 
-    def refused(self) -> Mapping[str, str]:
+    def lineage_errors(self) -> Mapping[str, str]:
         """Return lineage errors by worker credential; empty on a non-owner."""
         owned = self._loop.owned
         return {} if owned is None else owned.workers.lineage_errors
 
-    def call_trouble(
+    def diagnose_target(
         self, target: Target | None, pool: str, namespace: str, *, drained: Collection[str]
-    ) -> CallTrouble | None:
+    ) -> TargetProblem | None:
         """Return why some or all workers cannot run a target; None if they can or this voter cannot know.
 
         Without a target, check only that a worker serves the pool and namespace.
@@ -154,7 +161,7 @@ class Runner:
             for contact in connected
             if pool in contact.denied_pools and (contact.namespaces is None or namespace in contact.namespaces)
         ]
-        problem: CallTrouble | None
+        problem: TargetProblem | None
         if denied and not serving:
             problem = denied_pool_problem(pool, denied)
         elif target is None:
@@ -163,7 +170,7 @@ class Runner:
             available = [
                 contact for contact in serving if not contact.takes_nothing
             ]  # not shutting down or out of disk space
-            problem = check_call(target, available, drained) if isinstance(target, TaskTarget) else None
+            problem = diagnose_task_call(target, available, drained) if isinstance(target, TaskTarget) else None
             if problem is None or not problem.waits:
                 problem = diagnose_outdated_workers(target, available, drained) or problem
         is_early = served_s < FRESH_POLLS * self._timing.poll_s  # some may not have polled this owner yet
@@ -177,9 +184,13 @@ class Runner:
     def overloaded(self) -> Mapping[str, int]:
         """Return the overloaded namespaces, each with the Unix milliseconds when it fell behind; none on a non-owner."""
         owned = self._loop.owned
-        return {} if owned is None or owned.reckoning is None else owned.backlogs.overloaded(owned.reckoning.now_ms)
+        return (
+            {}
+            if owned is None or owned.time_estimate is None
+            else owned.backlogs.overloaded(owned.time_estimate.now_ms)
+        )
 
     def clock_state(self) -> str:
         """Return the current `ClockState` value; always OK on a non-owner."""
         owned = self._loop.owned
-        return state_of(owned.reckoning if owned is not None else None, self._timing).value
+        return clock_state_of(owned.time_estimate if owned is not None else None, self._timing).value

@@ -229,7 +229,7 @@ def is_global_rule(spec: ScheduleSpec) -> bool:
     return isinstance(spec.trigger, OnNews) and bool(spec.trigger.all_namespaces)
 
 
-def needs_of(target: Target) -> str | None:
+def required_capability(target: Target) -> str | None:
     """Return the worker capability that a target needs: a task name, `REMOTE`, `POD`, or None for other kinds."""
     match target:
         case CommandTarget():
@@ -245,7 +245,7 @@ def needs_of(target: Target) -> str | None:
 
 
 def kind_from_capability(needs: str | None, endpoint: str | None) -> Kind:
-    """Return a run's target kind, from its `needs_of` value and webhook endpoint."""
+    """Return a run's target kind, from its `required_capability` value and webhook endpoint."""
     if endpoint is not None:
         return "webhook"
     if needs is None:
@@ -255,7 +255,7 @@ def kind_from_capability(needs: str | None, endpoint: str | None) -> Kind:
     return "remote" if needs == REMOTE else "task"
 
 
-def window_ms(spec: ScheduleSpec) -> int:
+def max_lateness_ms(spec: ScheduleSpec) -> int:
     """Return the maximum lateness, inclusive, of an occurrence's first launch.
 
     This is the catch-up window or the webhook deadline, but at least `LATENESS_MS`.

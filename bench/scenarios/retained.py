@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.routine_events import run_key
-from fencepost.runner.owner.turn_view import TurnQuery, read
+from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import MAX_POLL_S, CommandTarget, Finish
 
@@ -85,12 +85,12 @@ class CheckpointDriver:
             edited=no_edits,
             enabled=False,
             schedules=(),
-            roomy=(_CONTACT,),
+            available_workers=(_CONTACT,),
             served_s=_CONTACT.served_s,
             poll_s=MAX_POLL_S,
-            walks={},
+            scan_cursors={},
         )
-        read(self.db, query, self.machine)
+        read_view(self.db, query, self.machine)
 
     def make_due(self) -> str:
         """Advance the clock, commit one due run and return its ID."""
@@ -204,7 +204,7 @@ def fill(driver: CheckpointDriver, rows: int) -> float:
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
     db.execute(f"PRAGMA cache_size = {cache}")
     db.execute("PRAGMA shrink_memory").fetchall()
-    counted = queries.counts(db)["Succeeded"]
+    counted = queries.counts_by_state(db)["Succeeded"]
     assert counted == rows, counted
     return time.perf_counter() - start_s
 

@@ -19,7 +19,7 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.planning.due_schedules import due
+from fencepost.runner.planning.due_schedules import plan_due
 from fencepost.runner.planning.next_fire_times import NextFireTimes
 from fencepost.worker.protocol import CommandTarget
 
@@ -96,7 +96,7 @@ def _compute_fire_times(driver: CheckpointDriver) -> NextFireTimes:
     fire_times = NextFireTimes()
     fire_times.queue_all(queries.enabled_ids(driver.db))
     while not fire_times.complete:
-        fire_times.take(_read_schedules(driver, fire_times.wanted(driver.now_ms)))
+        fire_times.compute(_read_schedules(driver, fire_times.schedules_to_read(driver.now_ms)))
     return fire_times
 
 
@@ -104,8 +104,8 @@ def _time_turn_ms(driver: CheckpointDriver, fire_times: NextFireTimes, n: int) -
     """Plan minute `n`, advancing the stored watermarks and `fire_times`; return the time taken, excluding writes."""
     now_ms = driver.now_ms + (n + 1) * MINUTE_MS
     start_s = time.perf_counter()
-    rows = _read_schedules(driver, fire_times.wanted(now_ms))
-    found = due(rows, fire_times.known, now_ms, LIMIT)
+    rows = _read_schedules(driver, fire_times.schedules_to_read(now_ms))
+    found = plan_due(rows, fire_times.known, now_ms, LIMIT)
     elapsed_ms = (time.perf_counter() - start_s) * MS
     assert len(found) == DUE, len(found)
     for op, _ in found:
@@ -114,8 +114,8 @@ def _time_turn_ms(driver: CheckpointDriver, fire_times: NextFireTimes, n: int) -
     start_s = time.perf_counter()
     for op, next_fire in found:
         assert next_fire is not None, "no schedule has max_runs"
-        fire_times.reach(op.schedule_id, next_fire)
-    fire_times.take(_read_schedules(driver, fire_times.wanted(now_ms)))
+        fire_times.store(op.schedule_id, next_fire)
+    fire_times.compute(_read_schedules(driver, fire_times.schedules_to_read(now_ms)))
     assert fire_times.complete
     return elapsed_ms + (time.perf_counter() - start_s) * MS
 

@@ -96,7 +96,7 @@ class Runners:
             db.execute("BEGIN")
             names = ("page_count", "freelist_count", "page_size")
             pages, free, size = (db.execute(f"PRAGMA {name}").fetchone()[0] for name in names)
-            counts = queries.counts(db)
+            counts = queries.counts_by_state(db)
         return (pages - free) * size, sum(counts.values()) - counts["Skipped"]
 
     def peak_rss_mib(self) -> float:

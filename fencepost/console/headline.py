@@ -7,7 +7,7 @@ from typing import Final, Literal
 from fencepost.client.formatting import plural
 from fencepost.console.members import WorkerRow, worker_rows
 from fencepost.models.cluster import StatusForm, TroubledForm
-from fencepost.runner.management.api.status import MOST_TROUBLED
+from fencepost.runner.management.api.status import MAX_LISTED
 
 _MAX_WORKERS: Final = 3
 _SCHEDULE_PROBLEMS: Final = {"failed": "failed", "missed": "missed an occurrence", "overdue": "is overdue"}
@@ -57,5 +57,5 @@ def _unhealthy_schedules(schedules: Sequence[TroubledForm]) -> Finding:
     if not others:
         return Finding("failed", title, detail, f"schedules/{first.name}", "Details")
     count = plural(len(others), "more schedule is", "more schedules are")
-    title += f", and {count if len(schedules) < MOST_TROUBLED else 'many more schedules are'} unhealthy"
+    title += f", and {count if len(schedules) < MAX_LISTED else 'many more schedules are'} unhealthy"
     return Finding("failed", title, detail, "schedules?only=troubled", "Show all")

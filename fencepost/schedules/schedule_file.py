@@ -17,7 +17,7 @@ from fencepost.errors import InputErrors
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_RULES, MAX_SCHEDULES
 from fencepost.models.definitions import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
 from fencepost.runner.ids import NAME
-from fencepost.runner.management.definitions.endpoint import endpoint_of
+from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
@@ -78,7 +78,7 @@ def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
     body = ApplyBody(
         pools=loader.load("pool", PoolBody, _check_pool),
         schedules=loader.load("schedule", ScheduleBody, partial(_check_schedule, calendars)),
-        endpoints=loader.load("endpoint", EndpointBody, endpoint_of),
+        endpoints=loader.load("endpoint", EndpointBody, endpoint_spec),
         notify=loader.load("notify", NotifyBody, rule_spec),
         calendars=calendar_bodies,
     )

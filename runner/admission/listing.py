@@ -13,7 +13,7 @@ from fencepost.runner import ids
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ports import Memory
+from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.workers.registry import AttemptKey, PollItem
 from fencepost.worker.protocol import (
     MAX_ITEMS,
@@ -41,7 +41,7 @@ class Listing:
 
     Attributes:
         resumed: attempts that the worker is monitoring, but that are recorded as lost or handed over.
-        altered: claims withheld because their stored target does not match its digest.
+        corrupt: claims withheld because their stored target does not match its digest.
     """
 
     head: Head
@@ -49,7 +49,7 @@ class Listing:
     stops: tuple[Stop, ...]
     retired: bool
     resumed: tuple[AttemptKey, ...] = ()
-    altered: tuple[AttemptKey, ...] = ()
+    corrupt: tuple[AttemptKey, ...] = ()
 
     @property
     def keys(self) -> frozenset[PollItem]:
@@ -57,7 +57,9 @@ class Listing:
         claimed = (("claim", claim.binding.run_id, claim.binding.attempt) for claim in self.claims)
         return frozenset((*claimed, *(("stop", stop.run_id, stop.attempt) for stop in self.stops)))
 
-    def reply(self, owner: str, epoch: int, wanted: Iterable[OutputWanted] = (), *, relist: bool = False) -> PollReply:
+    def reply(
+        self, owner: str, epoch: int, output_requests: Iterable[OutputWanted] = (), *, relist: bool = False
+    ) -> PollReply:
         """Build the `PollReply`, including any requests for job output."""
         return PollReply(
             version=VERSION,
@@ -68,12 +70,12 @@ class Listing:
             claims=list(self.claims),
             stops=list(self.stops),
             retired=self.retired,
-            wanted=list(wanted),
+            wanted=list(output_requests),
             relist=relist,
         )
 
 
-def hold_s(listing: Listing, already_sent: Collection[PollItem], *, wait_s: float, repeat_s: float) -> float:
+def poll_hold_s(listing: Listing, already_sent: Collection[PollItem], *, wait_s: float, repeat_s: float) -> float:
     """Return how long to hold a poll, given the items in the previous response (`already_sent`).
 
     New items are sent immediately. Items already sent are repeated after `repeat_s`, in case the response was lost.
@@ -84,9 +86,9 @@ def hold_s(listing: Listing, already_sent: Collection[PollItem], *, wait_s: floa
     return min(wait_s, repeat_s) if listing.keys else wait_s
 
 
-def listing_of(
+def read_listing(
     db: sqlite3.Connection,
-    memory: Memory,
+    memory: CheckpointCache,
     worker: str,
     incarnation: str,
     ledger: str,
@@ -102,32 +104,32 @@ def listing_of(
         ledger: must match too, because a claim reveals the ledger ID.
         held: attempts already in the worker's ledger, whose claims are omitted.
     """
-    head, mine = queries.head(db), memory.open_attempts(db).get(worker, {})
+    head, worker_attempts = queries.head(db), memory.open_attempts(db).get(worker, {})
     claims: list[tuple[AttemptKey, Attempt]] = []
     stopping: list[tuple[bool, AttemptKey]] = []
     resumed: list[AttemptKey] = []
-    for key, attempt in mine.items():
+    for key, attempt in worker_attempts.items():
         if attempt.handed_by is None and (attempt.state in _LAUNCHED or (attempt.state is _CLAIMED and key in held)):
             continue  # the common case, possibly thousands
-        is_mine = (attempt.incarnation, attempt.ledger) == (incarnation, ledger)
-        if attempt.state is AttemptState.CLAIMED and is_mine and key not in held:
+        is_same_process = (attempt.incarnation, attempt.ledger) == (incarnation, ledger)
+        if attempt.state is AttemptState.CLAIMED and is_same_process and key not in held:
             claims.append((key, attempt))
         if attempt.state is AttemptState.CANCELLING:
             stopping.append((attempt.unresolved, key))
         if attempt.handed_by not in {None, incarnation} and _is_monitored_by_worker(held.get(key)):
             resumed.append(key)
     stops = [Stop(*key) for _, key in sorted(stopping)]
-    for key, attempt in _held_but_not_open(db, worker, held, mine):
+    for key, attempt in _held_but_not_open(db, worker, held, worker_attempts):
         if attempt.state is AttemptState.QUIESCED and attempt.cancelling_ms:
             stops.append(Stop(*key))
         elif attempt.state is AttemptState.UNKNOWN and attempt.last_word is None and _is_monitored_by_worker(held[key]):
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]
-    targets = {digest: queries.claimed_target(db, digest) for digest in {attempt.digest for _, attempt in oldest}}
-    listed = {key: _claim(db, memory, head, attempt, targets[attempt.digest]) for key, attempt in oldest}
+    targets = {digest: queries.verified_target(db, digest) for digest in {attempt.digest for _, attempt in oldest}}
+    listed = {key: _build_claim(db, memory, head, attempt, targets[attempt.digest]) for key, attempt in oldest}
     return Listing(
         resumed=tuple(sorted(resumed)),
-        altered=tuple(key for key, claim in listed.items() if claim is None),
+        corrupt=tuple(key for key, claim in listed.items() if claim is None),
         head=head,
         claims=tuple(claim for claim in listed.values() if claim is not None),
         stops=tuple(stops[:MAX_ITEMS]),
@@ -141,19 +143,21 @@ def _is_monitored_by_worker(row: Held | None) -> bool:
 
 
 def _held_but_not_open(
-    db: sqlite3.Connection, worker: str, held: Mapping[AttemptKey, Held], is_open: Mapping[AttemptKey, Attempt]
+    db: sqlite3.Connection, worker: str, held: Mapping[AttemptKey, Held], open_attempts: Mapping[AttemptKey, Attempt]
 ) -> Iterator[tuple[AttemptKey, Attempt]]:
     """Yield the Unknown and Quiesced attempts that the worker reports as unfinished, in key order."""
-    asked = {key for key in set(held).difference(is_open) if held[key].phase != "ended"}
-    if not asked:
+    unfinished = {key for key in set(held).difference(open_attempts) if held[key].phase != "ended"}
+    if not unfinished:
         return
-    run_ids = json.dumps([run_id for run_id, _ in sorted(asked)])
+    run_ids = json.dumps([run_id for run_id, _ in sorted(unfinished)])
     for attempt in queries.attempts_where(db, _UNKNOWN_OR_QUIESCED, (run_ids, worker)):
-        if (key := (attempt.run_id, attempt.n)) in asked:
+        if (key := (attempt.run_id, attempt.n)) in unfinished:
             yield key, attempt
 
 
-def _claim(db: sqlite3.Connection, memory: Memory, head: Head, attempt: Attempt, target: Target | None) -> Claim | None:
+def _build_claim(
+    db: sqlite3.Connection, memory: CheckpointCache, head: Head, attempt: Attempt, target: Target | None
+) -> Claim | None:
     """Build an attempt's claim; None if `target` is None, which means that the stored one is corrupt."""
     run = memory.run(db, attempt.run_id)
     assert run is not None, "an attempt without its run"

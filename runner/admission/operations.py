@@ -33,6 +33,6 @@ def fence_op(worker: str, request: FenceRequest) -> FenceOp:
     return FenceOp(request.binding.run_id, request.binding.attempt, "worker_asked", worker=worker)
 
 
-def answers(results: Iterable[OpResult], *, refused: AnswerKind) -> Answers:
+def to_answers(results: Iterable[OpResult], *, refused: AnswerKind) -> Answers:
     """Convert results to protocol answers. Result kinds that the protocol lacks become `refused`."""
     return Answers([Answer(_ANSWER_KINDS.get(result.kind, refused), result.reason, result.token) for result in results])

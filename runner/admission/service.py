@@ -11,13 +11,13 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Clock
 from fencepost.runner.admission.lineage import LineageRefused, WorkerMessage, check_lineage
-from fencepost.runner.admission.listing import Listing, hold_s, listing_of
-from fencepost.runner.admission.operations import answers, fence_op, permit_op
+from fencepost.runner.admission.listing import Listing, poll_hold_s, read_listing
+from fencepost.runner.admission.operations import fence_op, permit_op, to_answers
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp, ResumeOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.quarantine import next_claim_key
-from fencepost.runner.ports import Memory, Node
+from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.held_polls import HeldPoll
@@ -67,7 +67,7 @@ class Admission:
     """Handles workers' requests on the owner. On other voters, it responds with `NotOwner`."""
 
     def __init__(
-        self, *, runner: Runner, node: Node, memory: Memory, clock: Clock, urls: Sequence[str], timing: Timing
+        self, *, runner: Runner, node: Node, memory: CheckpointCache, clock: Clock, urls: Sequence[str], timing: Timing
     ) -> None:
         """`urls` are all voters' admission URLs, returned to workers that contact a non-owner.
 
@@ -123,7 +123,7 @@ class Admission:
             listing = await self._read_listing(worker, message, {})
             return self._poll_reply(owned, listing, relist=True)
         if previous is None or previous.incarnation != incarnation:
-            owned.watch_at_mono_s = mono_s  # check the previous incarnation's attempts immediately
+            owned.deadline_check_mono_s = mono_s  # check the previous incarnation's attempts immediately
         self._runner.request_turn()
         may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
         wait_s = min(message.wait_s, self._max_hold_s) if may_wait else 0.0
@@ -148,7 +148,7 @@ class Admission:
             return self._not_owner()
         await self._check_lineage(message)
         with self._reserve_queue(principal, len(message.items)):
-            if len(owned.workers.asks) + len(message.items) > MAX_PERMIT_REQUESTS:
+            if len(owned.workers.permit_requests) + len(message.items) > MAX_PERMIT_REQUESTS:
                 raise NotApplied(Why.QUEUE_FULL, "too many outstanding permit requests")
             for item in message.items:
                 key = (item.binding.run_id, item.binding.attempt)
@@ -156,7 +156,7 @@ class Admission:
                 if item.binding.worker == principal.name:
                     owned.workers.record_permit_request(key, request)
             results = await self._runner.submit_all([permit_op(principal, item) for item in message.items])
-        return answers(results, refused="denied")
+        return to_answers(results, refused="denied")
 
     async def fences(self, principal: Principal, message: Fences) -> Answers | NotOwner:
         """Rule out permits for the listed attempts, unless granted. Idempotent; raises as `Runner.submit_all`."""
@@ -165,7 +165,7 @@ class Admission:
         await self._check_lineage(message)
         with self._reserve_queue(principal, len(message.items)):
             results = await self._runner.submit_all([fence_op(principal.name, item) for item in message.items])
-        return answers(results, refused="denied")
+        return to_answers(results, refused="denied")
 
     async def reports(self, principal: Principal, message: Reports) -> Answers | NotOwner:
         """Record a worker's reports. Blocks and raises as `Runner.submit_all`. Idempotent."""
@@ -174,7 +174,7 @@ class Admission:
         await self._check_lineage(message)
         with self._reserve_queue(principal, len(message.items)):
             results = await self._runner.submit_all([ReportOp(principal.name, item) for item in message.items])
-        return answers(results, refused="evidence")
+        return to_answers(results, refused="evidence")
 
     async def outputs(self, principal: Principal, message: Outputs) -> Answers | NotOwner:
         """Deliver job output to the waiting readers. Idempotent."""
@@ -207,12 +207,12 @@ class Admission:
         while True:
             held_poll.changed.clear()
             listing = await self._read_listing(contact.worker, contact, contact.held)
-            self._report_corrupt_targets(listing.altered, owned)
+            self._report_corrupt_targets(listing.corrupt, owned)
             if listing.resumed and not resumed:
                 resumed = True
                 await self._resume_attempts(contact, listing.resumed)
             already_sent = owned.workers.last_answer(contact.worker)
-            max_hold_s = hold_s(listing, already_sent, wait_s=context.wait_s, repeat_s=self._timing.repeat_s)
+            max_hold_s = poll_hold_s(listing, already_sent, wait_s=context.wait_s, repeat_s=self._timing.repeat_s)
             remaining_s = context.started_mono_s + max_hold_s - self._clock.mono_s()
             if remaining_s <= 0 or held_poll.due or owned.ended or owned.outputs.has_unsent(contact.worker):
                 return listing
@@ -244,10 +244,10 @@ class Admission:
         """Read the listing for a worker's poll. Large polls are read one at a time per credential."""
         identity = (worker, sender.incarnation, sender.ledger)
         if len(held) <= HELD_CHECK_THRESHOLD:
-            return await self._node.read(lambda db: listing_of(db, self._memory, *identity, held))
+            return await self._node.read(lambda db: read_listing(db, self._memory, *identity, held))
         # Long lists take milliseconds, so serialize them per credential and yield in between.
         async with self._large_poll_locks.setdefault(credential_of(worker), asyncio.Lock()):
-            listing = await self._node.read(lambda db: listing_of(db, self._memory, *identity, held))
+            listing = await self._node.read(lambda db: read_listing(db, self._memory, *identity, held))
             await asyncio.sleep(0)
             return listing
 

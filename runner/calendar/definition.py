@@ -37,7 +37,7 @@ def timing_of(
     )
 
 
-def starts_ms(
+def jittered_starts_ms(
     spec: ScheduleSpec, schedule_id: str, timing: Timing, window_ms: int, due: tuple[int, ...]
 ) -> tuple[int, ...]:
     """Return the jittered start time of each due occurrence; empty if the schedule has no jitter.

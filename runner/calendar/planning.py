@@ -102,7 +102,7 @@ def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, cou
     return Plan(until_ms, _skip_records((*expired, *skips), due), due, next_ms=next_ms)
 
 
-def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: ForcedSkip) -> Plan:
+def plan_skipped(timing: Timing, watermark_ms: int, until_ms: int, reason: ForcedSkip) -> Plan:
     """Return a plan that skips the occurrences in `(watermark_ms, until_ms]`, as far as the work limits allow."""
     if until_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
@@ -115,7 +115,7 @@ def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: ForcedSkip) -
     return Plan(reached_ms, (missed,), (), next_ms=reached_ms)
 
 
-def shadowed(timing: Timing, watermark_ms: int, now_ms: int) -> Plan:
+def plan_shadow(timing: Timing, watermark_ms: int, now_ms: int) -> Plan:
     """Plan `(watermark_ms, now_ms]` in shadow mode, which records every occurrence as skipped."""
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)

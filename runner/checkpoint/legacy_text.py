@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.text_template import fill, parse
 from fencepost.runner.ids import instant_text
@@ -222,7 +222,7 @@ def quota_usage(namespace: str, unit: str, used: int, limit: int, added: int) ->
     return f"the definitions of {namespace} take {used / _MIB:.1f} of {limit // _MIB} MiB, and this adds {added / _MIB:.1f}"
 
 
-def notification_body(style: str, rule: str, news: Sequence[News], count: int) -> str:
+def notification_body(style: str, rule: str, news: Sequence[NotificationEvent], count: int) -> str:
     """Return the JSON body of a webhook notification."""
     if style == "events":
         events = [_notification_json(each) for each in news]
@@ -233,7 +233,7 @@ def notification_body(style: str, rule: str, news: Sequence[News], count: int) -
     return _encoder.encode({"text": "\n".join(lines)}).decode()
 
 
-def notification_env(news: Sequence[News], count: int) -> dict[str, str]:
+def notification_env(news: Sequence[NotificationEvent], count: int) -> dict[str, str]:
     """Return the environment variables of a command notification."""
     lines = [_notification_sentence(each) for each in news]
     parts = [
@@ -245,7 +245,7 @@ def notification_env(news: Sequence[News], count: int) -> dict[str, str]:
     return {name: "".join(each for each in text if each >= " " or each in "\n\t") for name, text in fields.items()}
 
 
-def _notification_sentence(event: News) -> str:
+def _notification_sentence(event: NotificationEvent) -> str:
     """Return the version 1 sentence for a notification event."""
     planned = "" if event.planned_ms is None else instant_text(event.planned_ms)
     more = "" if event.until_ms is None else f" to {instant_text(event.until_ms)}, {event.count} times"
@@ -255,7 +255,7 @@ def _notification_sentence(event: News) -> str:
     )
 
 
-def _notification_cause(event: News) -> str:
+def _notification_cause(event: NotificationEvent) -> str:
     """Return a suffix such as ` (exit code 1)`, or an empty string if the event has no cause."""
     if event.reason == "timeout":
         return " (timeout)"
@@ -267,7 +267,7 @@ def _notification_cause(event: News) -> str:
     return f" ({', '.join(causes)})" if causes else ""
 
 
-def _notification_json(event: News) -> dict[str, object]:
+def _notification_json(event: NotificationEvent) -> dict[str, object]:
     """Return an event as a version 1 JSON object, without its unset fields."""
     subject_type = _SUBJECT_TYPES.get(event.kind, "schedule")
     fields: dict[str, object] = {

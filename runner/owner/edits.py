@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabl
 from fencepost.runner.checkpoint.records import Schedule
 
 
-def edited_by(op: Op) -> frozenset[tuple[str, str]]:
+def edited_schedules(op: Op) -> frozenset[tuple[str, str]]:
     """Return (namespace, name) of each schedule that an operation applies, enables, disables or deletes."""
     match op:
         case Apply(schedules=specs):

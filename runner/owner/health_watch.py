@@ -22,20 +22,20 @@ class HealthWatch:
     """Tracks how long each health problem has lasted.
 
     Attributes:
-        look_at_s: served time of the next check.
+        next_check_s: served time of the next check.
     """
 
-    look_at_s: float = 0.0
+    next_check_s: float = 0.0
     _since_s: dict[HealthProblem, float] = field(default_factory=dict)
 
-    def take(
+    def update(
         self, problems: Iterable[HealthProblem], recorded: Collection[HealthProblem], served_s: float
     ) -> Iterator[ClusterTrouble]:
         """Schedule the next check; yield ops that record problems lasting `MIN_DURATION_S` and clear resolved ones.
 
         Iterating also starts timers for newly `problems` problems and drops those of resolved ones.
         """
-        self.look_at_s = served_s + CHECK_EVERY_S
+        self.next_check_s = served_s + CHECK_EVERY_S
         self._since_s = {each: self._since_s.get(each, served_s) for each in problems}
         for each, since_s in sorted(self._since_s.items()):
             if served_s - since_s >= MIN_DURATION_S and each not in recorded:

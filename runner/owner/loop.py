@@ -17,22 +17,22 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Rerun
-from fencepost.runner.checkpoint.ops.results import News, OpResult
+from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, SetEnabled, Trigger
-from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, outcomes
+from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, await_results
 from fencepost.runner.owner.overload import LOOKAHEAD_MS
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
 from fencepost.runner.owner.proposer import Proposer
 from fencepost.runner.owner.successor import can_transfer, has_disk_space
-from fencepost.runner.owner.trusted_time import TimeEstimate, estimate_time, fresh_clocks, state_of
+from fencepost.runner.owner.trusted_time import TimeEstimate, clock_state_of, estimate_time, fresh_clocks
 from fencepost.runner.owner.turn import MAX_DRAINED, TurnBatch, TurnContext, build_query, plan_turn, update_epoch
-from fencepost.runner.owner.turn_view import read
-from fencepost.runner.ports import Memory, Node
+from fencepost.runner.owner.turn_view import read_view
+from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.settings import Timing
 
 # These terminate the epoch. After other errors, such as a full queue or disk, the next turn retries.
 _ENDS_EPOCH: Final = frozenset({Why.NOT_LEADER, Why.CLOSED})
-_ADDING: Final[frozenset[type[Op]]] = frozenset({Apply, Trigger, Backfill, Rerun, Redeliver, Note, SubmitJob})
+_NEEDS_DISK_SPACE: Final[frozenset[type[Op]]] = frozenset({Apply, Trigger, Backfill, Rerun, Redeliver, Note, SubmitJob})
 """Rejected while disk space is low. Includes `Note`, which unauthenticated callers can cause at will."""
 
 _log = structlog.get_logger("runner.loop")
@@ -45,7 +45,7 @@ class Loop:
         self,
         *,
         node: Node,
-        memory: Memory,
+        memory: CheckpointCache,
         clock: Clock,
         name: str,
         voters: int,
@@ -71,7 +71,7 @@ class Loop:
         self._quiet_permit_queued = asyncio.Event()
         self._owned: OwnedEpoch | None = None
         self._steps = 0
-        self._turning = False
+        self._in_turn = False
         self._wake_in = wake_in
         self._had_space = True
         self._began_ms, self._began_mono_s = 0, 0.0
@@ -88,15 +88,15 @@ class Loop:
         return self._steps
 
     @property
-    def turning(self) -> bool:
+    def in_turn(self) -> bool:
         """Whether a turn is in progress."""
-        return self._turning
+        return self._in_turn
 
     def request_turn(self) -> None:
         """Request a turn, for example when an occurrence is due or a worker has polled."""
         self._wake.set()
 
-    def begin(self) -> None:
+    def record_start_time(self) -> None:
         """Record the clocks at startup, so that a takeover can detect a step since then."""
         self._began_ms, self._began_mono_s = self._clock.wall_ms(), self._clock.mono_s()
 
@@ -110,11 +110,14 @@ class Loop:
         Queued edits and new work fail with `NotApplied`. Does nothing on a non-owner.
         """
         if self._owned is not None:
-            self._owned.winding_down, self._owned.waited_for = True, None  # the last count misses the latest claims
+            self._owned.winding_down, self._owned.draining_attempts = (
+                True,
+                None,
+            )  # the last count misses the latest claims
             self._queue.close_ordinary(NotApplied(Why.CLOSED, "this voter is shutting down and no other can take over"))
             self._wake.set()
 
-    def end(self) -> None:
+    def end_epoch(self) -> None:
         """Mark any current epoch as over and wake its held polls; the loop stops after the current turn."""
         if self._owned is not None:
             self._owned.end()
@@ -137,9 +140,9 @@ class Loop:
         if launching and any(type(op) is AdmitOp and op.binding.run_id in launching for op in batch):
             self._quiet_permit_queued.set()
         self._wake.set()
-        return await outcomes(entries)
+        return await await_results(entries)
 
-    async def drive(self, owned: OwnedEpoch) -> None:
+    async def run_epoch(self, owned: OwnedEpoch) -> None:
         """Open the queue and run turns until the epoch is over. On any exit, end it and fail the queued operations.
 
         Raises:
@@ -155,7 +158,7 @@ class Loop:
                 await self._wake.wait()
                 self._wake.clear()
                 self._quiet_permit_queued.clear()
-                if await self._turn(owned):
+                if await self._run_turn(owned):
                     self._wake.set()
                 await asyncio.sleep(0)  # a turn without a proposal has not yielded
                 await self._pause_for_quiet_launch(owned)
@@ -169,71 +172,71 @@ class Loop:
         """While a namespace is busy, wait briefly for a quiet one's imminent occurrence or permit request."""
         if owned.ended or not owned.backlogs.is_any_busy:
             return
-        now_ms = self._estimate_time(owned.reckoning, owned.now_ms).now_ms
+        now_ms = self._estimate_time(owned.time_estimate, owned.now_ms).now_ms
         if pause_ms := owned.backlogs.take_pause_ms(now_ms, owned.fire_times.due_namespaces(now_ms + LOOKAHEAD_MS)):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_ms / 1000):
                     await self._quiet_permit_queued.wait()
 
-    async def _turn(self, owned: OwnedEpoch) -> bool:
+    async def _run_turn(self, owned: OwnedEpoch) -> bool:
         """Plan and commit one batch; return whether another turn should follow immediately.
 
         This answers or requeues the dequeued callers and sets the next wake-up. It may end the epoch.
         """
         self._record_progress()
-        self._turning = True
-        reckoning = self._update_time(owned)
-        due_ms = owned.fire_times.due_namespaces(reckoning.now_ms + LOOKAHEAD_MS)
-        budget = owned.backlogs.take_budget(owned.most, reckoning.now_ms, due_ms)
+        self._in_turn = True
+        estimate = self._update_time(owned)
+        due_ms = owned.fire_times.due_namespaces(estimate.now_ms + LOOKAHEAD_MS)
+        budget = owned.backlogs.take_budget(owned.batch_limit, estimate.now_ms, due_ms)
         entries = unproposed = self._queue.drain(min(budget, MAX_DRAINED), MAX_OP_BYTES)
         could_commit = again = False
         try:
-            found = await self._plan(owned, entries, reckoning, budget)
-            unproposed = found.put_back
-            again = await self._commit(owned, found)
+            batch = await self._plan(owned, entries, estimate, budget)
+            unproposed = batch.put_back
+            again = await self._commit(owned, batch)
             could_commit = True
-        except NotApplied as why:
-            answer_all(entries, why)
-            if why.why in _ENDS_EPOCH:
+        except NotApplied as reason:
+            answer_all(entries, reason)
+            if reason.why in _ENDS_EPOCH:
                 raise
-            _log.warning("command not applied", why=str(why), callers=len(entries))
+            _log.warning("command not applied", why=str(reason), callers=len(entries))
         finally:
             # Even on cancellation: requeue unproposed operations, and report other unanswered ones as unknown.
             self._queue.put_back(unproposed)
             waiting = {id(entry) for entry in unproposed}
             answer_all((entry for entry in entries if id(entry) not in waiting), _ownership_lost_error())
-            owned.served.turned(self._clock.mono_s(), could_commit=could_commit)
-            self._turning = False
-        if owned.moves and could_commit:
+            owned.served.record_turn(self._clock.mono_s(), could_commit=could_commit)
+            self._in_turn = False
+        if owned.should_transfer and could_commit:
             owned.end()
         self._wake_in(owned.next_turn_in_s(could_commit=could_commit))
         return could_commit and (again or len(self._queue) > 0 or not owned.fire_times.complete)
 
     async def _plan(
-        self, owned: OwnedEpoch, entries: Sequence[QueuedOp], reckoning: TimeEstimate, budget: int
+        self, owned: OwnedEpoch, entries: Sequence[QueuedOp], estimate: TimeEstimate, budget: int
     ) -> TurnBatch:
         """Update the epoch from the checkpoint and choose about `budget` operations; raise `Overtaken` if stale."""
         if owned.cluster_version != self._node.cluster_version:
             # Revisit every schedule: the new version may store more about it.
             owned.cluster_version, owned.fire_times.listed = self._node.cluster_version, False
-        wants = build_query(owned, entries, reckoning.now_ms, self._timing, budget)
-        view = await self._node.read(lambda db: read(db, wants, self._memory))
+        query = build_query(owned, entries, estimate.now_ms, self._timing, budget)
+        view = await self._node.read(lambda db: read_view(db, query, self._memory))
         if (view.head.epoch, view.head.revision) != (owned.epoch, owned.revision):
             raise Overtaken(f"the checkpoint is at revision {view.head.revision}, not {owned.revision}")
         drained = len(self._queue) == 0
-        watching = owned.deadline_check_due(self._clock.mono_s(), drained=drained)
-        for schedule_id, fault in update_epoch(owned, view, self._timing, watching=watching):
-            _log.error("schedule cannot be planned", schedule_id=schedule_id, fault=fault)
+        check_deadlines = owned.deadline_check_due(self._clock.mono_s(), queue_empty=drained)
+        for schedule_id, error in update_epoch(owned, view, self._timing, check_deadlines=check_deadlines):
+            _log.error("schedule cannot be planned", schedule_id=schedule_id, fault=error)
         status = self._node.status()
         now = TurnContext(
-            now_ms=reckoning.now_ms,
-            stepped=reckoning.stepped,
-            drained=drained,
-            budget=wants.budget,
-            watching=watching,
-            could_move=can_transfer(status),
+            now_ms=estimate.now_ms,
+            stepped=estimate.stepped,
+            queue_empty=drained,
+            budget=query.budget,
+            check_deadlines=check_deadlines,
+            can_transfer=can_transfer(status),
             has_room=self._check_disk_space(status),
-            away=tuple(each.name for each in status.voters if not each.connected),
+            unreachable=tuple(each.name for each in status.voters if not each.connected),
         )
         return plan_turn(entries, view, owned, now, self._timing)
 
@@ -241,18 +244,18 @@ class Loop:
         """Return whether there is disk space for new work, and log when that changes."""
         had, self._had_space = self._had_space, has_disk_space(status)
         if self._had_space is not had:
-            short = [each.name for each in status.voters if each.low]
+            low = [each.name for each in status.voters if each.low]
             _log.warning(
-                "disk space recovered" if self._had_space else "disks nearly full: not starting new work", low=short
+                "disk space recovered" if self._had_space else "disks nearly full: not starting new work", low=low
             )
         return self._had_space
 
     def _update_time(self, owned: OwnedEpoch) -> TimeEstimate:
         """Refresh the epoch's time estimate, and log any change in clock state."""
-        before = owned.reckoning
-        owned.reckoning = found = self._estimate_time(before, owned.now_ms)
-        state = state_of(found, self._timing)
-        if state is not state_of(before, self._timing):
+        before = owned.time_estimate
+        owned.time_estimate = found = self._estimate_time(before, owned.now_ms)
+        state = clock_state_of(found, self._timing)
+        if state is not clock_state_of(before, self._timing):
             _log.warning("clock", state=state.value, median_ms=found.median_ms, now_ms=found.now_ms)
         return found
 
@@ -260,34 +263,34 @@ class Loop:
         """Return a new estimate of cluster time from this voter's clock and its peers' recent readings."""
         mono_s = self._clock.mono_s()
         wall_ms, peers = self._clock.wall_ms(), self._node.clocks()
-        clocks = fresh_clocks(wall_ms, peers, mono_s=mono_s, seen_s=self._timing.clock_seen_s)
+        clocks = fresh_clocks(wall_ms, peers, mono_s=mono_s, max_age_s=self._timing.clock_seen_s)
         return estimate_time(
             before,
             clocks,
             mono_s=mono_s,
             committed_ms=committed_ms,
-            unset_ms=self._began_ms + round((mono_s - self._began_mono_s) * 1000),
+            unstepped_ms=self._began_ms + round((mono_s - self._began_mono_s) * 1000),
             voters=self._voters,
             timing=self._timing,
         )
 
-    async def _commit(self, owned: OwnedEpoch, found: TurnBatch) -> bool:
+    async def _commit(self, owned: OwnedEpoch, batch: TurnBatch) -> bool:
         """Propose a batch, answer its callers, update the epoch and log events; return whether any row changed.
 
         The commit's duration sets the size of the next batch.
         """
-        now_ms = owned.reckoning.now_ms if owned.reckoning else owned.now_ms
+        now_ms = owned.time_estimate.now_ms if owned.time_estimate else owned.now_ms
         began_mono_s = self._clock.mono_s()
-        done = await self._proposer.propose(owned, found.slots, now_ms) if found.slots else []
-        owned.most = next_batch_size(owned.most, len(done), self._clock.mono_s() - began_mono_s)
-        for op, answer in done:
-            owned.committed(op, answer, found.fire_times)
-            for news in answer.news:
-                _log_event(news)
-        owned.moves = found.moves
-        owned.backlogs.record_turn(now_ms, found.unplanned, found.unclaimed)
-        owned.claimed(found.claimed)
-        return any(answer.changed for _, answer in done)
+        done = await self._proposer.propose(owned, batch.items, now_ms) if batch.items else []
+        owned.batch_limit = next_batch_size(owned.batch_limit, len(done), self._clock.mono_s() - began_mono_s)
+        for op, result in done:
+            owned.on_committed(op, result, batch.fire_times)
+            for event in result.news:
+                _log_event(event)
+        owned.should_transfer = batch.should_transfer
+        owned.backlogs.record_turn(now_ms, batch.unplanned, batch.unclaimed)
+        owned.record_claims(batch.claimed)
+        return any(result.changed for _, result in done)
 
     def _record_progress(self) -> None:
         """Increment the step counter that shows the owner loop is not stalled."""
@@ -296,7 +299,7 @@ class Loop:
 
 def _needs_disk_space(op: Op) -> bool:
     """Whether an operation adds data and can wait for disk space. The rest stop work, free space or record outcomes."""
-    return type(op) in _ADDING or (type(op) is SetEnabled and op.enabled)
+    return type(op) in _NEEDS_DISK_SPACE or (type(op) is SetEnabled and op.enabled)
 
 
 def _ownership_lost_error() -> OutcomeUnknown:
@@ -304,9 +307,14 @@ def _ownership_lost_error() -> OutcomeUnknown:
     return OutcomeUnknown("ownership ended while this was proposed")
 
 
-def _log_event(news: News) -> None:
+def _log_event(event: NotificationEvent) -> None:
     """Log a notification event: recoveries as info, others as warnings."""
-    about = {"run_id": news.run_id, "reason": news.reason, "exit_code": news.exit_code, "http_status": news.http_status}
-    fields = {name: value for name, value in about.items() if value is not None}
-    log = _log.info if news.kind in {"recovered", "endpoint_recovered"} or news.is_over else _log.warning
-    log(news.kind, of=news.subject, **fields)
+    details = {
+        "run_id": event.run_id,
+        "reason": event.reason,
+        "exit_code": event.exit_code,
+        "http_status": event.http_status,
+    }
+    fields = {name: value for name, value in details.items() if value is not None}
+    log = _log.info if event.kind in {"recovered", "endpoint_recovered"} or event.is_over else _log.warning
+    log(event.kind, of=event.subject, **fields)

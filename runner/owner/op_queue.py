@@ -88,15 +88,15 @@ class OpQueue:
         """Accept all operations from now until `close`, undoing any `close_ordinary`."""
         self._open, self._ordinary_closed = True, None
 
-    def close(self, why: NotApplied) -> None:
-        """Stop accepting operations, and fail all queued ones with `why`."""
+    def close(self, error: NotApplied) -> None:
+        """Stop accepting operations, and fail all queued ones with `error`."""
         self._open = False
-        self._fail_lanes(list(self._lanes), why)
+        self._fail_lanes(list(self._lanes), error)
 
-    def close_ordinary(self, why: NotApplied) -> None:
-        """Fail queued and new ordinary operations with `why`, until `open`."""
-        self._ordinary_closed = why
-        self._fail_lanes([lane for lane in self._lanes if lane[0] == "ordinary"], why)
+    def close_ordinary(self, error: NotApplied) -> None:
+        """Fail queued and new ordinary operations with `error`, until `open`."""
+        self._ordinary_closed = error
+        self._fail_lanes([lane for lane in self._lanes if lane[0] == "ordinary"], error)
 
     def put(self, ops: Sequence[Op]) -> list[QueuedOp]:
         """Queue all of one caller's operations, or none.
@@ -110,8 +110,8 @@ class OpQueue:
             raise NotApplied(self._ordinary_closed.why, self._ordinary_closed.detail)
         try:
             sizes = [len(_encoder.encode(op)) for op in ops]
-        except OverflowError as fault:
-            raise NotApplied(Why.TOO_LARGE, "an integer in one operation is out of range") from fault
+        except OverflowError as error:
+            raise NotApplied(Why.TOO_LARGE, "an integer in one operation is out of range") from error
         if any(size > MAX_OP_BYTES for size in sizes):
             raise NotApplied(Why.TOO_LARGE, f"one operation is over {MAX_OP_BYTES} bytes")
         if len(self) + len(ops) > MAX_WAITING or self._bytes + sum(sizes) > MAX_WAITING_BYTES:
@@ -160,10 +160,10 @@ class OpQueue:
         lane = lane_of(entry.op)
         return self._lanes.get(lane) or self._lanes.setdefault(lane, deque())
 
-    def _fail_lanes(self, lanes: Iterable[Lane], why: NotApplied) -> None:
-        """Remove these lanes and fail their operations with `why`."""
+    def _fail_lanes(self, lanes: Iterable[Lane], error: NotApplied) -> None:
+        """Remove these lanes and fail their operations with `error`."""
         for entries in map(self._lanes.pop, lanes):
-            answer_all(entries, why)
+            answer_all(entries, error)
             self._bytes -= sum(entry.size for entry in entries)
             self._length -= len(entries)
 
@@ -174,7 +174,7 @@ def answer_all(entries: Iterable[QueuedOp], outcome: Outcome) -> None:
         entry.answer(outcome)
 
 
-async def outcomes(entries: Sequence[QueuedOp]) -> tuple[OpResult, ...]:
+async def await_results(entries: Sequence[QueuedOp]) -> tuple[OpResult, ...]:
     """Wait for the results of one caller's operations. The loop resolves every queued operation.
 
     On cancellation, queued operations are withdrawn, and proposed ones have an unknown outcome.
@@ -190,10 +190,10 @@ async def outcomes(entries: Sequence[QueuedOp]) -> tuple[OpResult, ...]:
             entry.outcome.cancel()
         raise
     for kind in (OutcomeUnknown, NotApplied):
-        for fault in _errors_of_type(answers, kind):
-            raise fault
-    return tuple(answer for answer in answers if isinstance(answer, OpResult))
+        for error in _errors_of_type(answers, kind):
+            raise error
+    return tuple(result for result in answers if isinstance(result, OpResult))
 
 
 def _errors_of_type(answers: Iterable[Outcome], kind: type[NotApplied | OutcomeUnknown]) -> Iterator[Exception]:
-    return (answer for answer in answers if isinstance(answer, kind))
+    return (result for result in answers if isinstance(result, kind))

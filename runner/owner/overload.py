@@ -91,22 +91,22 @@ class Backlogs:
         since_ms = self.behind_since_ms.get(namespace)
         return due_ms if since_ms is not None and due_ms < self.inherited_ms else since_ms
 
-    def take_budget(self, most: int, now_ms: int, due_ms: Mapping[str, int]) -> int:
+    def take_budget(self, limit: int, now_ms: int, due_ms: Mapping[str, int]) -> int:
         """Return this turn's operation limit, counting it against `SHORTEST_TURNS_PER_S` if it is that short.
 
-        A launch waits for several turns, so they shrink from `most` while a quiet namespace launches beside a busy one.
+        A launch waits for several turns, so they shrink from `limit` while a quiet namespace launches beside a busy one.
 
         Args:
             due_ms: the next fire time of each namespace that has one within `LOOKAHEAD_MS`.
         """
         waits_ms = self._quiet_waits_ms(now_ms, due_ms)
         if not self._busy_until_ms or not (waits_ms or self.launching):
-            return most
-        budget = 0 if self.launching else most * min(waits_ms) // LOOKAHEAD_MS
-        if budget < most // 3:
+            return limit
+        budget = 0 if self.launching else limit * min(waits_ms) // LOOKAHEAD_MS
+        if budget < limit // 3:
             drain_ms = max(self._shortest_drain_ms, now_ms) + 1000 // SHORTEST_TURNS_PER_S
             if drain_ms > now_ms + 1000:
-                return most // 3
+                return limit // 3
             self._shortest_drain_ms = drain_ms
         return max(budget, MIN_SHARE_OPS)
 

@@ -25,22 +25,22 @@ from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
-from fencepost.runner.owner.quarantine import Quarantine, plan_of
+from fencepost.runner.owner.quarantine import Quarantine, plan_key
 from fencepost.runner.owner.retention import RetentionScan
-from fencepost.runner.owner.trusted_time import TimeEstimate, accepted
+from fencepost.runner.owner.trusted_time import TimeEstimate, with_step_accepted
 from fencepost.runner.planning.due_schedules import NextFireTime
 from fencepost.runner.planning.next_fire_times import NextFireTimes
-from fencepost.runner.workers.assignment import Match
-from fencepost.runner.workers.failure_detector import Watch
+from fencepost.runner.workers.assignment import Assignment
+from fencepost.runner.workers.failure_detector import StateTimer
 from fencepost.runner.workers.output_requests import OutputRequests
 from fencepost.runner.workers.registry import AttemptKey, ServedTime, WorkerRegistry
 from fencepost.worker.protocol.slots import Kind
 
-WATCH_EVERY_S: Final = 0.2
+DEADLINE_CHECK_INTERVAL_S: Final = 0.2
 MAX_CHECKS_PER_S: Final = 5_000
 """Maximum deadline checks per second, so that thousands of idle attempts do not keep the owner busy."""
-FORGET_EVERY_S: Final = 3_600.0
-FORGET_MORE_S: Final = 2.0
+KEY_PRUNE_INTERVAL_S: Final = 3_600.0
+KEY_PRUNE_BACKLOG_INTERVAL_S: Final = 2.0
 """Delay after a full batch of idempotency keys was pruned, so that pruning keeps up with job submissions."""
 
 _SCHEDULE: Final = "schedule:"  # prefix of schedule rows in a result's `changed` list
@@ -70,19 +70,19 @@ class OwnedEpoch:
         first_head: the head just before acquisition. Its cluster ID and generation hold for the whole epoch.
         fire_times: the next occurrence of each enabled schedule, as far as computed.
         quarantine: the owner's own operations that are temporarily suppressed.
-        most: the next command's operation limit.
+        batch_limit: the next command's operation limit.
         cluster_version: as of the current turn.
-        untold: runs whose workers have not yet reported to this owner; used only just after takeover.
-        walks: cursors of the scans for claimable runs.
-        sent_after: the same for deliveries.
+        unreported_runs: runs whose workers have not yet reported to this owner; used only just after takeover.
+        scan_cursors: cursors of the scans for claimable runs.
+        delivery_cursor: the same for deliveries.
         last_claims: the sequence number of each namespace's latest claim.
-        watch_at_mono_s: when to check attempt deadlines next.
+        deadline_check_mono_s: when to check attempt deadlines next.
         silence_unchecked: operations were queued at the last check, so it could not declare workers lost.
-        forget_at_s: served time at which to prune old idempotency keys.
+        prune_keys_at_s: served time at which to prune old idempotency keys.
         next_job_ms: the earliest due time of a one-off job that has no run.
         winding_down: this voter is shutting down and starts no new work.
-        waited_for: during shutdown, the open attempts that can still finish; None until counted.
-        moves: leadership should be transferred, because this voter may be cut off from the workers.
+        draining_attempts: during shutdown, the open attempts that can still finish; None until counted.
+        should_transfer: leadership should be transferred, because this voter may be cut off from the workers.
         ended: no more commands may be proposed in this epoch.
     """
 
@@ -95,35 +95,35 @@ class OwnedEpoch:
     first_head: Head
     workers: WorkerRegistry = field(default_factory=WorkerRegistry)
     outputs: OutputRequests = field(default_factory=OutputRequests)
-    watches: dict[AttemptKey, Watch] = field(default_factory=dict)
+    attempt_timers: dict[AttemptKey, StateTimer] = field(default_factory=dict)
     fire_times: NextFireTimes = field(default_factory=NextFireTimes)
-    reckoning: TimeEstimate | None = None
+    time_estimate: TimeEstimate | None = None
     quarantine: Quarantine = field(default_factory=Quarantine)
-    most: int = MIN_BATCH_OPS
+    batch_limit: int = MIN_BATCH_OPS
     cluster_version: int = 1
-    untold: set[str] = field(default_factory=set)
-    walks: Mapping[Kind, ScanCursor] = field(default_factory=dict)
-    sent_after: EndpointKey | None = None
-    troubles: HealthWatch = field(default_factory=HealthWatch)
+    unreported_runs: set[str] = field(default_factory=set)
+    scan_cursors: Mapping[Kind, ScanCursor] = field(default_factory=dict)
+    delivery_cursor: EndpointKey | None = None
+    health: HealthWatch = field(default_factory=HealthWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
-    watch_at_mono_s: float = 0.0
+    deadline_check_mono_s: float = 0.0
     silence_unchecked: bool = False
-    forget_at_s: float = 60.0
+    prune_keys_at_s: float = 60.0
     next_job_ms: int | None = None
     winding_down: bool = False
-    waited_for: int | None = None
-    moves: bool = False
+    draining_attempts: int | None = None
+    should_transfer: bool = False
     ended: bool = False
 
     @property
     def may_prune(self) -> bool:
         """Whether pruning is allowed. It is not during shutdown or while the clocks are untrusted."""
-        return self.reckoning is not None and not self.reckoning.stepped and not self.winding_down
+        return self.time_estimate is not None and not self.time_estimate.stepped and not self.winding_down
 
     @property
     def retention_after(self) -> str | None:
         """The cursor for this turn's retention scan; None if no scan is due."""
-        return self.retention.wanted(self.served.served_s) if self.may_prune else None
+        return self.retention.due_cursor(self.served.served_s) if self.may_prune else None
 
     def next_turn_in_s(self, *, could_commit: bool) -> float | None:
         """Return the seconds until the next occurrence or pruning, or None to wait for the next pulse.
@@ -131,77 +131,83 @@ class OwnedEpoch:
         Overdue occurrences and pruning that cannot commit wait for the pulse too.
         """
         waits_s = [self.retention.wait_s(self.served.served_s) if self.may_prune and could_commit else None]
-        for next_look_ms in (self.fire_times.earliest_ms, self.next_job_ms):
-            if self.reckoning is not None and not self.reckoning.stepped and next_look_ms is not None:
-                ahead_ms = next_look_ms - self.reckoning.now_ms
+        for next_ms in (self.fire_times.earliest_ms, self.next_job_ms):
+            if self.time_estimate is not None and not self.time_estimate.stepped and next_ms is not None:
+                ahead_ms = next_ms - self.time_estimate.now_ms
                 waits_s.append(ahead_ms / 1000 if ahead_ms > 0 else None)
         return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
 
-    def deadline_check_due(self, mono_s: float, *, drained: bool) -> bool:
+    def deadline_check_due(self, mono_s: float, *, queue_empty: bool) -> bool:
         """Return whether this turn should check attempt deadlines, and schedule the next check.
 
         Args:
-            drained: the queue is empty, so a worker's silence is real. Otherwise the next such turn checks again.
+            queue_empty: the queue is empty, so a worker's silence is real. Otherwise the next such turn checks again.
         """
-        due = mono_s >= self.watch_at_mono_s or (drained and self.silence_unchecked)
+        due = mono_s >= self.deadline_check_mono_s or (queue_empty and self.silence_unchecked)
         if due:
-            self.silence_unchecked = not drained
-            self.watch_at_mono_s = mono_s + max(WATCH_EVERY_S, len(self.watches) / MAX_CHECKS_PER_S)
+            self.silence_unchecked = not queue_empty
+            self.deadline_check_mono_s = mono_s + max(
+                DEADLINE_CHECK_INTERVAL_S, len(self.attempt_timers) / MAX_CHECKS_PER_S
+            )
         return due
 
-    def committed(self, op: Op, answer: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
+    def on_committed(self, op: Op, result: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
         """Update in-memory state and wake polls after an operation has committed.
 
         Args:
             fire_times: the next occurrence of each schedule planned in the same command.
         """
-        if answer.detail.get("cancelled"):  # by the overlap policy, so a worker must stop a run
+        if result.detail.get("cancelled"):  # by the overlap policy, so a worker must stop a run
             self.workers.polls.wake_all()
         if type(op) is AdmitOp:
             self.backlogs.launching.pop(op.binding.run_id, None)
         elif self.fire_times.postponed:
-            for schedule_id in _changed_schedules(answer):  # its overlap slot may be free now
+            for schedule_id in _changed_schedules(result):  # its overlap slot may be free now
                 self.fire_times.resume(schedule_id)
         if type(op) not in WORKER_OPS:
-            self._follow_change(op, answer, fire_times)
+            self._on_non_worker_op(op, result, fire_times)
 
-    def _follow_change(self, op: Op, answer: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
+    def _on_non_worker_op(self, op: Op, result: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
         """Update retention, polls, fire times and clocks after an operation of the owner or an operator.
 
         A revocation also bars the credential's workers from new runs until they poll again.
         """
-        self.retention.committed(op, answer, self.served.served_s)
+        self.retention.on_committed(op, result, self.served.served_s)
         match op:
             case ClaimOp():
                 self.workers.polls.wake(op.worker)
-            case RevokeCredential() if answer.kind == "done":
-                self.workers.bar(op.name)
+            case RevokeCredential() if result.kind == "done":
+                self.workers.mark_revoked(op.name)
             case CancelOp() | CancelJob() | AttestOp() | AttestIncarnationOp():
                 self.workers.polls.wake_all()
-            case Materialise() if answer.kind == "done" and op.schedule_id in fire_times:
-                self._advance_fire_time(op, answer, fire_times[op.schedule_id])
+            case Materialise() if result.kind == "done" and op.schedule_id in fire_times:
+                self._advance_fire_time(op, result, fire_times[op.schedule_id])
             case Apply(schedules=specs):
-                self.fire_times.forget(_changed_schedules(answer), {each.schedule_id: each.namespace for each in specs})
+                self.fire_times.invalidate(
+                    _changed_schedules(result), {each.schedule_id: each.namespace for each in specs}
+                )
             case SetEnabled() | Delete() | Materialise() | PinZone() | EndPause():
-                self.fire_times.forget(_changed_schedules(answer))
-            case AcceptClock() if not answer.again and self.reckoning is not None:
-                self.reckoning = accepted(self.reckoning)
-                _log.warning("clock accepted", by=op.operation.principal, median_ms=self.reckoning.median_ms)
+                self.fire_times.invalidate(_changed_schedules(result))
+            case AcceptClock() if not result.again and self.time_estimate is not None:
+                self.time_estimate = with_step_accepted(self.time_estimate)
+                _log.warning("clock accepted", by=op.operation.principal, median_ms=self.time_estimate.median_ms)
             case ForgetOperations():
-                has_more = answer.detail.get("forgotten") == op.limit
-                self.forget_at_s = self.served.served_s + (FORGET_MORE_S if has_more else FORGET_EVERY_S)
+                has_more = result.detail.get("forgotten") == op.limit
+                self.prune_keys_at_s = self.served.served_s + (
+                    KEY_PRUNE_BACKLOG_INTERVAL_S if has_more else KEY_PRUNE_INTERVAL_S
+                )
             case _:
                 pass
 
-    def _advance_fire_time(self, op: Materialise, answer: OpResult, fire_time: NextFireTime) -> None:
+    def _advance_fire_time(self, op: Materialise, result: OpResult, fire_time: NextFireTime) -> None:
         """Store the fire time after a committed plan. Postpone a blocked schedule if its namespace skips heavily.
 
         Does nothing for the first part of a split plan.
         """
         if op.until_ms != fire_time.watermark_ms:
             return  # the first part of a split plan: the schedule stays due until the second commits
-        self.fire_times.reach(op.schedule_id, fire_time)
-        skips = answer.detail["overlap"] + answer.detail.get("queue_full", 0)
+        self.fire_times.store(op.schedule_id, fire_time)
+        skips = result.detail["overlap"] + result.detail.get("queue_full", 0)
         if skips and fire_time.exclusive and self.backlogs.record_skips(fire_time.namespace, skips, self.now_ms):
             self.fire_times.postpone(op.schedule_id, self.now_ms + SKIP_BATCH_MS)
 
@@ -216,9 +222,9 @@ class OwnedEpoch:
 
     def is_plan_quarantined(self, schedule_id: str) -> bool:
         """Whether planning a schedule is temporarily suppressed."""
-        return self.quarantine.holds(plan_of(schedule_id), self.served.served_s)
+        return self.quarantine.contains(plan_key(schedule_id), self.served.served_s)
 
-    def claimed(self, claims: Iterable[Match]) -> None:
+    def record_claims(self, claims: Iterable[Assignment]) -> None:
         """Move the claims' namespaces, in order, to the back of the claim rotation, and track their launches."""
         for number, claim in enumerate(claims, max(self.last_claims.values(), default=0) + 1):
             self.last_claims[claim.namespace] = number
@@ -230,21 +236,21 @@ class OwnedEpoch:
         self.workers.polls.wake_all()
 
 
-def _changed_schedules(answer: OpResult) -> list[str]:
+def _changed_schedules(result: OpResult) -> list[str]:
     """Return the IDs of the schedules whose rows an operation changed."""
-    return [key.removeprefix(_SCHEDULE) for key in answer.changed if key.startswith(_SCHEDULE)]
+    return [key.removeprefix(_SCHEDULE) for key in result.changed if key.startswith(_SCHEDULE)]
 
 
-def next_batch_size(most: int, held: int, took_s: float) -> int:
+def next_batch_size(limit: int, op_count: int, took_s: float) -> int:
     """Scale the batch limit so that a command takes about `TARGET_COMMAND_S`.
 
     The result is at least `MIN_BATCH_OPS`; a command smaller than that leaves the limit unchanged.
 
     Args:
-        most: the current limit.
-        held: the number of operations in the last command.
+        limit: the current limit.
+        op_count: the number of operations in the last command.
         took_s: that command's time from proposal to result.
     """
-    if held < MIN_BATCH_OPS:
-        return most
-    return max(MIN_BATCH_OPS, round(held * TARGET_COMMAND_S / max(took_s, 0.001)))
+    if op_count < MIN_BATCH_OPS:
+        return limit
+    return max(MIN_BATCH_OPS, round(op_count * TARGET_COMMAND_S / max(took_s, 0.001)))

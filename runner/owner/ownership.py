@@ -51,7 +51,7 @@ class Ownership:
 
         Raises `NotApplied`, in an exception group, if the node is closed first.
         """
-        self._loop.begin()
+        self._loop.record_start_time()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_leadership())
             group.create_task(self._own_while_leading())
@@ -69,7 +69,7 @@ class Ownership:
         self._elected.clear()
         if was_eligible:
             await self._drain()
-        self._loop.end()
+        self._loop.end_epoch()
         await self._idle.wait()
         if self._term is not None:
             leader = await self._node.transfer(TRANSFER_S)
@@ -83,12 +83,12 @@ class Ownership:
         self._loop.wind_down()
         is_logged = False
         until_mono_s = self._clock.mono_s() + self._timing.drain_s
-        while not (owned.ended or owned.waited_for == 0 or has_successor(self._node.status())):
-            if owned.waited_for is not None and not is_logged:
+        while not (owned.ended or owned.draining_attempts == 0 or has_successor(self._node.status())):
+            if owned.draining_attempts is not None and not is_logged:
                 is_logged = True
-                _log.info("draining", why="no other voter can take over", open=owned.waited_for)
+                _log.info("draining", why="no other voter can take over", open=owned.draining_attempts)
             if self._clock.mono_s() >= until_mono_s:
-                _log.warning("not drained", open=owned.waited_for, after_s=self._timing.drain_s)
+                _log.warning("not drained", open=owned.draining_attempts, after_s=self._timing.drain_s)
                 return
             await asyncio.sleep(DRAIN_POLL_S)  # poll, because there is no event for a voter connecting
 
@@ -102,7 +102,7 @@ class Ownership:
             if term == self._term:
                 continue
             self._term = term
-            self._loop.end()
+            self._loop.end_epoch()
             if term is None or not self._eligible:
                 self._elected.clear()
             else:
@@ -174,14 +174,14 @@ class Ownership:
         _log.info("owner", epoch=owned.epoch, revision=owned.revision)
         error: NotApplied | OutcomeUnknown | Overtaken | None = None
         try:
-            await self._loop.drive(owned)
+            await self._loop.run_epoch(owned)
         except (NotApplied, OutcomeUnknown, Overtaken) as ended:
             error = ended
-        why = str(error) if error else "lost contact with most workers" if owned.moves else "leadership moved"
+        why = str(error) if error else "lost contact with most workers" if owned.should_transfer else "leadership moved"
         _log.info("no longer owner", epoch=owned.epoch, why=why)
         if error is not None:
             await asyncio.sleep(RETRY_S)
-        elif owned.moves and self._eligible:
+        elif owned.should_transfer and self._eligible:
             leader = await self._node.transfer(TRANSFER_S)
             _log.warning("transferred leadership after losing contact with most workers", leader=leader)
 
@@ -202,6 +202,6 @@ class Ownership:
             stuck = self._loop.owned is not None and self._loop.steps == seen
             checks = checks + 1 if stuck else 0
             seen = self._loop.steps
-            if checks >= (WATCHDOG_CHECKS if self._loop.turning else idle_checks):
+            if checks >= (WATCHDOG_CHECKS if self._loop.in_turn else idle_checks):
                 checks = 0
                 self._resign(f"the owner's loop has stalled for {self._timing.stalled_s:g} s")

@@ -15,10 +15,10 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
-from fencepost.runner.checkpoint.ops.versions import downgrade, version_of
+from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.runner.owner.op_queue import QueuedOp, answer_all
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
-from fencepost.runner.owner.quarantine import QUARANTINE_S, subject_of
+from fencepost.runner.owner.quarantine import QUARANTINE_S, quarantine_key
 from fencepost.runner.ports import Node
 from fencepost.runner.settings import Timing
 
@@ -71,20 +71,23 @@ class Proposer:
                 part = _without_blocked_edits(parts.pop(), unrecorded)
                 try:
                     done += await self._commit(owned, part, now_ms) if part else ()
-                except NotApplied as why:
-                    if why.why not in _BISECT_ON:
+                except NotApplied as error:
+                    if error.why not in _BISECT_ON:
                         raise
                     refused += 1
                     if len(part) == 1:
-                        unrecorded |= _reject_or_quarantine(part[0], owned, why)
+                        unrecorded |= _reject_or_quarantine(part[0], owned, error)
                     elif refused < MAX_REFUSED:
                         parts += [part[len(part) // 2 :], part[: len(part) // 2]]
                     else:
                         parts.append(part)
                         return done
         finally:
-            left = [slot for part in parts for slot in part]
-            answer_all(_callers(left), NotApplied(Why.QUEUE_FULL, "the owner's turn finished before this was proposed"))
+            unproposed = [slot for part in parts for slot in part]
+            answer_all(
+                _caller_entries(unproposed),
+                NotApplied(Why.QUEUE_FULL, "the owner's turn finished before this was proposed"),
+            )
         return done
 
     async def _commit(self, owned: OwnedEpoch, slots: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
@@ -105,7 +108,7 @@ class Proposer:
         applied = await self._node.propose(ops.encode(command), self._timing.propose_s, version)
         result = result_of(applied.result)
         if result.verdict != "applied":
-            answer_all(_callers(slots), _overtaken_error())
+            answer_all(_caller_entries(slots), _overtaken_error())
             raise Overtaken(f"{result.verdict}: the checkpoint is at epoch {result.epoch}, revision {result.revision}")
         owned.revision, owned.now_ms = result.revision, result.now_ms
         for slot, answer in zip(slots, result.results, strict=True):
@@ -122,37 +125,41 @@ def _supported_ops(slots: Sequence[BatchItem], version: int) -> list[BatchItem]:
     if version == ops.VERSION:
         return list(slots)
     slots = [BatchItem(downgrade(slot.op, version), slot.entry, slot.needs) for slot in slots]
-    strange = [slot for slot in slots if version_of(slot.op) > version]
-    for slot in strange:
+    unsupported = [slot for slot in slots if required_version(slot.op) > version]
+    for slot in unsupported:
         _refuse(slot, NotApplied(Why.NOT_YET, _UPGRADING))
-    return [slot for slot in slots if slot not in strange]
+    return [slot for slot in slots if slot not in unsupported]
 
 
 def _without_blocked_edits(slots: Sequence[BatchItem], unrecorded: set[str]) -> list[BatchItem]:
     """Reject edits of schedules whose due occurrences could not be recorded, and would be lost; return the rest."""
-    held = [slot for slot in slots if slot.needs & unrecorded]
-    answer_all(_callers(held), NotApplied(Why.FAILED_TRIAL, "the schedule's due occurrences could not be recorded"))
+    blocked = [slot for slot in slots if slot.needs & unrecorded]
+    answer_all(
+        _caller_entries(blocked), NotApplied(Why.FAILED_TRIAL, "the schedule's due occurrences could not be recorded")
+    )
     return [slot for slot in slots if not slot.needs & unrecorded]
 
 
-def _reject_or_quarantine(slot: BatchItem, owned: OwnedEpoch, why: NotApplied) -> set[str]:
+def _reject_or_quarantine(slot: BatchItem, owned: OwnedEpoch, error: NotApplied) -> set[str]:
     """Reject a caller's failing operation or quarantine the owner's; return any schedule left unrecorded."""
     if slot.entry is not None:
-        _refuse(slot, why)
+        _refuse(slot, error)
         return set()
-    subject = subject_of(slot.op)
+    subject = quarantine_key(slot.op)
     if owned.quarantine.put(subject, owned.served.served_s):
-        _log.error("operation quarantined", op=subject[0], of=".".join(subject[1:]), for_s=QUARANTINE_S, fault=str(why))
+        _log.error(
+            "operation quarantined", op=subject[0], of=".".join(subject[1:]), for_s=QUARANTINE_S, fault=str(error)
+        )
     return {slot.op.schedule_id} if isinstance(slot.op, Materialise) else set()
 
 
-def _refuse(slot: BatchItem, why: NotApplied) -> None:
+def _refuse(slot: BatchItem, error: NotApplied) -> None:
     """Fail an operation. A worker gets a denial instead of an error, so the rest of its batch keeps its results."""
     if slot.entry is not None:
-        slot.entry.answer(why if isinstance(slot.op, ops.Change) else OpResult("denied", CANNOT_BE_APPLIED))
+        slot.entry.answer(error if isinstance(slot.op, ops.Change) else OpResult("denied", CANNOT_BE_APPLIED))
 
 
-def _callers(slots: Iterable[BatchItem]) -> list[QueuedOp]:
+def _caller_entries(slots: Iterable[BatchItem]) -> list[QueuedOp]:
     """Return the queued ops in a batch, leaving out the ops that the owner generated itself."""
     return [slot.entry for slot in slots if slot.entry is not None]
 

@@ -13,7 +13,7 @@ QUARANTINE_S: Final = 60.0
 QuarantineKey = tuple[str, ...]
 
 
-def subject_of(op: Op) -> QuarantineKey:
+def quarantine_key(op: Op) -> QuarantineKey:
     """Return an operation's quarantine key: its type and row, which are stable across turns."""
     kind = type(op).__name__
     match op:
@@ -29,17 +29,17 @@ def subject_of(op: Op) -> QuarantineKey:
             return (kind,)
 
 
-def plan_of(schedule_id: str) -> QuarantineKey:
+def plan_key(schedule_id: str) -> QuarantineKey:
     """Return the quarantine key for planning a schedule."""
     return (Materialise.__name__, schedule_id)
 
 
-def prune_of(schedule_id: str) -> QuarantineKey:
+def prune_key(schedule_id: str) -> QuarantineKey:
     """Return the quarantine key for pruning a schedule, so that one failure does not block others."""
     return (Prune.__name__, schedule_id)
 
 
-def claim_of(candidate: Claimable) -> QuarantineKey:
+def claim_key(candidate: Claimable) -> QuarantineKey:
     """Return the quarantine key for a claim, so that an unclaimable run does not occupy a worker's slot."""
     return (ClaimOp.__name__, candidate.run_id, str(candidate.attempt))
 
@@ -57,7 +57,7 @@ class Quarantine:
 
     def put(self, key: QuarantineKey, served_s: float, for_s: float = QUARANTINE_S) -> bool:
         """Quarantine a key for `for_s` seconds and drop expired keys; return False, unchanged, if it already is."""
-        if self.holds(key, served_s):
+        if self.contains(key, served_s):
             return False
         self._until_s = {one: until_s for one, until_s in self._until_s.items() if until_s > served_s}
         self._until_s[key] = served_s + for_s
@@ -67,6 +67,6 @@ class Quarantine:
         """Count the operations of a type that are still quarantined."""
         return sum(key[0] == kind.__name__ and until_s > served_s for key, until_s in self._until_s.items())
 
-    def holds(self, key: QuarantineKey, served_s: float) -> bool:
+    def contains(self, key: QuarantineKey, served_s: float) -> bool:
         """Whether a key is still quarantined."""
         return self._until_s.get(key, 0.0) > served_s

@@ -61,17 +61,17 @@ class RetentionScan:
         """Delay the first sweep, because a new owner has more urgent work."""
         self.at_s = self.sweep_interval_s / 2
 
-    def wanted(self, served_s: float) -> str | None:
+    def due_cursor(self, served_s: float) -> str | None:
         """Return the scan cursor, or None if no scan is due."""
         return self.after if served_s >= self.at_s else None
 
-    def take(self, scan: ScanResult, served_s: float) -> None:
+    def record_scan(self, scan: ScanResult, served_s: float) -> None:
         """Queue a scan's schedules for pruning, advance or reset the cursor, and schedule the next scan."""
         self.queue.update(dict.fromkeys(scan.found))
         self.at_s = served_s + (self.sweep_interval_s if scan.reached is None else NEXT_SCAN_S)
         self.after = scan.reached or ""
 
-    def committed(self, op: Op, result: OpResult, served_s: float) -> None:
+    def on_committed(self, op: Op, result: OpResult, served_s: float) -> None:
         """After a plan, count its new runs toward pruning; after a prune, update the queue and delay the next one."""
         match op:
             case Materialise():
@@ -86,7 +86,7 @@ class RetentionScan:
         """Return the seconds until the next pruning; None if the queue is empty."""
         return max(self.prune_at_s - served_s, 0.0) if self.queue else None
 
-    def prunes(self, served_s: float, before_ms: int, is_quarantined: Callable[[str], bool]) -> tuple[Prune, ...]:
+    def due_prunes(self, served_s: float, before_ms: int, is_quarantined: Callable[[str], bool]) -> tuple[Prune, ...]:
         """Return the `Prune` operations that are due.
 
         Args:

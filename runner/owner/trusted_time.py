@@ -52,7 +52,7 @@ class TimeEstimate:
     credible_ms: int
 
 
-def state_of(estimate: TimeEstimate | None, timing: Timing) -> ClockState:
+def clock_state_of(estimate: TimeEstimate | None, timing: Timing) -> ClockState:
     """Classify the clocks for operators; OK before the first sample."""
     if estimate is None:
         return ClockState.OK
@@ -62,19 +62,19 @@ def state_of(estimate: TimeEstimate | None, timing: Timing) -> ClockState:
     return ClockState.BEHIND if behind_ms > _ms(timing.clock_step_s) else ClockState.OK
 
 
-def accepted(estimate: TimeEstimate) -> TimeEstimate:
+def with_step_accepted(estimate: TimeEstimate) -> TimeEstimate:
     """Return the estimate with `stepped` cleared, for an accepted step. `now_ms` changes only at the next sample."""
     return replace(estimate, stepped=False)
 
 
-def fresh_clocks(own_wall_ms: int, peers: Iterable[PeerClock], *, mono_s: float, seen_s: float) -> tuple[int, ...]:
-    """Return the sorted current wall clocks of this voter and of peers seen within `seen_s`.
+def fresh_clocks(own_wall_ms: int, peers: Iterable[PeerClock], *, mono_s: float, max_age_s: float) -> tuple[int, ...]:
+    """Return the sorted current wall clocks of this voter and of peers seen within `max_age_s`.
 
     Peer clocks are advanced by the time since their frame arrived. Network delay is ignored, so they can only read
     early.
     """
     peer_clocks = (
-        peer.wall_ms + _ms(mono_s - peer.seen_mono_s) for peer in peers if 0 <= mono_s - peer.seen_mono_s <= seen_s
+        peer.wall_ms + _ms(mono_s - peer.seen_mono_s) for peer in peers if 0 <= mono_s - peer.seen_mono_s <= max_age_s
     )
     return tuple(sorted((own_wall_ms, *peer_clocks)))
 
@@ -85,7 +85,7 @@ def estimate_time(
     *,
     mono_s: float,
     committed_ms: int,
-    unset_ms: int,
+    unstepped_ms: int,
     voters: int,
     timing: Timing,
 ) -> TimeEstimate:
@@ -97,14 +97,14 @@ def estimate_time(
         before: this epoch's previous result; None at takeover.
         clocks: the non-empty result of `fresh_clocks`.
         committed_ms: the checkpoint's time; 0 in a new cluster.
-        unset_ms: this voter's wall clock at startup plus monotonic time since. At takeover, it distinguishes a clock
+        unstepped_ms: this voter's wall clock at startup plus monotonic time since. At takeover, it distinguishes a clock
             step from an outage.
         voters: the cluster size. A majority must agree before a step is trusted.
     """
     limit_ms = _ms(timing.clock_step_s)
     median_ms = clocks[(len(clocks) - 1) // 2]
     if before is None:
-        now_ms, credible_ms = committed_ms, _credible_at_takeover(committed_ms, unset_ms, voters)
+        now_ms, credible_ms = committed_ms, _credible_at_takeover(committed_ms, unstepped_ms, voters)
         step = committed_ms - median_ms > limit_ms or median_ms > credible_ms
     else:
         passed_ms = _ms(mono_s - before.mono_s)
@@ -121,7 +121,7 @@ def estimate_time(
     return TimeEstimate(now_ms, median_ms, mono_s, untrusted, since_s, credible_ms)
 
 
-def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
+def _credible_at_takeover(committed_ms: int, unstepped_ms: int, voters: int) -> int:
     """Return the latest time that a new owner trusts; in a new cluster (`committed_ms` is 0), any time.
 
     The committed time may be old after an outage, in which case this voter's clock got there without stepping. A single
@@ -129,7 +129,7 @@ def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
     """
     if committed_ms == 0:
         return LATEST_INSTANT_MS
-    credible_ms = max(committed_ms, unset_ms) + MAX_TRUSTED_STEP_MS
+    credible_ms = max(committed_ms, unstepped_ms) + MAX_TRUSTED_STEP_MS
     return credible_ms if voters == 1 else min(credible_ms, committed_ms + MAX_TRUSTED_OUTAGE_MS)
 
 

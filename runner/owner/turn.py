@@ -24,35 +24,40 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
 from fencepost.runner.checkpoint.records import AttemptState
-from fencepost.runner.owner.edits import edited_by, is_noop_edit
+from fencepost.runner.owner.edits import edited_schedules, is_noop_edit
 from fencepost.runner.owner.health_watch import find_problems
 from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
 from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
 from fencepost.runner.owner.proposer import BatchItem
-from fencepost.runner.owner.quarantine import claim_of, plan_of, prune_of, subject_of
-from fencepost.runner.owner.turn_view import MAX_OWN, ClusterView, TurnQuery, View
+from fencepost.runner.owner.quarantine import claim_key, plan_key, prune_key, quarantine_key
+from fencepost.runner.owner.turn_view import MAX_OWNER_OPS, ClusterView, TurnQuery, TurnView
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.due_schedules import (
-    MAX_WALKED,
+    MAX_ENUMERATED_PER_TURN,
     Contention,
     NextFireTime,
-    cutoffs,
-    due,
+    plan_due,
     planning_cost,
+    restore_cutoffs,
     split_deferred,
 )
 from fencepost.runner.schedule_spec import LATENESS_MS
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers import liveness
-from fencepost.runner.workers.assignment import FRESH_POLLS, Match, match, predict_new_runs
-from fencepost.runner.workers.failure_detector import has_left, is_mass_silence, overdue, watch
-from fencepost.runner.workers.sharing import tenants
+from fencepost.runner.workers.assignment import FRESH_POLLS, Assignment, assign_runs, predict_new_runs
+from fencepost.runner.workers.failure_detector import (
+    is_handed_over,
+    is_mass_silence,
+    overdue_attempt_ops,
+    update_timers,
+)
+from fencepost.runner.workers.sharing import slot_demand
 
 MAX_DRAINED: Final = 1_000
 MAX_CATCH_UP: Final = 1_000
-FORGET_LIMIT: Final = 10_000
+MAX_PRUNED_KEYS: Final = 10_000
 MAX_DEFERRAL_MS: Final = LATENESS_MS // 3
 """Planning that is this late stops yielding to other work, so that occurrences do not become misfires."""
 REPORT_RECHECK_S: Final = 0.1
@@ -66,21 +71,23 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
     """
     budget = _owner_budget(budget, len(entries))
     served_s = owned.served.served_s
-    asked = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
+    changes = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
     return TurnQuery(
         now_ms=now_ms,
-        edited=frozenset().union(*map(edited_by, asked)),
-        stated=frozenset().union(*map(_attested_runs, asked)),
+        edited=frozenset().union(*map(edited_schedules, changes)),
+        attested_runs=frozenset().union(*map(_attested_runs, changes)),
         enabled=not owned.fire_times.listed,
-        schedules=owned.fire_times.wanted(now_ms, owned.is_plan_quarantined, _planning_limit(owned, now_ms, budget)),
+        schedules=owned.fire_times.schedules_to_read(
+            now_ms, owned.is_plan_quarantined, _planning_limit(owned, now_ms, budget)
+        ),
         budget=budget,
         quarantined_claims=owned.quarantine.count(ClaimOp, served_s),
-        roomy=tuple(one for one in owned.workers if one.slots > 0),
+        available_workers=tuple(one for one in owned.workers if one.slots > 0),
         served_s=served_s,
         poll_s=timing.poll_s,
-        walks=owned.walks,
-        sent_after=owned.sent_after,
-        looks=served_s >= owned.troubles.look_at_s,
+        scan_cursors=owned.scan_cursors,
+        delivery_cursor=owned.delivery_cursor,
+        check_health=served_s >= owned.health.next_check_s,
         cluster_version=owned.cluster_version,
         retention_after=owned.retention_after,
         ended_ms=now_ms - round(timing.linger_s * 1000),
@@ -94,8 +101,8 @@ def _owner_budget(budget: int, queued: int) -> int:
     The minimum keeps callers from starving it, and keeps batches useful when slow commits have shrunk the budget.
     """
     spare = budget - queued
-    least = max(min(spare, MIN_BATCH_OPS), min(budget, MIN_BATCH_OPS) // 2, MIN_SHARE_OPS)
-    return min(max(spare // 2, least), MAX_OWN)
+    minimum = max(min(spare, MIN_BATCH_OPS), min(budget, MIN_BATCH_OPS) // 2, MIN_SHARE_OPS)
+    return min(max(spare // 2, minimum), MAX_OWNER_OPS)
 
 
 def _is_planning_overdue(owned: OwnedEpoch, now_ms: int) -> bool:
@@ -109,44 +116,48 @@ def _planning_limit(owned: OwnedEpoch, now_ms: int, budget: int) -> int:
     return budget * 3 if _is_planning_overdue(owned, now_ms) else budget // 2
 
 
-def update_epoch(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) -> list[tuple[str, str]]:
+def update_epoch(owned: OwnedEpoch, view: TurnView, timing: Timing, *, check_deadlines: bool) -> list[tuple[str, str]]:
     """Update the epoch's state from a view; return (schedule ID, error) for schedules that cannot be planned.
 
     This refreshes attempt timers, scan cursors and fire times, and evicts departed workers.
     """
     if owned.served.served_s < FRESH_POLLS * timing.poll_s:
-        _await_worker_reports(owned, view)
-    if watching:
-        owned.watches = watch(owned.watches, view.attempts, owned.served.served_s)
-        owned.workers.prune_permit_requests(owned.watches)
+        _defer_planning_until_reported(owned, view)
+    if check_deadlines:
+        owned.attempt_timers = update_timers(owned.attempt_timers, view.attempts, owned.served.served_s)
+        owned.workers.prune_permit_requests(owned.attempt_timers)
         owned.workers.evict_gone({attempt.worker for attempt in view.attempts}, owned.served.served_s)
-    owned.walks, owned.sent_after = view.walks, view.sent_after
+    owned.scan_cursors, owned.delivery_cursor = view.scan_cursors, view.delivery_cursor
     owned.next_job_ms = view.jobs.next_ms
     if view.expired is not None:
-        owned.retention.take(view.expired, owned.served.served_s)
+        owned.retention.record_scan(view.expired, owned.served.served_s)
     if owned.winding_down:
-        owned.waited_for = sum(
+        owned.draining_attempts = sum(
             not (attempt.unresolved and attempt.state is AttemptState.CANCELLING)
-            and not has_left(attempt, owned.workers.get(attempt.worker))
+            and not is_handed_over(attempt, owned.workers.get(attempt.worker))
             for attempt in view.attempts
         )
     if not owned.fire_times.listed:
         owned.fire_times.queue_all(view.enabled)
     # Schedules with pending edits go first, but never take the whole turn.
-    return [*owned.fire_times.take(view.edited.values()), *owned.fire_times.take(view.schedules)]
+    return [*owned.fire_times.compute(view.edited.values()), *owned.fire_times.compute(view.schedules)]
 
 
-def _await_worker_reports(owned: OwnedEpoch, view: View) -> None:
+def _defer_planning_until_reported(owned: OwnedEpoch, view: TurnView) -> None:
     """After takeover, delay planning a schedule until the worker of its open run has reported.
 
     The run may have finished during the failover, and would otherwise wrongly count as an overlap.
     This updates `owned.untold` and briefly quarantines those schedules; it does not block.
     """
     for attempt in view.attempts:  # a lost attempt leaves the view but stays in the set: it may still be reported
-        (owned.untold.add if liveness.awaits_report(owned.workers, attempt) else owned.untold.discard)(attempt.run_id)
+        (
+            owned.unreported_runs.add
+            if liveness.awaits_report(owned.workers, attempt)
+            else owned.unreported_runs.discard
+        )(attempt.run_id)
     for row in view.schedules:
-        if row.slot_run_id in owned.untold:
-            owned.quarantine.put(plan_of(row.schedule_id), owned.served.served_s, REPORT_RECHECK_S)
+        if row.slot_run_id in owned.unreported_runs:
+            owned.quarantine.put(plan_key(row.schedule_id), owned.served.served_s, REPORT_RECHECK_S)
 
 
 @dataclass(slots=True)
@@ -155,22 +166,22 @@ class TurnBatch:
 
     Attributes:
         put_back: edits deferred until earlier occurrences are recorded or the next fire time is known.
-        walked: occurrences enumerated to catch up before edits.
-        switched: the batch starts or lifts a freeze, so later edits wait for the next turn.
-        moves: leadership should be transferred.
+        enumerated: occurrences enumerated to catch up before edits.
+        toggles_freeze: the batch starts or lifts a freeze, so later edits wait for the next turn.
+        should_transfer: leadership should be transferred.
         fire_times: each planned schedule's next occurrence.
         claimed: the claims, in order.
         unplanned: namespaces left with due schedules or many postponed ones.
         unclaimed: namespaces left with ready runs when the budget ran out.
     """
 
-    slots: list[BatchItem] = field(default_factory=list)
+    items: list[BatchItem] = field(default_factory=list)
     put_back: list[QueuedOp] = field(default_factory=list)
-    walked: int = 0
-    switched: bool = False
-    moves: bool = False
+    enumerated: int = 0
+    toggles_freeze: bool = False
+    should_transfer: bool = False
     fire_times: dict[str, NextFireTime] = field(default_factory=dict)
-    claimed: list[Match] = field(default_factory=list)
+    claimed: list[Assignment] = field(default_factory=list)
     unplanned: set[str] = field(default_factory=set)
     unclaimed: set[str] = field(default_factory=set)
 
@@ -183,22 +194,22 @@ class TurnContext:
         now_ms: the command's timestamp, also used for planning.
         stepped: the clocks are untrusted, so no runs are created or closed. An edit still records earlier occurrences,
             because it moves the watermark to `now_ms`.
-        drained: the queue is empty, so no message from a silent worker is waiting in it.
+        queue_empty: the queue is empty, so no message from a silent worker is waiting in it.
         budget: the limit on the owner's own operations.
-        could_move: another voter could become the owner.
-        watching: check the deadlines of open attempts.
+        can_transfer: another voter could become the owner.
+        check_deadlines: check the deadlines of open attempts.
         has_room: there is disk space for planning and claiming.
-        away: disconnected voters.
+        unreachable: disconnected voters.
     """
 
     now_ms: int
     stepped: bool
-    drained: bool
+    queue_empty: bool
     budget: int
-    could_move: bool
-    watching: bool = True
+    can_transfer: bool
+    check_deadlines: bool = True
     has_room: bool = True
-    away: tuple[str, ...] = ()
+    unreachable: tuple[str, ...] = ()
 
 
 def _attested_runs(op: Op) -> Iterable[str]:
@@ -213,7 +224,7 @@ def _attested_runs(op: Op) -> Iterable[str]:
 
 
 def plan_turn(
-    entries: Sequence[QueuedOp], view: View, owned: OwnedEpoch, now: TurnContext, timing: Timing
+    entries: Sequence[QueuedOp], view: TurnView, owned: OwnedEpoch, now: TurnContext, timing: Timing
 ) -> TurnBatch:
     """Choose this turn's operations, without I/O.
 
@@ -224,89 +235,91 @@ def plan_turn(
         view: the checkpoint at the epoch's revision.
         owned: already updated from `view` by `update_epoch`.
     """
-    found = TurnBatch()
-    caught: set[str] = set()
+    batch = TurnBatch()
+    caught_up: set[str] = set()
     for entry in entries:
         if type(entry.op) in WORKER_OPS:
-            found.slots.append(BatchItem(entry.op, entry))
-        elif (found.put_back or found.switched) and edited_by(entry.op):
-            found.put_back.append(entry)  # edits keep their order, and stay on their side of a freeze
-        elif _catch_up(found, entry, view, owned, caught, now.now_ms):
-            edited = (view.edited.get(name) for name in edited_by(entry.op))
-            needs = caught.intersection(row.schedule_id for row in edited if row is not None)
-            found.slots.append(BatchItem(_with_worker_contact(entry.op, view, owned, timing), entry, frozenset(needs)))
-            found.switched = found.switched or isinstance(entry.op, SetFrozen)
+            batch.items.append(BatchItem(entry.op, entry))
+        elif (batch.put_back or batch.toggles_freeze) and edited_schedules(entry.op):
+            batch.put_back.append(entry)  # edits keep their order, and stay on their side of a freeze
+        elif _plan_before_edit(batch, entry, view, owned, caught_up, now.now_ms):
+            edited = (view.edited.get(name) for name in edited_schedules(entry.op))
+            needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
+            batch.items.append(BatchItem(_with_worker_contact(entry.op, view, owned, timing), entry, frozenset(needs)))
+            batch.toggles_freeze = batch.toggles_freeze or isinstance(entry.op, SetFrozen)
         else:
-            found.put_back.append(entry)
-    found.moves = (
-        now.watching
-        and now.could_move
+            batch.put_back.append(entry)
+    batch.should_transfer = (
+        now.check_deadlines
+        and now.can_transfer
         and is_mass_silence(owned.workers, view.attempts, served_s=owned.served.served_s, timing=timing)
     )
-    deadlines = _deadline_ops(view, owned, now, timing, lose_silent=now.drained and not found.moves)
-    found.slots += islice(_unquarantined(deadlines, owned), now.budget)  # separate, so that they cannot starve launches
-    found.slots += _unquarantined(_owner_ops(found, view, owned, caught, now, timing), owned)
-    found.slots = with_notifications(found.slots, view.drafts)
-    return found
+    deadlines = _deadline_ops(view, owned, now, timing, lose_silent=now.queue_empty and not batch.should_transfer)
+    batch.items += islice(_unquarantined(deadlines, owned), now.budget)  # separate, so that they cannot starve launches
+    batch.items += _unquarantined(_owner_ops(batch, view, owned, caught_up, now, timing), owned)
+    batch.items = with_notifications(batch.items, view.drafts)
+    return batch
 
 
 def _unquarantined(own: Iterable[Op], owned: OwnedEpoch) -> Iterator[BatchItem]:
     """Yield a batch item for each of the owner's operations that is not quarantined."""
-    return (BatchItem(op) for op in own if not owned.quarantine.holds(subject_of(op), owned.served.served_s))
+    return (BatchItem(op) for op in own if not owned.quarantine.contains(quarantine_key(op), owned.served.served_s))
 
 
-def _with_worker_contact(op: Op, view: View, owned: OwnedEpoch, timing: Timing) -> Op:
+def _with_worker_contact(op: Op, view: TurnView, owned: OwnedEpoch, timing: Timing) -> Op:
     """Attach to an attestation or rerun any recent worker contact suggesting that the work is still running."""
     workers, served_s, heard = owned.workers, owned.served.served_s, None
     match op:
         case AttestOp():
-            doubtful = [each for each in view.stated[op.run_id] if each.n == op.attempt]
+            doubtful = [each for each in view.attested_runs[op.run_id] if each.n == op.attempt]
         case Rerun():
-            doubtful = [each for each in view.stated[op.run_id] if each.state is AttemptState.QUIESCED]
+            doubtful = [each for each in view.attested_runs[op.run_id] if each.state is AttemptState.QUIESCED]
         case AttestIncarnationOp():
-            heard = liveness.last_contact(workers, op.worker, op.incarnation, served_s, timing)
-            doubtful = [each for row in op.attempts for each in view.stated[row.run_id] if each.n == row.attempt]
+            heard = liveness.describe_last_contact(workers, op.worker, op.incarnation, served_s, timing)
+            doubtful = [each for row in op.attempts for each in view.attested_runs[row.run_id] if each.n == row.attempt]
         case _:
             return op
     return structs.replace(op, heard=heard or liveness.sign_of_life(workers, doubtful, served_s, timing))
 
 
-def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, caught: set[str], now_ms: int) -> bool:
+def _plan_before_edit(
+    batch: TurnBatch, entry: QueuedOp, view: TurnView, owned: OwnedEpoch, caught_up: set[str], now_ms: int
+) -> bool:
     """Add the due occurrences of the schedules that an operation edits; return False if the edit must wait.
 
-    The plans go into `found`, and their schedules' IDs into `caught`, even if the result is False.
+    The plans go into `batch`, and their schedules' IDs into `caught_up`, even if the result is False.
     """
-    for name in sorted(edited_by(entry.op)):
+    for name in sorted(edited_schedules(entry.op)):
         row = view.edited.get(name)
-        if row is None or row.schedule_id in caught or is_noop_edit(entry.op, row):
+        if row is None or row.schedule_id in caught_up or is_noop_edit(entry.op, row):
             continue
-        if row.enabled and not owned.fire_times.knows(row):
+        if row.enabled and not owned.fire_times.has_current(row):
             return False
         next_ms = owned.fire_times.known[row.schedule_id].next_ms if row.enabled else view.head.restored_ms
         if next_ms is None or next_ms > now_ms:
             continue
-        if len(found.slots) >= MAX_DRAINED + MAX_CATCH_UP or found.walked >= MAX_WALKED:
+        if len(batch.items) >= MAX_DRAINED + MAX_CATCH_UP or batch.enumerated >= MAX_ENUMERATED_PER_TURN:
             return False
         since_ms = owned.deferred_since_ms(row)
-        due_first, reached = due_schedules.before_edit(row, view.head, now_ms, owned.cluster_version)
-        found.slots += [BatchItem(part) for op in due_first for part in split_deferred(row, op, since_ms)]
-        found.walked += planning_cost(row, due_first)
-        caught.add(row.schedule_id)
+        due_first, reached = due_schedules.plan_before_edit(row, view.head, now_ms, owned.cluster_version)
+        batch.items += [BatchItem(part) for op in due_first for part in split_deferred(row, op, since_ms)]
+        batch.enumerated += planning_cost(row, due_first)
+        caught_up.add(row.schedule_id)
         if not reached:
             return False
     return True
 
 
 def _deadline_ops(
-    view: View, owned: OwnedEpoch, now: TurnContext, timing: Timing, *, lose_silent: bool
+    view: TurnView, owned: OwnedEpoch, now: TurnContext, timing: Timing, *, lose_silent: bool
 ) -> Iterator[Op]:
     """Yield the operations for expired attempts, runs, expectations and pauses."""
     contacts, served_s = owned.workers, owned.served.served_s
-    if now.watching:
-        yield from overdue(
+    if now.check_deadlines:
+        yield from overdue_attempt_ops(
             view.attempts,
-            owned.watches,
-            contacts.asks,
+            owned.attempt_timers,
+            contacts.permit_requests,
             contacts.get,
             epoch=owned.epoch,
             served_s=served_s,
@@ -321,12 +334,12 @@ def _deadline_ops(
 
 
 def _owner_ops(
-    found: TurnBatch, view: View, owned: OwnedEpoch, caught: set[str], now: TurnContext, timing: Timing
+    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, caught_up: set[str], now: TurnContext, timing: Timing
 ) -> Iterator[Op]:
-    """Yield health, job, planning, claim and prune ops; record fire times, claims and leftover work in `found`."""
+    """Yield health, job, planning, claim and prune ops; record fire times, claims and leftover work in `batch`."""
     served_s = owned.served.served_s
-    if view.trouble is not None:
-        yield from _health_ops(view.trouble, owned, now, timing)
+    if view.health is not None:
+        yield from _health_ops(view.health, owned, now, timing)
     planned: list[Materialise] = []
     begins = now.has_room and not owned.winding_down
     plans = begins and not now.stepped and not view.head.frozen
@@ -334,36 +347,38 @@ def _owner_ops(
     if plans:
         pins = due_schedules.zone_pins(view.schedules, view.head, now.now_ms, owned.cluster_version)
         yield from pins.values()
-        planned = _plan_due(found, view, owned, caught | pins.keys(), now)
+        planned = _plan_due(batch, view, owned, caught_up | pins.keys(), now)
         yield from planned
-    if served_s >= owned.forget_at_s:
-        yield ForgetOperations(now.now_ms - round(timing.operation_kept_s * 1000), FORGET_LIMIT)
+    if served_s >= owned.prune_keys_at_s:
+        yield ForgetOperations(now.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS)
     if begins:
-        yield from _claim_ready(found, view, owned, planned, now)
+        yield from _claim_ready(batch, view, owned, planned, now)
     if owned.may_prune:
         before_ms = now.now_ms - round(timing.linger_s * 1000)
-        yield from owned.retention.prunes(
-            served_s, before_ms, lambda one: owned.quarantine.holds(prune_of(one), served_s)
+        yield from owned.retention.due_prunes(
+            served_s, before_ms, lambda one: owned.quarantine.contains(prune_key(one), served_s)
         )
 
 
 def _plan_due(
-    found: TurnBatch, view: View, owned: OwnedEpoch, handled: set[str], now: TurnContext
+    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, handled: set[str], now: TurnContext
 ) -> list[Materialise]:
-    """Plan due schedules other than `handled`; record their fire times and the namespaces left behind in `found`."""
-    fire_times, is_aside = owned.fire_times, owned.is_plan_quarantined
-    rows = [row for row in view.schedules if row.schedule_id not in handled and not is_aside(row.schedule_id)]
+    """Plan due schedules other than `handled`; record their fire times and the namespaces left behind in `batch`."""
+    fire_times, is_quarantined = owned.fire_times, owned.is_plan_quarantined
+    rows = [row for row in view.schedules if row.schedule_id not in handled and not is_quarantined(row.schedule_id)]
     claims = {} if _is_planning_overdue(owned, now.now_ms) else _claim_costs(view)
     limit = _planning_limit(owned, now.now_ms, now.budget)
     contention = Contention(claims, owned.deferred_since_ms, owned.cluster_version)
-    plans = due(rows, fire_times.known, now.now_ms, limit, cutoffs(view.head), contention=contention)
-    found.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
-    found.unplanned = fire_times.left_behind(now.now_ms, is_aside, handled | {op.schedule_id for op, _ in plans})
-    found.unplanned.update(name for name, blocked in fire_times.postponed.items() if len(blocked) >= MANY_SKIPS)
+    plans = plan_due(rows, fire_times.known, now.now_ms, limit, restore_cutoffs(view.head), contention=contention)
+    batch.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
+    batch.unplanned = fire_times.unplanned_namespaces(
+        now.now_ms, is_quarantined, handled | {op.schedule_id for op, _ in plans}
+    )
+    batch.unplanned.update(name for name, blocked in fire_times.postponed.items() if len(blocked) >= MANY_SKIPS)
     return [op for op, _ in plans]
 
 
-def _claim_costs(view: View) -> Counter[str]:
+def _claim_costs(view: TurnView) -> Counter[str]:
     """Estimate each namespace's claims of existing runs, counted as new runs, which take two operations each."""
     costs = Counter[str]()
     for (namespace, pool), ready in Counter((run.namespace, run.pool) for run in view.claimable).items():
@@ -373,27 +388,27 @@ def _claim_costs(view: View) -> Counter[str]:
 
 
 def _claim_ready(
-    found: TurnBatch, view: View, owned: OwnedEpoch, planned: Sequence[Materialise], now: TurnContext
+    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, planned: Sequence[Materialise], now: TurnContext
 ) -> list[ClaimOp]:
-    """Return claims for existing and just planned runs; record them and the namespaces left waiting in `found`."""
+    """Return claims for existing and just planned runs; record them and the namespaces left waiting in `batch`."""
     rows, served_s = {row.schedule_id: row for row in view.schedules}, owned.served.served_s
-    made = predict_new_runs(planned, rows, view.head.cluster_id, now.now_ms) if view.room else ()
-    offered = [one for one in (*view.claimable, *made) if not owned.quarantine.holds(claim_of(one), served_s)]
+    created = predict_new_runs(planned, rows, view.head.cluster_id, now.now_ms) if view.capacities else ()
+    offered = [one for one in (*view.claimable, *created) if not owned.quarantine.contains(claim_key(one), served_s)]
     if not offered:
         return []
     limit = max(now.budget - len({op.schedule_id for op in planned}), now.budget // 2)
-    shared = tenants(view.planned, view.attempts, owned.workers.get)
-    found.claimed = match(offered, view.room, view.pools, owned.last_claims, shared, limit=limit)
-    if len(found.claimed) == limit:
-        taken = {each.op.run_id for each in found.claimed}
-        found.unclaimed = {one.namespace for one in offered if one.run_id not in taken}
-    return [each.op for each in found.claimed]
+    demand = slot_demand(view.planned, view.attempts, owned.workers.get)
+    batch.claimed = assign_runs(offered, view.capacities, view.pools, owned.last_claims, demand, limit=limit)
+    if len(batch.claimed) == limit:
+        taken = {each.op.run_id for each in batch.claimed}
+        batch.unclaimed = {one.namespace for one in offered if one.run_id not in taken}
+    return [each.op for each in batch.claimed]
 
 
 def _health_ops(view: ClusterView, owned: OwnedEpoch, now: TurnContext, timing: Timing) -> Iterator[Op]:
     """Detect cluster problems, update `owned.troubles`, and return the ops that record changes in health."""
     served_s = owned.served.served_s
-    found = find_problems(
-        now.away, view.waiting, tuple(owned.workers), view.drained, served_s=served_s, contact_s=timing.contact_s
+    problems = find_problems(
+        now.unreachable, view.waiting, tuple(owned.workers), view.drained, served_s=served_s, contact_s=timing.contact_s
     )
-    return owned.troubles.take(found, view.on_record, served_s)
+    return owned.health.update(problems, view.recorded_problems, served_s)

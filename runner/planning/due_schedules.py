@@ -16,25 +16,25 @@ from fencepost.runner.calendar import (
     ForcedSkip,
     Plan,
     Timing,
+    jittered_starts_ms,
     next_occurrence,
     plan,
     plan_all,
-    shadowed,
-    skip,
-    starts_ms,
+    plan_shadow,
+    plan_skipped,
     timing_of,
 )
 from fencepost.runner.calendar.zone_cutover import updated_offsets
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
-from fencepost.runner.checkpoint.ops.versions import FIRST, OCCURRENCE_RULES, SINCE
+from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION, OCCURRENCE_RULES, SINCE
 from fencepost.runner.checkpoint.records import Head, Schedule
-from fencepost.runner.schedule_spec import AnyOf, Every, window_ms
+from fencepost.runner.schedule_spec import AnyOf, Every, max_lateness_ms
 from fencepost.worker.protocol import WebhookTarget
 
 # Plans per schedule in one command. Catching up after a long outage takes several (calendar.planning).
 MAX_CHAINED: Final = 2
 # Approximate limit on occurrences enumerated per turn: at most 0.1 s of work.
-MAX_WALKED: Final = 5_000
+MAX_ENUMERATED_PER_TURN: Final = 5_000
 COST_PER_DAY: Final = 6  # counting one day costs as much as enumerating this many occurrences
 DAY_MS: Final = 86_400_000
 _SKIPPING: Final = frozenset({"skip", "queue_one"})  # overlap policies that skip most deferred occurrences
@@ -45,7 +45,7 @@ class NextFireTime(Struct, frozen=True, gc=False):
 
     Attributes:
         next_ms: Unix time; None if it will not fire again.
-        fault: why it cannot be planned, for example after a change of time zone data.
+        error: why it cannot be planned, for example after a change of time zone data.
         exclusive: its runs queue for the overlap slot.
     """
 
@@ -54,7 +54,7 @@ class NextFireTime(Struct, frozen=True, gc=False):
     definition_revision: int
     watermark_ms: int
     next_ms: int | None
-    fault: str | None = None
+    error: str | None = None
 
 
 class Planned(NamedTuple):
@@ -75,7 +75,7 @@ class Contention(NamedTuple):
 
     claims: Mapping[str, int]
     deferred_since_ms: Callable[[Schedule], int | None]
-    version: int = FIRST
+    version: int = FIRST_VERSION
 
 
 UNCONTENDED: Final = Contention({}, lambda _: None)
@@ -89,14 +89,14 @@ class Cutoff:
     reason: ForcedSkip
 
 
-def cutoffs(head: Head) -> tuple[Cutoff, ...]:
+def restore_cutoffs(head: Head) -> tuple[Cutoff, ...]:
     """Return the cutoff of a restore, if any: earlier occurrences may already have run."""
     return () if head.restored_ms is None else (Cutoff(head.restored_ms, "restored"),)
 
 
 def edit_cutoffs(head: Head, now_ms: int) -> tuple[Cutoff, ...]:
     """Return the cutoffs for catching up before an edit. During a freeze, all due occurrences are skipped."""
-    return (*cutoffs(head), Cutoff(now_ms, "frozen")) if head.frozen else cutoffs(head)
+    return (*restore_cutoffs(head), Cutoff(now_ms, "frozen")) if head.frozen else restore_cutoffs(head)
 
 
 def next_fire_time_of(row: Schedule) -> NextFireTime:
@@ -104,21 +104,21 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
 
     `next_ms` is None if no occurrence remains or the expression is invalid; the error is then in `fault`.
     """
-    if row.has_run_out:
+    if row.reached_max_runs:
         return _fire_time(row, row.watermark_ms, None)
     try:
         planned = next_occurrence(
             timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets), row.watermark_ms
         )
-    except BadExpression as fault:
-        return _fire_time(row, row.watermark_ms, None, str(fault))
+    except BadExpression as error:
+        return _fire_time(row, row.watermark_ms, None, str(error))
     return _fire_time(row, row.watermark_ms, planned.at_ms if planned else None)
 
 
-def _fire_time(row: Schedule, watermark_ms: int, next_ms: int | None, fault: str | None = None) -> NextFireTime:
+def _fire_time(row: Schedule, watermark_ms: int, next_ms: int | None, error: str | None = None) -> NextFireTime:
     """Build a fire time for the schedule's current definition."""
     namespace, exclusive = intern(row.spec.namespace), row.spec.overlap != "allow"
-    return NextFireTime(namespace, exclusive, row.definition_revision, watermark_ms, next_ms, fault)
+    return NextFireTime(namespace, exclusive, row.definition_revision, watermark_ms, next_ms, error)
 
 
 def is_current(fire_time: NextFireTime, row: Schedule) -> bool:
@@ -141,16 +141,16 @@ def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int, version: i
     return pins
 
 
-def due(
+def plan_due(
     schedules: Sequence[Schedule],
     fire_times: Mapping[str, NextFireTime],
     now_ms: int,
     limit: int,
-    barred: Sequence[Cutoff] = (),
+    skip_cutoffs: Sequence[Cutoff] = (),
     *,
     contention: Contention = UNCONTENDED,
 ) -> list[Planned]:
-    """Plan due schedules until about `limit` runs would start or `MAX_WALKED` occurrences were enumerated.
+    """Plan due schedules until about `limit` runs would start or `MAX_ENUMERATED_PER_TURN` occurrences were enumerated.
 
     The namespace that has used the least of the limit goes next, with its most overdue schedule; ties follow the order
     of `schedules`. Claims of a namespace's existing runs come before all but its first plan.
@@ -158,19 +158,19 @@ def due(
     queues = _due_by_namespace(schedules, fire_times, now_ms)
     claims = dict(contention.claims)
     rotation = [(0, rank, name) for rank, name in enumerate(dict.fromkeys((*queues, *claims)))]
-    found: list[Planned] = []
-    walked = 0
-    while queues and limit > 0 and walked < MAX_WALKED:
+    plans: list[Planned] = []
+    enumerated = 0
+    while queues and limit > 0 and enumerated < MAX_ENUMERATED_PER_TURN:
         used, rank, name = heappop(rotation)
         cost = 1
         if name in queues and not (used and claims.get(name)):
             row = queues[name].popleft()
             if not queues[name]:
                 del queues[name]
-            for op, fire_time in _chain(row, now_ms, 1, barred)[0]:
+            for op, fire_time in _consecutive_plans(row, now_ms, 1, skip_cutoffs)[0]:
                 parts = split_deferred(row, op, contention.deferred_since_ms(row), contention.version)
-                found += [Planned(part, fire_time) for part in parts]
-                walked += planning_cost(row, parts)
+                plans += [Planned(part, fire_time) for part in parts]
+                enumerated += planning_cost(row, parts)
                 running = parts[0] if row.spec.overlap in _SKIPPING else op
                 cost = max(len(running.due) - (running.deferred or 0), 1)
         elif claims.get(name):
@@ -179,7 +179,7 @@ def due(
             continue
         limit -= cost
         heappush(rotation, (used + cost, rank, name))
-    return found
+    return plans
 
 
 def _due_by_namespace(
@@ -195,7 +195,7 @@ def _due_by_namespace(
 
 
 def split_deferred(
-    row: Schedule, op: Materialise, since_ms: int | None, version: int = FIRST
+    row: Schedule, op: Materialise, since_ms: int | None, version: int = FIRST_VERSION
 ) -> tuple[Materialise, ...]:
     """Split a plan in two, so that occurrences which load has deferred since `since_ms` meet the overlap policy.
 
@@ -235,78 +235,80 @@ def planning_cost(row: Schedule, planned: Sequence[Materialise]) -> int:
     return written + sum(op.until_ms - op.after_ms for op in planned) * COST_PER_DAY // DAY_MS
 
 
-def catch_up(row: Schedule, now_ms: int, barred: Sequence[Cutoff] = ()) -> tuple[list[Materialise], bool]:
+def plan_catch_up(row: Schedule, now_ms: int, skip_cutoffs: Sequence[Cutoff] = ()) -> tuple[list[Materialise], bool]:
     """Plan a schedule's due occurrences; return the operations and whether they reach `now_ms`.
 
     An edit moves the watermark to now, so earlier occurrences must be recorded first or they would be lost. A disabled
     schedule has none.
     """
-    if not row.enabled or row.has_run_out:
+    if not row.enabled or row.reached_max_runs:
         return [], True
-    planned, reached = _chain(row, now_ms, MAX_CHAINED, barred)
+    planned, reached = _consecutive_plans(row, now_ms, MAX_CHAINED, skip_cutoffs)
     return [each.op for each in planned], reached
 
 
-def before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tuple[list[Materialise], bool]:
+def plan_before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tuple[list[Materialise], bool]:
     """Return the planning operations to commit before an edit, and whether they cover the whole backlog.
 
     A schedule that is disabled in a backup may have been enabled since, so its possible runs count toward `max_runs`.
     """
     if row.enabled:
-        return catch_up(row, now_ms, edit_cutoffs(head, now_ms))
-    is_counted = row.spec.max_runs is not None and not row.has_run_out and row.deleted_ms is None
+        return plan_catch_up(row, now_ms, edit_cutoffs(head, now_ms))
+    is_counted = row.spec.max_runs is not None and not row.reached_max_runs and row.deleted_ms is None
     restored_ms = 0 if isinstance(row.spec.target, WebhookTarget) else head.restored_ms or 0
     if version < OCCURRENCE_RULES or not is_counted or restored_ms <= row.watermark_ms:
         return [], True
-    planned, reached = _chain(row, restored_ms, MAX_CHAINED, cutoffs(head))
+    planned, reached = _consecutive_plans(row, restored_ms, MAX_CHAINED, restore_cutoffs(head))
     return [each.op for each in planned], reached
 
 
-def starting(row: Schedule, head: Head, now_ms: int) -> list[int]:
+def due_after_unfreeze(row: Schedule, head: Head, now_ms: int) -> list[int]:
     """Return the occurrences that would run if a freeze were lifted now, oldest first."""
-    return [at_ms for op in catch_up(row, now_ms, cutoffs(head))[0] for at_ms in op.due]
+    return [at_ms for op in plan_catch_up(row, now_ms, restore_cutoffs(head))[0] for at_ms in op.due]
 
 
-def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Cutoff]) -> tuple[list[Planned], bool]:
-    """Make up to `links` consecutive plans from the watermark; also return whether they reach `now_ms`.
+def _consecutive_plans(
+    row: Schedule, now_ms: int, max_plans: int, skip_cutoffs: Sequence[Cutoff]
+) -> tuple[list[Planned], bool]:
+    """Make up to `max_plans` consecutive plans from the watermark; also return whether they reach `now_ms`.
 
     An invalid expression stops planning and counts as reaching `now_ms`.
     """
-    found: list[Planned] = []
+    plans: list[Planned] = []
     watermark_ms = row.watermark_ms
-    for _ in range(links):
+    for _ in range(max_plans):
         try:
             timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
-            look = _plan_once(row, timing, watermark_ms, now_ms, barred)
-            delayed = starts_ms(row.spec, row.schedule_id, timing, window_ms(row.spec), look.due)
+            look = _plan_once(row, timing, watermark_ms, now_ms, skip_cutoffs)
+            delayed = jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), look.due)
         except BadExpression:
-            return found, True  # reported through its fire time; allow the edit that fixes it
+            return plans, True  # reported through its fire time; allow the edit that fixes it
         if look.missed or look.due or watermark_ms < look.until_ms < now_ms:
             planned = (watermark_ms, look.until_ms, look.missed, look.due, look.caught_up, delayed)
             op = Materialise(row.schedule_id, row.definition_revision, *planned)
             # Only the row knows how many count toward `max_runs`. A partial plan does not know the next occurrence,
             # and a fire time with nothing due would keep the schedule ahead of all others until it next fires.
             unknown = row.spec.max_runs is not None or look.next_ms == look.until_ms
-            found.append(Planned(op, None if unknown else _fire_time(row, look.until_ms, look.next_ms)))
+            plans.append(Planned(op, None if unknown else _fire_time(row, look.until_ms, look.next_ms)))
         watermark_ms = look.until_ms
         if watermark_ms >= now_ms:
-            return found, True
-    return found, False
+            return plans, True
+    return plans, False
 
 
-def _plan_once(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, barred: Sequence[Cutoff]) -> Plan:
+def _plan_once(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, skip_cutoffs: Sequence[Cutoff]) -> Plan:
     """Make one plan from the watermark, first skipping up to any cutoff.
 
     A restore skips no webhooks: receivers deduplicate them, and their deadline restarts at the restore.
     """
     delivers, restored_ms = isinstance(row.spec.target, WebhookTarget), None
-    for bar in barred:
+    for bar in skip_cutoffs:
         if delivers and bar.reason == "restored":
             restored_ms = bar.until_ms
         elif bar.until_ms > watermark_ms:
-            return skip(timing, watermark_ms, min(bar.until_ms, now_ms), bar.reason)
+            return plan_skipped(timing, watermark_ms, min(bar.until_ms, now_ms), bar.reason)
     if row.spec.shadow:
-        return shadowed(timing, watermark_ms, now_ms)
+        return plan_shadow(timing, watermark_ms, now_ms)
     if delivers:
-        return plan_all(timing, window_ms(row.spec), watermark_ms, now_ms, restored_ms)
+        return plan_all(timing, max_lateness_ms(row.spec), watermark_ms, now_ms, restored_ms)
     return plan(timing, row.spec.catch_up, watermark_ms, now_ms)

@@ -15,7 +15,7 @@ MAX_COMPUTED: Final = 50
 # Schedules planned in one turn; a plan costs as much as a fire time.
 MAX_DUE: Final = 200
 # Stale entries leave a heap when they reach its top, or all at once when they outnumber the valid ones by so many.
-SPARE: Final = 1_000
+MAX_STALE_ENTRIES: Final = 1_000
 
 _Entry = tuple[int, str]
 """When to plan a schedule, and its ID."""
@@ -35,7 +35,7 @@ class _Timers:
         elif self._valid.get(schedule_id) != (at_ms, schedule_id):
             entry = self._valid[schedule_id] = (at_ms, schedule_id)
             heappush(self.heap, entry)
-        if len(self.heap) > 2 * len(self._valid) + SPARE:
+        if len(self.heap) > 2 * len(self._valid) + MAX_STALE_ENTRIES:
             self.heap = list(self._valid.values())
             heapify(self.heap)
         while self.heap and self._valid.get(self.heap[0][1]) is not self.heap[0]:
@@ -87,11 +87,11 @@ class NextFireTimes:
         """Return the namespaces that need planning by `until_ms`, and from when; least recently served first."""
         return {name: timers.heap[0][0] for name, timers in self._timers.items() if timers.heap[0][0] <= until_ms}
 
-    def soonest(self, until_ms: int, most: int, namespaces: Collection[str] | None) -> list[str]:
-        """Return up to `most` schedules in `namespaces` (None for all) due by `until_ms`, earliest first."""
+    def soonest(self, until_ms: int, limit: int, namespaces: Collection[str] | None) -> list[str]:
+        """Return up to `limit` schedules in `namespaces` (None for all) due by `until_ms`, earliest first."""
         names = [name for name in self.due_namespaces(until_ms) if namespaces is None or name in namespaces]
         entries = merge(*(self._timers[name].expiring(until_ms) for name in names))
-        return [schedule_id for _, schedule_id in islice(entries, most)]
+        return [schedule_id for _, schedule_id in islice(entries, limit)]
 
     def queue_all(self, namespaces: Mapping[str, str]) -> None:
         """Queue all enabled schedules for computation and set `listed`; `namespaces` maps their IDs to namespaces."""
@@ -99,12 +99,12 @@ class NextFireTimes:
             self._enqueue(schedule_id, namespace)
         self.listed = True
 
-    def forget(self, schedule_ids: Iterable[str], namespaces: Mapping[str, str] | None = None) -> None:
+    def invalidate(self, schedule_ids: Iterable[str], namespaces: Mapping[str, str] | None = None) -> None:
         """Invalidate changed schedules' fire times and queue them; `namespaces` locates new schedules by ID."""
         for schedule_id in schedule_ids:
             self._enqueue(schedule_id, self._drop(schedule_id) or (namespaces or {}).get(schedule_id, ""))
 
-    def reach(self, schedule_id: str, fire_time: NextFireTime) -> None:
+    def store(self, schedule_id: str, fire_time: NextFireTime) -> None:
         """Store a schedule's next fire time, and move its namespace to the back of the rotation.
 
         This resets its timer, ends any postponement and removes it from the computation queue.
@@ -127,7 +127,7 @@ class NextFireTimes:
         if fire_time is not None and schedule_id in self.postponed.get(fire_time.namespace, ()):
             self._timers[fire_time.namespace].set(schedule_id, fire_time.next_ms)
 
-    def wanted(
+    def schedules_to_read(
         self, now_ms: int, is_aside: Callable[[str], bool] = lambda _: False, limit: int = MAX_DUE
     ) -> tuple[str, ...]:
         """Return the schedules to read in this turn: up to `limit` due ones, then queued ones.
@@ -141,7 +141,7 @@ class NextFireTimes:
         queued = round_robin(islice(self._queues.values(), MAX_COMPUTED))
         return tuple(dict.fromkeys((*islice(due, min(limit, MAX_DUE)), *islice(queued, MAX_COMPUTED))))
 
-    def left_behind(self, now_ms: int, is_aside: Callable[[str], bool], planned: Collection[str]) -> set[str]:
+    def unplanned_namespaces(self, now_ms: int, is_aside: Callable[[str], bool], planned: Collection[str]) -> set[str]:
         """Return the namespaces with a due schedule that is neither quarantined (`is_aside`) nor in `planned`."""
         return {
             name
@@ -149,28 +149,28 @@ class NextFireTimes:
             if any(each not in planned for each in self._due_in(name, now_ms, is_aside))
         }
 
-    def take(self, rows: Iterable[Schedule]) -> list[tuple[str, str]]:
+    def compute(self, rows: Iterable[Schedule]) -> list[tuple[str, str]]:
         """Dequeue rows and cache up to `MAX_COMPUTED` fire times; return (schedule ID, error) for unplannable ones.
 
         A disabled schedule's cached fire time is evicted. Rows beyond the limit stay queued.
         """
-        faults: list[tuple[str, str]] = []
+        errors: list[tuple[str, str]] = []
         computed = 0
         for row in rows:
-            if row.enabled and not self.knows(row):
+            if row.enabled and not self.has_current(row):
                 if computed == MAX_COMPUTED:
                     break
                 computed += 1
                 fire_time = next_fire_time_of(row)
-                self.reach(row.schedule_id, fire_time)
-                if fire_time.fault is not None:
-                    faults.append((row.schedule_id, fire_time.fault))
+                self.store(row.schedule_id, fire_time)
+                if fire_time.error is not None:
+                    errors.append((row.schedule_id, fire_time.error))
             elif not row.enabled:
                 self._drop(row.schedule_id)
             self._dequeue(row.schedule_id, row.spec.namespace)
-        return faults
+        return errors
 
-    def knows(self, row: Schedule) -> bool:
+    def has_current(self, row: Schedule) -> bool:
         """Return whether the fire time of exactly this definition and watermark is known."""
         known = self.known.get(row.schedule_id)
         return known is not None and is_current(known, row)

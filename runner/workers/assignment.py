@@ -11,13 +11,13 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.ids import instant_text, run_id
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import needs_of
+from fencepost.runner.schedule_spec import required_capability
 from fencepost.runner.workers.registry import Contact
-from fencepost.runner.workers.sharing import ALONE, Tenants, WorkersShared, pools_shared
-from fencepost.runner.workers.task_fit import takes
+from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
+from fencepost.runner.workers.task_fit import accepts_arguments
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.slots import Kind, Occupancy
@@ -43,7 +43,7 @@ class WorkerCapacity:
         """Return the free slots for a kind and pool; zero or less means none."""
         return self.free if self.occupied is None else min(self.free, self.occupied.free(kind, pool))
 
-    def take(self, kind: Kind, pool: str) -> None:
+    def occupy_slot(self, kind: Kind, pool: str) -> None:
         """Occupy one slot."""
         self.free -= 1
         if self.occupied is not None:
@@ -54,7 +54,7 @@ class WorkerCapacity:
         return replace(self, occupied=None if self.occupied is None else self.occupied.copy())
 
 
-class Match(Struct, frozen=True, gc=False):
+class Assignment(Struct, frozen=True, gc=False):
     """A claim to propose, and the namespace that it counts against."""
 
     namespace: str
@@ -63,40 +63,40 @@ class Match(Struct, frozen=True, gc=False):
 
 def worker_capacities(
     contacts: Iterable[Contact],
-    attempts: ByWorker,
-    barred: Collection[tuple[str, str]],
+    attempts: AttemptsByWorker,
+    excluded: Collection[tuple[str, str]],
     *,
     served_s: float,
     poll_s: float,
 ) -> list[WorkerCapacity]:
-    """Return recently seen workers with free slots, most first, except `barred` (worker, incarnation) pairs.
+    """Return recently seen workers with free slots, most first, except `excluded` (worker, incarnation) pairs.
 
     Open attempts missing from a worker's poll occupy slots too, since they may have been claimed after it was sent.
     Unresolved stops do not: the worker has abandoned them, and they may await attestation indefinitely.
     """
-    found = []
+    capacities = []
     for contact in contacts:
         name = (contact.worker, contact.incarnation)
         open_here = attempts.get(contact.worker, {})
         unlisted = (open_here[key] for key in set(open_here).difference(contact.held))
         claimed = [each for each in unlisted if each.incarnation == contact.incarnation and not each.unresolved]
         free = contact.slots - len(claimed)
-        if free > 0 and name not in barred and served_s - contact.served_s <= FRESH_POLLS * poll_s:
+        if free > 0 and name not in excluded and served_s - contact.served_s <= FRESH_POLLS * poll_s:
             occupied = contact.occupancy()
             if occupied is not None:
                 for attempt in claimed:
                     occupied.add(attempt.kind, attempt.authority)
-            found.append(WorkerCapacity(contact, free, occupied))
-    return sorted(found, key=lambda room: (-room.free, room.contact.worker))
+            capacities.append(WorkerCapacity(contact, free, occupied))
+    return sorted(capacities, key=lambda capacity: (-capacity.free, capacity.contact.worker))
 
 
-def taken_by(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
+def acceptance_check(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
     """Return a predicate: does any of these workers accept a run's arguments and target extensions?
 
     A run with neither always passes, even without workers.
     """
-    kept = tuple(contacts)
-    return lambda run: (run.call is None and not run.extensions) or any(_can_run(contact, run) for contact in kept)
+    workers = tuple(contacts)
+    return lambda run: (run.call is None and not run.extensions) or any(_can_run(contact, run) for contact in workers)
 
 
 def predict_new_runs(
@@ -107,7 +107,7 @@ def predict_new_runs(
     Run IDs are deterministic, so no read is needed. If a prediction is wrong, because the occurrence exists or the
     overlap slot is taken, the checkpoint harmlessly denies the claim.
     """
-    found = []
+    predicted = []
     for op in planned:
         row = schedules[op.schedule_id]
         if isinstance(row.spec.target, WebhookTarget):
@@ -120,23 +120,25 @@ def predict_new_runs(
             first, last = 0, int(row.slot_run_id is None)
         starts, target = op.starts_ms or op.due, default_target(row.spec)
         call = target_bytes(target) if isinstance(target, TaskTarget) else None
-        needs, extensions = needs_of(target), extensions_of(target)
+        needs, extensions = required_capability(target), extensions_of(target)
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
             if start_ms <= now_ms:
-                made = run_id(cluster_id, op.schedule_id, instant_text(at_ms), at_ms)
-                found.append(Claimable(made, row.spec.namespace, row.spec.pool, 1, needs, call, extensions=extensions))
-    return found
+                new_run_id = run_id(cluster_id, op.schedule_id, instant_text(at_ms), at_ms)
+                predicted.append(
+                    Claimable(new_run_id, row.spec.namespace, row.spec.pool, 1, needs, call, extensions=extensions)
+                )
+    return predicted
 
 
-def match(
+def assign_runs(
     claimable: Iterable[Claimable],
-    room: Iterable[WorkerCapacity],
+    capacities: Iterable[WorkerCapacity],
     pools: Mapping[str, Pool],
     last_claims: Mapping[str, int],
-    shared: Tenants = ALONE,
+    demand: SlotDemand = NO_COMPETITION,
     *,
     limit: int | None = None,
-) -> list[Match]:
+) -> list[Assignment]:
     """Assign runs, round-robin by namespace, to the eligible workers with the most free slots.
 
     Each namespace's runs go oldest first. The namespace with the oldest last claim starts, with ties going to the
@@ -146,51 +148,51 @@ def match(
     Args:
         claimable: in any order.
         last_claims: the sequence number of each namespace's latest claim, if any.
-        shared: the namespaces with scheduled or running work.
+        demand: the namespaces with scheduled or running work.
         limit: the maximum number of claims, if any.
     """
-    left = [each.copy() for each in room]
-    workers, capacity = WorkersShared(shared), pools_shared(pools, shared)
-    found: list[Match] = []
-    line = _namespace_queues(claimable, last_claims)
-    while line and len(found) != limit and any(each.free > 0 for each in left):
-        candidates = line.popleft()
+    remaining = [each.copy() for each in capacities]
+    workers, pool_capacity = WorkerSlotHolders(demand), pool_slots(pools, demand)
+    assignments: list[Assignment] = []
+    rotation = _namespace_queues(claimable, last_claims)
+    while rotation and len(assignments) != limit and any(each.free > 0 for each in remaining):
+        candidates = rotation.popleft()
         while candidates:
             candidate = candidates.popleft()
-            pool = capacity.get(candidate.pool)
+            pool = pool_capacity.get(candidate.pool)
             if pool is None or not pool.has_slot_for(candidate.namespace):
                 continue  # capacity only shrinks within a turn
-            taker = _choose_worker(candidate, left, workers)
-            if taker is None:
+            chosen = _choose_worker(candidate, remaining, workers)
+            if chosen is None:
                 continue
-            taker.take(candidate.kind, candidate.pool)
-            workers.of(taker.contact, candidate.kind, candidate.pool).take(candidate.namespace)
+            chosen.occupy_slot(candidate.kind, candidate.pool)
+            workers.holders_for(chosen.contact, candidate.kind, candidate.pool).take(candidate.namespace)
             pool.take(candidate.namespace)
-            found.append(Match(candidate.namespace, _claim(candidate, taker.contact)))
-            line.append(candidates)
+            assignments.append(Assignment(candidate.namespace, _claim_op(candidate, chosen.contact)))
+            rotation.append(candidates)
             break
-    return found
+    return assignments
 
 
 def _choose_worker(
-    candidate: Claimable, left: Iterable[WorkerCapacity], workers: WorkersShared
+    candidate: Claimable, remaining: Iterable[WorkerCapacity], workers: WorkerSlotHolders
 ) -> WorkerCapacity | None:
     """Return the eligible worker with the most free slots; None if no slot is free or the last one is reserved."""
     kind, pool = candidate.kind, candidate.pool
-    fitting = [
+    eligible = [
         (free, each)
-        for each in left
+        for each in remaining
         if each.free > 0 and _can_run(each.contact, candidate) and (free := each.free_for(kind, pool)) > 0
     ]
-    most, taker = max(fitting, key=lambda one: one[0], default=(0, None))
+    most, chosen = max(eligible, key=lambda one: one[0], default=(0, None))
     if most != 1:
-        return taker
-    sharers = [workers.of(each.contact, kind, pool) for _, each in fitting]  # each has exactly one free slot
+        return chosen
+    trackers = [workers.holders_for(each.contact, kind, pool) for _, each in eligible]  # each has exactly one free slot
     return next(
         (
             each
-            for (_, each), those in zip(fitting, sharers, strict=True)
-            if sum(one is those for one in sharers) > 1 or those.may_take_last(candidate.namespace)
+            for (_, each), tracker in zip(eligible, trackers, strict=True)
+            if sum(one is tracker for one in trackers) > 1 or tracker.may_take_last(candidate.namespace)
         ),
         None,
     )
@@ -209,13 +211,13 @@ def _can_run(contact: Contact, candidate: Claimable) -> bool:
     if not candidate.extensions <= contact.extensions:
         return False
     needs, call = candidate.needs, candidate.call
-    has = contact.does("webhook") if candidate.endpoint is not None else contact.has(needs)
-    if has and needs is not None and call is not None:
-        has = takes(contact.tasks[needs], call)
-    return has and contact.serves_scope(candidate.pool, candidate.namespace)
+    is_supported = contact.accepts_kind("webhook") if candidate.endpoint is not None else contact.has_capability(needs)
+    if is_supported and needs is not None and call is not None:
+        is_supported = accepts_arguments(contact.tasks[needs], call)
+    return is_supported and contact.serves_scope(candidate.pool, candidate.namespace)
 
 
-def _claim(candidate: Claimable, contact: Contact) -> ClaimOp:
+def _claim_op(candidate: Claimable, contact: Contact) -> ClaimOp:
     """Build the op that claims the candidate for this worker, without submitting it."""
     pools = {candidate.pool} if contact.pools is None else contact.pools
     return ClaimOp(

@@ -16,14 +16,14 @@ class ClaimFilter:
 
     Attributes:
         served: the namespaces served in each pool that has capacity.
-        does: the `Run.needs` values that they satisfy; "" stands for commands.
-        room: total free slots.
+        capabilities: the `Run.needs` values that they satisfy; "" stands for commands.
+        free_slots: total free slots.
         by_pool: free slots per pool.
     """
 
     served: ServedScopes
-    does: frozenset[str]
-    room: int
+    capabilities: frozenset[str]
+    free_slots: int
     by_pool: Mapping[str, int]
 
 

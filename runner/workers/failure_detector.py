@@ -24,27 +24,29 @@ MIN_SILENT_WORKERS: Final = 2
 _LAUNCHED: Final = (AttemptState.ACCEPTED, AttemptState.ADMITTED)
 
 
-class Watch(Struct, frozen=True, gc=False):
+class StateTimer(Struct, frozen=True, gc=False):
     """An attempt's state, and the served time at which this owner first saw it in that state."""
 
     state: AttemptState
     since_s: float
 
 
-def watch(before: Mapping[AttemptKey, Watch], attempts: Sequence[Attempt], served_s: float) -> dict[AttemptKey, Watch]:
+def update_timers(
+    before: Mapping[AttemptKey, StateTimer], attempts: Sequence[Attempt], served_s: float
+) -> dict[AttemptKey, StateTimer]:
     """Return a timer for each open attempt, restarting it if the state has changed."""
-    found: dict[AttemptKey, Watch] = {}
+    timers: dict[AttemptKey, StateTimer] = {}
     for attempt in attempts:
         key = (attempt.run_id, attempt.n)
         known = before.get(key)
-        found[key] = known if known and known.state is attempt.state else Watch(attempt.state, served_s)
-    return found
+        timers[key] = known if known and known.state is attempt.state else StateTimer(attempt.state, served_s)
+    return timers
 
 
-def overdue(
+def overdue_attempt_ops(
     attempts: Sequence[Attempt],
-    watches: Mapping[AttemptKey, Watch],
-    asks: Mapping[AttemptKey, PermitRequestSeen],
+    timers: Mapping[AttemptKey, StateTimer],
+    permit_requests: Mapping[AttemptKey, PermitRequestSeen],
     contact_of: ContactOf,
     *,
     epoch: int,
@@ -56,12 +58,12 @@ def overdue(
     """Return at most one fence or lose operation for each attempt that is overdue or abandoned by its worker.
 
     Args:
-        watches: the result of `watch` for these attempts.
-        asks: each attempt's last permit request to this owner.
+        timers: the result of `update_timers` for these attempts.
+        permit_requests: each attempt's last permit request to this owner.
         contact_of: a worker's latest poll in this epoch.
         lose_silent: whether silence makes a worker lost. False while messages are queued or a transfer is due.
     """
-    found: list[FenceOp | LoseOp] = [
+    ops: list[FenceOp | LoseOp] = [
         _lose_op(attempt, NO_ANSWER, contact)
         for attempt in attempts
         if attempt.timeout_ms is not None
@@ -76,31 +78,31 @@ def overdue(
             continue  # the common case, possibly thousands
         if _is_awaited(attempt, contact, now_ms):
             continue
-        waited_s = served_s - watches[key].since_s
+        waited_s = served_s - timers[key].since_s
         match attempt.state:
             case AttemptState.CLAIMED:
-                why = _fence_reason(
+                reason = _fence_reason(
                     attempt,
                     contact,
-                    waited_s=min(waited_s, _since_permit_request_s(asks.get(key), served_s)),
-                    of=timing,
+                    waited_s=min(waited_s, _since_permit_request_s(permit_requests.get(key), served_s)),
+                    timing=timing,
                 )
-                if why is not None:
-                    found.append(FenceOp(attempt.run_id, attempt.n, why))
+                if reason is not None:
+                    ops.append(FenceOp(attempt.run_id, attempt.n, reason))
             case AttemptState.ADMITTED | AttemptState.ACCEPTED:
-                why = _silence_reason(contact, served_s, silence_s) or _abandoned_reason(
-                    attempt, contact, asks.get(key), epoch
+                reason = _silence_reason(contact, served_s, silence_s) or _abandoned_reason(
+                    attempt, contact, permit_requests.get(key), epoch
                 )
-                if why is not None:
-                    found.append(_lose_op(attempt, why, contact))
+                if reason is not None:
+                    ops.append(_lose_op(attempt, reason, contact))
             case AttemptState.CANCELLING if not attempt.unresolved:
-                why = _silence_reason(contact, served_s, silence_s) or _replaced_reason(attempt, contact)
-                why = why or _stop_overdue(attempt, contact, waited_s, served_s, timing)
-                if why is not None:
-                    found.append(_lose_op(attempt, why, contact))
+                reason = _silence_reason(contact, served_s, silence_s) or _replaced_reason(attempt, contact)
+                reason = reason or _stop_overdue_reason(attempt, contact, waited_s, served_s, timing)
+                if reason is not None:
+                    ops.append(_lose_op(attempt, reason, contact))
             case _:
                 pass
-    return found
+    return ops
 
 
 def _is_running(attempt: Attempt, contact: Contact) -> bool:
@@ -134,30 +136,34 @@ def _is_awaited(attempt: Attempt, contact: Contact | None, now_ms: int) -> bool:
     """
     if in_flight_until_ms(attempt) is not None:
         return True
-    return attempt.handed_ms is not None and has_left(attempt, contact) and now_ms < attempt.handed_ms + HANDED_OVER_MS
+    return (
+        attempt.handed_ms is not None
+        and is_handed_over(attempt, contact)
+        and now_ms < attempt.handed_ms + HANDED_OVER_MS
+    )
 
 
-def has_left(attempt: Attempt, contact: Contact | None) -> bool:
+def is_handed_over(attempt: Attempt, contact: Contact | None) -> bool:
     """Whether the attempt's worker stopped gracefully, handed it over and has not restarted."""
     return attempt.handed_by is not None and (contact is None or contact.incarnation == attempt.handed_by)
 
 
-def _since_permit_request_s(ask: PermitRequestSeen | None, served_s: float) -> float:
+def _since_permit_request_s(permit_request: PermitRequestSeen | None, served_s: float) -> float:
     """Return the owner's serving time since a permit request, or infinity if none was seen."""
-    return float("inf") if ask is None else served_s - ask.served_s
+    return float("inf") if permit_request is None else served_s - permit_request.served_s
 
 
-def _fence_reason(attempt: Attempt, contact: Contact | None, *, waited_s: float, of: Timing) -> str | None:
+def _fence_reason(attempt: Attempt, contact: Contact | None, *, waited_s: float, timing: Timing) -> str | None:
     """Return the reason to fence a claim, or None. Fencing is always safe: no permit exists, and none will."""
     if contact is not None and contact.incarnation != attempt.incarnation:
         return "incarnation_replaced"
-    return "claim_deadline" if waited_s >= of.claim_s else None
+    return "claim_deadline" if waited_s >= timing.claim_s else None
 
 
-def _silence_reason(contact: Contact | None, served_s: float, longest_s: float) -> str | None:
-    """Return `worker_out_of_contact` after `longest_s` of the owner's serving time without a poll, else None."""
-    heard_s = 0.0 if contact is None else contact.served_s
-    return "worker_out_of_contact" if served_s - heard_s >= longest_s else None
+def _silence_reason(contact: Contact | None, served_s: float, timeout_s: float) -> str | None:
+    """Return `worker_out_of_contact` after `timeout_s` of the owner's serving time without a poll, else None."""
+    last_poll_s = 0.0 if contact is None else contact.served_s
+    return "worker_out_of_contact" if served_s - last_poll_s >= timeout_s else None
 
 
 def _replaced_reason(attempt: Attempt, contact: Contact | None) -> str | None:
@@ -169,7 +175,7 @@ def _replaced_reason(attempt: Attempt, contact: Contact | None) -> str | None:
     return None if observable or not contact.complete else "incarnation_replaced"
 
 
-def _stop_overdue(
+def _stop_overdue_reason(
     attempt: Attempt, contact: Contact | None, waited_s: float, served_s: float, timing: Timing
 ) -> str | None:
     """Return a loss reason if a stop is unconfirmed past its deadline. After a handover, count from the restart."""
@@ -179,7 +185,7 @@ def _stop_overdue(
 
 
 def _abandoned_reason(
-    attempt: Attempt, contact: Contact | None, ask: PermitRequestSeen | None, epoch: int
+    attempt: Attempt, contact: Contact | None, permit_request: PermitRequestSeen | None, epoch: int
 ) -> str | None:
     """Return a loss reason if the attempt's incarnation was replaced or no longer lists it.
 
@@ -190,26 +196,30 @@ def _abandoned_reason(
         return _replaced_reason(attempt, contact)
     if (attempt.run_id, attempt.n) in contact.held or not contact.complete or contact.epoch != epoch:
         return None
-    asked_later = ask is not None and ask.incarnation == contact.incarnation and ask.number >= contact.number
+    asked_later = (
+        permit_request is not None
+        and permit_request.incarnation == contact.incarnation
+        and permit_request.number >= contact.number
+    )
     return None if asked_later else "not_held"
 
 
-def _lose_op(attempt: Attempt, why: str, contact: Contact | None) -> LoseOp:
+def _lose_op(attempt: Attempt, reason: str, contact: Contact | None) -> LoseOp:
     """Build the op that marks the attempt lost, with the worker's last poll as evidence."""
     last_poll = LastPoll(attempt.worker)
     if contact is not None:
         held = contact.held.get((attempt.run_id, attempt.n))
         last_poll = LastPoll(attempt.worker, contact.number, contact.incarnation, None if held is None else held.phase)
-    return LoseOp(attempt.run_id, attempt.n, why, _evidence(attempt, contact), last_poll)
+    return LoseOp(attempt.run_id, attempt.n, reason, _describe_last_poll(attempt, contact), last_poll)
 
 
-def _evidence(attempt: Attempt, contact: Contact | None) -> str:
+def _describe_last_poll(attempt: Attempt, contact: Contact | None) -> str:
     """Describe the worker's last poll, as evidence for a later attestation."""
     if contact is None:
         return f"worker {attempt.worker} has not polled since this owner took over"
     row = contact.held.get((attempt.run_id, attempt.n))
-    says = "does not list it" if row is None else f"lists it as {row.phase}"
-    return f"the last poll heard, number {contact.number} of incarnation {contact.incarnation}, {says}"
+    status = "does not list it" if row is None else f"lists it as {row.phase}"
+    return f"the last poll heard, number {contact.number} of incarnation {contact.incarnation}, {status}"
 
 
 def is_mass_silence(
@@ -224,17 +234,17 @@ def is_mass_silence(
     Only workers seen by this owner count as silent. Its successor therefore declares them lost if they never connect,
     and leadership does not keep moving.
     """
-    heard = {contact.worker: served_s - contact.served_s for contact in contacts}
-    if all(silent_s < timing.contact_s for silent_s in heard.values()):
+    silence_s = {contact.worker: served_s - contact.served_s for contact in contacts}
+    if all(silent_s < timing.contact_s for silent_s in silence_s.values()):
         return False  # the common case needs no pass over the attempts
-    at_work = {attempt.worker for attempt in attempts if _can_be_lost(attempt)}
-    lately = {worker for worker, silent_s in heard.items() if silent_s < 2 * timing.contact_s}
+    busy = {attempt.worker for attempt in attempts if _can_be_lost(attempt)}
+    recent = {worker for worker, silent_s in silence_s.items() if silent_s < 2 * timing.contact_s}
     missing_s = min(FRESH_POLLS * timing.poll_s, timing.contact_s)
-    fallen = {worker for worker in at_work | lately if heard.get(worker, 0.0) >= missing_s}
-    is_due = any(heard[worker] >= timing.contact_s for worker in fallen & at_work)
-    holders, all_holders = (set(map(credential_of, names)) for names in (fallen, at_work | lately))
-    is_most = 2 * len(fallen) > len(at_work | lately) and 2 * len(holders) >= len(all_holders)
-    return is_due and len(fallen) >= MIN_SILENT_WORKERS and is_most
+    silent = {worker for worker in busy | recent if silence_s.get(worker, 0.0) >= missing_s}
+    is_due = any(silence_s[worker] >= timing.contact_s for worker in silent & busy)
+    credentials, all_credentials = (set(map(credential_of, names)) for names in (silent, busy | recent))
+    is_majority = 2 * len(silent) > len(busy | recent) and 2 * len(credentials) >= len(all_credentials)
+    return is_due and len(silent) >= MIN_SILENT_WORKERS and is_majority
 
 
 def _can_be_lost(attempt: Attempt) -> bool:

@@ -45,7 +45,9 @@ def awaits_report(workers: WorkerRegistry, attempt: Attempt) -> bool:
     return row.phase == "ended" or not (row.observable or attempt.last_word)
 
 
-def last_contact(workers: WorkerRegistry, worker: str, incarnation: str, served_s: float, timing: Timing) -> str | None:
+def describe_last_contact(
+    workers: WorkerRegistry, worker: str, incarnation: str, served_s: float, timing: Timing
+) -> str | None:
     """Describe an incarnation's last poll; None if it is out of contact."""
     contact = workers.get(worker)
     if contact is None or contact.incarnation != incarnation or served_s - contact.served_s >= timing.contact_s:

@@ -111,13 +111,13 @@ class Contact:
             return None
         return Occupancy(self.places, self.taken)
 
-    def group_of(self, kind: Kind, pool: str) -> Group:
+    def slot_group(self, kind: Kind, pool: str) -> Group:
         """Return the slot group that an attempt of this kind and pool uses."""
         return (None, None) if self.places is None else self.places.group_of(kind, pool)
 
     def can_launch(self, kind: Kind) -> bool:
         """Whether the worker can launch this kind. For tasks, it must have at least one."""
-        return bool(self.tasks) if kind == "task" else self.does(kind)
+        return bool(self.tasks) if kind == "task" else self.accepts_kind(kind)
 
     def capabilities(self, kind: Kind) -> Iterable[str]:
         """Return the `Run.needs` values of this kind that the worker satisfies; "" stands for commands."""
@@ -125,17 +125,17 @@ class Contact:
             return self.tasks
         return ({"remote": REMOTE, "pod": POD}.get(kind, ""),)
 
-    def does(self, kind: Kind) -> bool:
+    def accepts_kind(self, kind: Kind) -> bool:
         """Whether the worker accepts this target kind. One that reports no kinds accepts all but pods."""
         return kind != "pod" if self.serves is None else kind in self.serves
 
-    def has(self, needs: str | None) -> bool:
+    def has_capability(self, needs: str | None) -> bool:
         """Whether the worker has the capability in a run's `Run.needs`."""
         if needs is None:
-            return self.does("command")
+            return self.accepts_kind("command")
         if needs == POD:
-            return self.does("pod")
-        return self.does("remote") if needs == REMOTE else needs in self.tasks
+            return self.accepts_kind("pod")
+        return self.accepts_kind("remote") if needs == REMOTE else needs in self.tasks
 
     def serves_scope(self, pool: str, namespace: str) -> bool:
         """Whether the worker serves both this pool and this namespace."""
@@ -172,7 +172,7 @@ class ServedTime:
     served_s: float = 0.0
     _last_mono_s: float | None = None
 
-    def turned(self, mono_s: float, *, could_commit: bool) -> None:
+    def record_turn(self, mono_s: float, *, could_commit: bool) -> None:
         """Add the time since the previous turn, at most `max_gap_s`, to `served_s` if this turn could commit."""
         if could_commit and self._last_mono_s is not None:
             self.served_s += min(max(mono_s - self._last_mono_s, 0.0), self.max_gap_s)
@@ -191,7 +191,7 @@ class WorkerRegistry:
         self._contacts: dict[str, Contact] = {}
         self.polls = HeldPolls()
         self._last_sent: dict[str, frozenset[PollItem]] = {}
-        self.asks: dict[AttemptKey, PermitRequestSeen] = {}
+        self.permit_requests: dict[AttemptKey, PermitRequestSeen] = {}
 
     def __iter__(self) -> Iterator[Contact]:
         """Yield every contact, by worker name."""
@@ -322,9 +322,9 @@ class WorkerRegistry:
 
     def record_permit_request(self, key: AttemptKey, request: PermitRequestSeen) -> None:
         """Record an attempt's latest permit request."""
-        self.asks[key] = request
+        self.permit_requests[key] = request
 
-    def bar(self, credential: str) -> None:
+    def mark_revoked(self, credential: str) -> None:
         """After a revocation, release a credential's polls and assign its workers no runs until they poll again.
 
         The revoked token's holder cannot poll again, so it also stops reserving the worker name.
@@ -352,7 +352,7 @@ class WorkerRegistry:
     def prune_permit_requests(self, open_keys: Iterable[AttemptKey]) -> None:
         """Drop the permit requests of attempts that are no longer open."""
         keep = set(open_keys)
-        self.asks = {key: request for key, request in self.asks.items() if key in keep}
+        self.permit_requests = {key: request for key, request in self.permit_requests.items() if key in keep}
 
 
 def credential_of(worker: str) -> str:

@@ -9,23 +9,23 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, Pool
-from fencepost.runner.checkpoint.tables.planned import Planned
+from fencepost.runner.checkpoint.tables.planned import WorkScope
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol.slots import Group, Kind
 from fencepost.worker.protocol.task_form import TaskForm
 
-Scope = tuple[frozenset[str] | None, frozenset[str] | None, frozenset[str] | None, frozenset[TaskForm], Group]
+SlotScope = tuple[frozenset[str] | None, frozenset[str] | None, frozenset[str] | None, frozenset[TaskForm], Group]
 """Identifies interchangeable worker slots: pools, namespaces, kinds, task signatures and slot group."""
 
 
-def scope_of(contact: Contact, kind: Kind, pool: str) -> Scope:
+def slot_scope(contact: Contact, kind: Kind, pool: str) -> SlotScope:
     """Return the scope of a worker's slots for a kind and pool."""
     tasks = frozenset(contact.tasks.values())
-    return contact.pools, contact.namespaces, contact.serves, tasks, contact.group_of(kind, pool)
+    return contact.pools, contact.namespaces, contact.serves, tasks, contact.slot_group(kind, pool)
 
 
 @dataclass(frozen=True, slots=True)
-class Tenants:
+class SlotDemand:
     """The namespaces that compete for slots.
 
     Attributes:
@@ -34,39 +34,39 @@ class Tenants:
         in_pools: the same by pool.
     """
 
-    planned: Collection[Planned] = ()
-    at_workers: Mapping[Scope, Collection[str]] = field(default_factory=dict)
+    planned: Collection[WorkScope] = ()
+    at_workers: Mapping[SlotScope, Collection[str]] = field(default_factory=dict)
     in_pools: Mapping[str, Collection[str]] = field(default_factory=dict)
 
 
-ALONE: Final = Tenants()
+NO_COMPETITION: Final = SlotDemand()
 
 
-def tenants(
-    planned: Collection[Planned], attempts: Iterable[Attempt], contact_of: Callable[[str], Contact | None]
-) -> Tenants:
+def slot_demand(
+    planned: Collection[WorkScope], attempts: Iterable[Attempt], contact_of: Callable[[str], Contact | None]
+) -> SlotDemand:
     """Determine which namespaces want and hold slots, from scheduled work and open attempts.
 
-    Returns `ALONE` if at most one namespace has scheduled work.
+    Returns `NO_COMPETITION` if at most one namespace has scheduled work.
     """
     if len({each.namespace for each in planned}) <= 1:
-        return ALONE
-    at_work: set[tuple[str, Kind, str, str]] = set()  # first, since many attempts share a scope
+        return NO_COMPETITION
+    occupied: set[tuple[str, Kind, str, str]] = set()  # first, since many attempts share a scope
     in_pools: dict[str, set[str]] = {}
     for attempt in attempts:
         key = (attempt.worker, attempt.kind, attempt.authority, attempt.namespace)
-        if key in at_work:
+        if key in occupied:
             continue
         in_pools.setdefault(attempt.authority, set()).add(attempt.namespace)
         contact = contact_of(attempt.worker)
         if contact is not None and _occupies_slot(contact, attempt):
-            at_work.add(key)
-    at_workers: dict[Scope, set[str]] = {}
-    for worker, kind, pool, namespace in at_work:
+            occupied.add(key)
+    at_workers: dict[SlotScope, set[str]] = {}
+    for worker, kind, pool, namespace in occupied:
         contact = contact_of(worker)
         assert contact is not None, "only workers with a contact were collected"
-        at_workers.setdefault(scope_of(contact, kind, pool), set()).add(namespace)
-    return Tenants(planned, at_workers, in_pools)
+        at_workers.setdefault(slot_scope(contact, kind, pool), set()).add(namespace)
+    return SlotDemand(planned, at_workers, in_pools)
 
 
 def _occupies_slot(contact: Contact, attempt: Attempt) -> bool:
@@ -75,81 +75,81 @@ def _occupies_slot(contact: Contact, attempt: Attempt) -> bool:
     return is_known and not attempt.unresolved
 
 
-class Sharers:
+class SlotHolders:
     """Tracks which namespaces hold any of a set of slots during one turn."""
 
-    __slots__ = ("_having", "_without")
+    __slots__ = ("_holding", "_waiting")
 
-    def __init__(self, having: Iterable[str], planning: Iterable[str]) -> None:
-        """`having` namespaces hold a slot; `planning` namespaces schedule work for one."""
-        self._having = set(having)
-        self._without = set(planning) - self._having
+    def __init__(self, holding: Iterable[str], competing: Iterable[str]) -> None:
+        """`holding` namespaces hold a slot; `competing` namespaces schedule work for one."""
+        self._holding = set(holding)
+        self._waiting = set(competing) - self._holding
 
     def may_take_last(self, namespace: str) -> bool:
         """Whether a namespace may take the last free slot: it holds none, or every competing namespace holds one."""
-        return namespace not in self._having or not self._without
+        return namespace not in self._holding or not self._waiting
 
     def take(self, namespace: str) -> None:
         """Record that a namespace holds a slot."""
-        self._having.add(namespace)
-        self._without.discard(namespace)
+        self._holding.add(namespace)
+        self._waiting.discard(namespace)
 
 
-class PoolShared:
+class PoolSlots:
     """A pool's free slots during one turn."""
 
-    __slots__ = ("_free", "_sharers")
+    __slots__ = ("_free", "_holders")
 
-    def __init__(self, free: int, sharers: Sharers) -> None:
+    def __init__(self, free: int, holders: SlotHolders) -> None:
         self._free = free
-        self._sharers = sharers
+        self._holders = holders
 
     def has_slot_for(self, namespace: str) -> bool:
         """Whether a slot is free and not reserved for another namespace."""
-        return self._free > 1 or (self._free == 1 and self._sharers.may_take_last(namespace))
+        return self._free > 1 or (self._free == 1 and self._holders.may_take_last(namespace))
 
     def take(self, namespace: str) -> None:
         """Assign a slot to a namespace."""
         self._free -= 1
-        self._sharers.take(namespace)
+        self._holders.take(namespace)
 
 
-def pools_shared(pools: Mapping[str, Pool], shared: Tenants) -> dict[str, PoolShared]:
+def pool_slots(pools: Mapping[str, Pool], demand: SlotDemand) -> dict[str, PoolSlots]:
     """Return each pool's free slots and competing namespaces."""
-    planning: dict[str, set[str]] = {}
-    for each in shared.planned:
-        planning.setdefault(each.pool, set()).add(each.namespace)
+    competing: dict[str, set[str]] = {}
+    for each in demand.planned:
+        competing.setdefault(each.pool, set()).add(each.namespace)
     return {
-        name: PoolShared(pool.limit - pool.held, Sharers(shared.in_pools.get(name, ()), planning.get(name, ())))
+        name: PoolSlots(pool.limit - pool.held, SlotHolders(demand.in_pools.get(name, ()), competing.get(name, ())))
         for name, pool in pools.items()
     }
 
 
-class WorkersShared:
+class WorkerSlotHolders:
     """The namespaces competing for each scope of worker slots during one turn."""
 
-    def __init__(self, shared: Tenants) -> None:
-        self._shared = shared
-        self._by_scope: dict[Scope, Sharers] = {}
-        self._known: dict[tuple[str, Kind, str], Sharers] = {}
+    def __init__(self, demand: SlotDemand) -> None:
+        self._demand = demand
+        self._by_scope: dict[SlotScope, SlotHolders] = {}
+        self._by_worker: dict[tuple[str, Kind, str], SlotHolders] = {}
 
-    def of(self, contact: Contact, kind: Kind, pool: str) -> Sharers:
+    def holders_for(self, contact: Contact, kind: Kind, pool: str) -> SlotHolders:
         """Return the tracker of namespaces competing for these slots, cached and shared by workers of one scope."""
         key = (contact.worker, kind, pool)
-        if key not in self._known:
-            scope = scope_of(contact, kind, pool)
+        if key not in self._by_worker:
+            scope = slot_scope(contact, kind, pool)
             if scope not in self._by_scope:
-                having = self._shared.at_workers.get(scope, ())
-                self._by_scope[scope] = Sharers(having, self._planning(contact, scope[-1]))
-            self._known[key] = self._by_scope[scope]
-        return self._known[key]
+                holding = self._demand.at_workers.get(scope, ())
+                self._by_scope[scope] = SlotHolders(holding, self._competing_namespaces(contact, scope[-1]))
+            self._by_worker[key] = self._by_scope[scope]
+        return self._by_worker[key]
 
-    def _planning(self, contact: Contact, group: Group) -> set[str]:
+    def _competing_namespaces(self, contact: Contact, group: Group) -> set[str]:
         """Return the namespaces that schedule work for a worker's slot group."""
         return {
             each.namespace
-            for each in self._shared.planned
+            for each in self._demand.planned
             if contact.serves_scope(each.pool, each.namespace)
-            and contact.does(each.kind)
-            and contact.group_of(each.kind, each.pool) == group
+            and contact.accepts_kind(each.kind)
+            and contact.slot_group(each.kind, each.pool) == group
         }

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.ids import is_worker_listed
-from fencepost.runner.workers.assignment import taken_by
+from fencepost.runner.workers.assignment import acceptance_check
 from fencepost.runner.workers.registry import Contact
-from fencepost.runner.workers.task_fit import CallTrouble
+from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol.targets import Target, TaskTarget, extensions_of, kind_of, supported_extensions
 
 
@@ -23,7 +23,7 @@ class TargetSupport:
     def __init__(self, db: sqlite3.Connection, workers: Collection[Contact]) -> None:
         """Note whether all workers support every target extension, in which case no target is read from `db`."""
         self._db = db
-        self._any_worker_accepts = taken_by(workers)
+        self._any_worker_accepts = acceptance_check(workers)
         supported = supported_extensions()
         self._all_current = all(supported <= worker.extensions for worker in workers)
         self._by_digest: dict[str, frozenset[str]] = {}
@@ -37,18 +37,18 @@ class TargetSupport:
             return run
         (digest,) = self._db.execute("SELECT digest FROM runs WHERE run_id = ?", (run.run_id,)).fetchone()
         if digest not in self._by_digest:
-            target = queries.claimed_target(self._db, digest)  # a corrupt target is never sent to a worker
+            target = queries.verified_target(self._db, digest)  # a corrupt target is never sent to a worker
             self._by_digest[digest] = frozenset() if target is None else extensions_of(target)
         return replace(run, extensions=self._by_digest[digest])
 
-    def is_taken(self, run: Claimable) -> bool:
+    def is_runnable(self, run: Claimable) -> bool:
         """Return whether at least one worker supports the run's target and accepts its arguments."""
         return self._any_worker_accepts(self.with_extensions(run))
 
 
 def diagnose_outdated_workers(
     target: Target, workers: Collection[Contact], drained: Collection[str]
-) -> CallTrouble | None:
+) -> TargetProblem | None:
     """Return why a target's runs wait, if every worker that would otherwise launch them is too old.
 
     Args:
@@ -59,11 +59,11 @@ def diagnose_outdated_workers(
     missing = {
         worker.worker: used - worker.extensions
         for worker in workers
-        if (target.task in worker.tasks if isinstance(target, TaskTarget) else worker.does(kind_of(target)))
+        if (target.task in worker.tasks if isinstance(target, TaskTarget) else worker.accepts_kind(kind_of(target)))
         and not is_worker_listed(worker.worker, drained)
     }
     if not missing or not all(missing.values()):
         return None
     name = min(missing)
     message = f"no available worker supports {', '.join(sorted(missing[name]))}: upgrade Fencepost on worker {name}"
-    return CallTrouble(message, refused=False, waits=True)
+    return TargetProblem(message, refused=False, waits=True)

@@ -27,7 +27,7 @@ _SHAPES: Final[tuple[tuple[type, Shape], ...]] = (  # a bool is an int to Python
 
 
 @dataclass(frozen=True, slots=True)
-class CallTrouble:
+class TargetProblem:
     """Why some or all connected workers cannot run a target.
 
     Attributes:
@@ -41,7 +41,9 @@ class CallTrouble:
     waits: bool
 
 
-def check_call(call: TaskTarget, contacts: Collection[Contact], drained: Collection[str] = ()) -> CallTrouble | None:
+def diagnose_task_call(
+    call: TaskTarget, contacts: Collection[Contact], drained: Collection[str] = ()
+) -> TargetProblem | None:
     """Return why a task call cannot run everywhere; None if every worker that has the task accepts it.
 
     It also reports that no connected worker has the task, or that all eligible workers are drained.
@@ -52,7 +54,7 @@ def check_call(call: TaskTarget, contacts: Collection[Contact], drained: Collect
     """
     with_task = [each for each in contacts if call.task in each.tasks]
     if not with_task:
-        return CallTrouble(f"no connected worker has the task {call.task}", refused=False, waits=True)
+        return TargetProblem(f"no connected worker has the task {call.task}", refused=False, waits=True)
     errors = {
         each.worker: error
         for each in with_task
@@ -61,28 +63,28 @@ def check_call(call: TaskTarget, contacts: Collection[Contact], drained: Collect
     eligible = [each.worker for each in with_task if each.worker not in errors]
     if eligible and all(is_worker_listed(each, drained) for each in eligible):
         message = f"task {call.task}: all eligible workers are drained: {', '.join(eligible[:_MAX_LISTED])}"
-        return CallTrouble(message, refused=False, waits=True)
+        return TargetProblem(message, refused=False, waits=True)
     if not errors:
         return None
     worker, reason = next(iter(errors.items()))
     if len(errors) == len(with_task):
-        return CallTrouble(f"task {call.task}: {reason}, according to worker {worker}", refused=True, waits=True)
+        return TargetProblem(f"task {call.task}: {reason}, according to worker {worker}", refused=True, waits=True)
     others = f"{len(errors)} of the {len(with_task)} workers that have it reject the arguments and will get no runs"
-    return CallTrouble(
+    return TargetProblem(
         f"task {call.task}: {others}: {reason}, according to worker {worker}", refused=False, waits=False
     )
 
 
-def denied_pool_problem(pool: str, workers: Collection[str]) -> CallTrouble:
+def denied_pool_problem(pool: str, workers: Collection[str]) -> TargetProblem:
     """Return the diagnosis for a pool that only workers without permission for it have listed."""
     names = ", ".join(islice(workers, _MAX_LISTED))
     message = f"pool {pool} is listed by {names}, whose credential does not allow it: {ALLOW_POOL_HINT}"
-    return CallTrouble(message, refused=False, waits=True)
+    return TargetProblem(message, refused=False, waits=True)
 
 
 def diagnose_unserved_pool(
     pool: str, namespace: str, serving: Collection[str], drained: Collection[str]
-) -> CallTrouble | None:
+) -> TargetProblem | None:
     """Return why a pool and namespace have no available worker, or None.
 
     Args:
@@ -99,11 +101,11 @@ def diagnose_unserved_pool(
         )
     else:
         return None
-    return CallTrouble(message, refused=False, waits=True)
+    return TargetProblem(message, refused=False, waits=True)
 
 
 @lru_cache(maxsize=1_024)  # called in each turn for every run and worker instance
-def takes(task: TaskForm, call: bytes) -> bool:
+def accepts_arguments(task: TaskForm, call: bytes) -> bool:
     """Whether a task's signature accepts the arguments in `call`, a stored `TaskTarget`."""
     return first_argument_error(_decoder.decode(call), task) is None
 

@@ -27,7 +27,7 @@ def test_a_filled_checkpoint_is_consistent_and_accepts_new_runs(tmp_path: Path) 
         assert len({run.schedule_id for run in found if isinstance(run, Run)}) == 100
         (few, many) = _measure_round((driver, driver), 2)
         assert len(few) == len(many) == len(STEPS)
-        assert queries.counts(db)["Succeeded"] == 254
+        assert queries.counts_by_state(db)["Succeeded"] == 254
         driver.now_ms += 31 * 86_400_000
         pruned = driver.commit(Prune(newest.schedule_id, driver.now_ms, 1_000))
         assert pruned.detail["runs"] >= 2, "copies can be pruned"

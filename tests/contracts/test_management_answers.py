@@ -27,7 +27,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
-from fencepost.runner.workers.task_fit import CallTrouble
+from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import CannotTell, OutputPiece, TaskTarget
 from tests.contracts.management_document import document
 from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED, PING, STATEMENT
@@ -72,9 +72,9 @@ class BookOwner(BusyOwner):
     async def submit(self, op: Op) -> OpResult:
         return self.night.do(op)
 
-    def call_trouble(self, target: object, *_: object, **__: object) -> CallTrouble | None:
+    def diagnose_target(self, target: object, *_: object, **__: object) -> TargetProblem | None:
         is_call = isinstance(target, TaskTarget)
-        return CallTrouble("no worker has the task", refused=False, waits=True) if is_call else None
+        return TargetProblem("no worker has the task", refused=False, waits=True) if is_call else None
 
     async def read_output(self, *_: object, **__: object) -> OutputPiece:
         return self.piece

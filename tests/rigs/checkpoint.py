@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.tables import claimable, queries
-from fencepost.runner.checkpoint.tables.deliverable import deliverable
+from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.checkpoint.tables.notifications import drafts
 from fencepost.runner.management.forms.fact_text import describe_event
 from fencepost.runner.notification_text import render
@@ -99,8 +99,8 @@ class Book:
     def claimable(self) -> list[str]:
         """Return the ids of the runs that could be claimed now, oldest first."""
         roomy: claimable.ServedScopes = {pool.name: None for pool in queries.pools(self.db) if pool.held < pool.limit}
-        found, _ = claimable.claimable(self.db, roomy, self.now_ms, claimable.ScanCursor())
-        sent, _ = deliverable(self.db, roomy, self.now_ms, None, dict.fromkeys(roomy, 10_000))
+        found, _ = claimable.find_claimable(self.db, roomy, self.now_ms, claimable.ScanCursor())
+        sent, _ = find_deliverable(self.db, roomy, self.now_ms, None, dict.fromkeys(roomy, 10_000))
         return sorted(one.run_id for one in (*found, *sent))
 
     def materialise(self, *due_ms: int, name: str = "tick", until_ms: int | None = None, **changes: Any) -> OpResult:

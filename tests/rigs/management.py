@@ -218,10 +218,10 @@ class FakeOwner:
         piece = text[begins : offset if back else begins + PIECE_BYTES]
         return OutputPiece("q", begins, b64encode(piece).decode(), of[0] in self.writing, is_known=True)
 
-    def refused(self) -> dict[str, str]:
+    def lineage_errors(self) -> dict[str, str]:
         return {}
 
-    def call_trouble(self, *_: object, **__: object) -> None:
+    def diagnose_target(self, *_: object, **__: object) -> None:
         return None
 
     def upcoming(self, until_ms: int, most: int, _namespaces) -> list[str]:

@@ -7,9 +7,9 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Prune
 from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.checkpoint.tables.claimable import ScanCursor, claimable
+from fencepost.runner.checkpoint.tables.claimable import ScanCursor, find_claimable
 from fencepost.runner.ids import instant_text
-from fencepost.runner.planning.due_schedules import before_edit
+from fencepost.runner.planning.due_schedules import plan_before_edit
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import Finish
 from tests.rigs.live_management import NAME, live_cluster
@@ -70,18 +70,18 @@ class Site:
     def advance(self, *hours, work=False):
         for hour in hours:
             now_ms = self.clock.now_ms = NOW_MS + round(hour * HOUR_MS)
-            for run_id in queries.closing(self.db, now_ms, 100):
+            for run_id in queries.expired_pending_run_ids(self.db, now_ms, 100):
                 self.live.commit(CloseOp(run_id))
             for schedule_id in coverage.expired_pauses(self.db, now_ms, 100):
                 self.live.commit(EndPause(schedule_id))
             for row in (row for row in queries.schedules(self.db) if not isinstance(row.spec.trigger, After)):
-                for op in before_edit(row, queries.head(self.db), now_ms, self.live.version)[0]:
+                for op in plan_before_edit(row, queries.head(self.db), now_ms, self.live.version)[0]:
                     assert self.live.commit(op).kind == "done"
             if work:
                 self.drain()
 
     def start(self):
-        found, _ = claimable(self.db, {"default": None}, self.clock.now_ms, ScanCursor())
+        found, _ = find_claimable(self.db, {"default": None}, self.clock.now_ms, ScanCursor())
         if not found:
             return None
         run_id, n = found[0].run_id, found[0].attempt

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.models.common import NewsKind
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
-from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, OnNews, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import AttemptKey, Contact
 from fencepost.worker.protocol import CommandTarget, Endpoint, Held, Phase, WebhookTarget
@@ -153,7 +153,7 @@ def contact(worker: str = "w1", **changes: Any) -> Contact:
     return dataclasses.replace(row, **changes)
 
 
-def by_worker(attempts: Iterable[Attempt]) -> ByWorker:
+def by_worker(attempts: Iterable[Attempt]) -> AttemptsByWorker:
     found: dict[str, dict[AttemptKey, Attempt]] = {}
     for each in attempts:
         found.setdefault(each.worker, {})[each.run_id, each.n] = each

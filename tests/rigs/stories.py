@@ -236,7 +236,7 @@ class ScenarioRunner:
         return "\n".join(lines)
 
     def tell_counts(self, _: Words) -> str:
-        return " ".join(f"{state}={n}" for state, n in queries.counts(self.book.db).items() if n)
+        return " ".join(f"{state}={n}" for state, n in queries.counts_by_state(self.book.db).items() if n)
 
     def tell_events(self, words: Words) -> str:
         lines = []

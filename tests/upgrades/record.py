@@ -19,7 +19,6 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import restore
 from fencepost.runner.checkpoint.ops.attempt_ops import ResumeOp
 from fencepost.runner.checkpoint.ops.management_ops import NoteBackup
-from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol import Accept, CannotTell, HandOver, PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
@@ -159,7 +158,7 @@ def record_notifications():
     notice = import_module("fencepost.runner.checkpoint.states.notice")
     details = [{}, {"is_over": True}, {"reason": "frozen", "until_ms": 9_000, "count": 9}, {"reason": "timeout"}]
     details += [{"exit_code": 3, "http_status": 500, "output": "disk full"}]
-    news = [News(kind, "demo", "tick", 2_000, "r1", 1_000, **more) for kind in notice.TYPES for more in details]
+    news = [notice.News(kind, "demo", "tick", 2_000, "r1", 1_000, **more) for kind in notice.TYPES for more in details]
     triggers = [OnNews(kinds=("failed",), body=body) for body in ("text", "events")]
     return {
         "news": news,

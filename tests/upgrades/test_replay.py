@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from fencepost.runner.checkpoint import legacy_text, ops
-from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
@@ -74,7 +74,7 @@ def test_replay_detects_a_reworded_audit_event(monkeypatch):
 
 def test_version_1_notifications_keep_their_text():
     saved = json.loads((RELEASES / "3f39708" / "notifications.json").read_text())
-    news = msgspec.convert(saved["news"], list[News])
+    news = msgspec.convert(saved["news"], list[NotificationEvent])
     for trigger, body in saved["bodies"]:
         assert legacy_text.notification_body(msgspec.convert(trigger, OnNews).body, "demo/rule", news, 99) == body
     assert legacy_text.notification_env(news, 99) == saved["environment"]

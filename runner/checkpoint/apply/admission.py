@@ -97,7 +97,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     if notification is not None:
         run = notices.finalize_target(commit, run, notification)
     if endpoint is not None:
-        commit.cache.move_endpoint(endpoint_states.after_claim(endpoint, commit.now_ms))
+        commit.cache.put_endpoint(endpoint_states.after_claim(endpoint, commit.now_ms))
         run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))
     fact = None if commit.version >= STORED_FACTS else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
     write_transition(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))

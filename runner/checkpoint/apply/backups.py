@@ -14,11 +14,11 @@ _NEWEST: Final = "SELECT at_ms FROM events WHERE op = 'backup' ORDER BY revision
 def record_backup(commit: Commit, op: NoteBackup) -> OpResult:
     """Record a verified backup in the audit log."""
     fact = Fact("backup", voter=op.voter, index=op.applied_index)
-    commit.event(Cause(op.operation.principal, "backup", fact=fact))
+    commit.audit(Cause(op.operation.principal, "backup", fact=fact))
     return OpResult("done")
 
 
-def newest_ms(db: sqlite3.Connection) -> int | None:
+def latest_backup_ms(db: sqlite3.Connection) -> int | None:
     """Return when the latest backup was recorded, or None."""
     found = db.execute(_NEWEST).fetchone()
     return None if found is None else int(found[0])

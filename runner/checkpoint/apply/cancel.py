@@ -31,7 +31,7 @@ def cancel(commit: Commit, op: CancelOp) -> OpResult:
     return OpResult("done", detail={"run_id": op.run_id, "state": state.value})
 
 
-def close(commit: Commit, op: CloseOp) -> OpResult:
+def expire_run(commit: Commit, op: CloseOp) -> OpResult:
     """Expire and audit a Pending run whose start deadline has passed; refuse any other run."""
     found = run_with_history(commit, op.run_id)
     if found is None:

@@ -198,7 +198,7 @@ def _audit(
     """Add an audit event with the credential's name, role and scope."""
     scope = {"pools": credential.pools, "namespaces": credential.namespaces, "targets": credential.targets}
     fact = replace(fact or Fact("credential"), name=credential.name, role=credential.role, **scope)
-    commit.event(Cause(actor, action, fact=replace(fact, rate_limit=credential.rate_limit)), to_state=to_state)
+    commit.audit(Cause(actor, action, fact=replace(fact, rate_limit=credential.rate_limit)), to_state=to_state)
 
 
 CHANGES: Final[Handlers] = {

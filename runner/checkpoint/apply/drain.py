@@ -31,7 +31,7 @@ def set_drained(commit: Commit, op: SetDrained) -> OpResult:
     if WORKER.fullmatch(op.worker) is None:
         return OpResult("refused", "bad_name")
     credential, slash, _ = op.worker.partition("/")
-    if slash and not op.drained and is_worker_listed(credential, queries.drained(commit.db)):
+    if slash and not op.drained and is_worker_listed(credential, queries.drained_workers(commit.db)):
         return OpResult("refused", "drained_together")
     if op.drained:
         cursor = commit.db.execute(
@@ -42,7 +42,7 @@ def set_drained(commit: Commit, op: SetDrained) -> OpResult:
     unchanged = cursor.rowcount == 0
     if not unchanged:
         action = "drain" if op.drained else "undrain"
-        commit.event(
+        commit.audit(
             Cause(op.operation.principal, action, fact=Fact("worker", worker=op.worker)),
             to_state="drained" if op.drained else "not drained",
         )

@@ -76,7 +76,7 @@ def store_changed(commit: Commit, op: Apply) -> list[str]:
         commit.db.execute(_PUT, written)
         commit.mark_changed(f"endpoint:{name}")
         outcome = "created" if stored is None else "changed"
-        commit.event(Cause(op.operation.principal, "apply", fact=_endpoint_fact(spec)), to_state=outcome)
+        commit.audit(Cause(op.operation.principal, "apply", fact=_endpoint_fact(spec)), to_state=outcome)
         changed.append(name)
     return changed
 
@@ -94,7 +94,7 @@ def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
         return OpResult("refused", "endpoint_used", detail={"run_id": run[0]})
     commit.db.execute("DELETE FROM endpoints WHERE namespace = ? AND name = ?", name)
     commit.mark_changed(f"endpoint:{'/'.join(name)}")
-    commit.event(Cause(op.operation.principal, "delete", fact=_endpoint_fact(op)), to_state="deleted")
+    commit.audit(Cause(op.operation.principal, "delete", fact=_endpoint_fact(op)), to_state="deleted")
     return OpResult("done", detail={"endpoint": "/".join(name)})
 
 
@@ -103,10 +103,10 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
     endpoint = commit.cache.endpoint(op.namespace, op.name)
     if endpoint is None:
         return OpResult("refused", NO_SUCH_ENDPOINT)
-    commit.cache.move_endpoint(endpoint_states.after_enable(endpoint, commit.revision))
+    commit.cache.put_endpoint(endpoint_states.after_enable(endpoint, commit.revision))
     name = f"{op.namespace}/{op.name}"
     commit.mark_changed(f"endpoint:{name}")
-    commit.event(Cause(op.operation.principal, "enable", fact=_endpoint_fact(op)), to_state="enabled")
+    commit.audit(Cause(op.operation.principal, "enable", fact=_endpoint_fact(op)), to_state="enabled")
     if endpoint_states.health_of(endpoint) != "well":
         notices.on_endpoint_state_changed(commit, endpoint_states.after_enable(endpoint, commit.revision))
     return OpResult("done", detail={"endpoint": name, "was_off": endpoint.off})
@@ -121,13 +121,13 @@ def record_delivery_result(commit: Commit, run: Run, attempt: Attempt) -> None:
     after = endpoint_states.after_attempt(before, attempt, commit.now_ms, commit.revision)
     if after == before:
         return
-    commit.cache.move_endpoint(after)
+    commit.cache.put_endpoint(after)
     state_of = endpoint_states.health_of if commit.version >= ENDPOINT_ALERTS else endpoint_states.breaker_state
     from_state, to_state = state_of(before), state_of(after)
     if from_state != to_state:
         reason = "failed" if attempt.state is AttemptState.FAILED else "delivered"
         fact = Fact("endpoint_state", reason, run.namespace, run.endpoint, run_id=run.run_id, count=after.failures)
-        commit.event(Cause(commit.voter, "endpoint", fact=fact), from_state=from_state, to_state=to_state)
+        commit.audit(Cause(commit.voter, "endpoint", fact=fact), from_state=from_state, to_state=to_state)
         notices.on_endpoint_state_changed(commit, after)
 
 

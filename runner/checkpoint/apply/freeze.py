@@ -47,11 +47,11 @@ def set_frozen(commit: Commit, op: SetFrozen) -> OpResult:
         commit.head = replace(commit.head, frozen=op.frozen)
         commit.mark_changed("head")
         action = "freeze" if op.frozen else "unfreeze"
-        commit.event(Cause(op.operation.principal, action), to_state=FROZEN if op.frozen else "not frozen")
+        commit.audit(Cause(op.operation.principal, action), to_state=FROZEN if op.frozen else "not frozen")
     return OpResult("done", detail={"frozen": op.frozen, "unchanged": unchanged, "open_attempts": open_attempts})
 
 
-def freeze_of(db: sqlite3.Connection) -> Freeze | None:
+def current_freeze(db: sqlite3.Connection) -> Freeze | None:
     """Return the freeze in force, or None."""
     frozen = db.execute("SELECT frozen FROM head").fetchone()[0]
     found = db.execute(_NEWEST).fetchone() if frozen else None

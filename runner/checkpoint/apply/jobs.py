@@ -206,7 +206,7 @@ def _charge_quota(commit: Commit, job: Job, sign: int) -> None:
 def _audit(commit: Commit, job: Job, cause: Cause, state: str) -> None:
     """Mark a job as changed and write an audit event under the ID of its future run, with which it is pruned."""
     fact = Fact("schedule", namespace=job.spec.namespace, name=job.spec.name)
-    commit.event(replace(cause, fact=fact), run_id=job.run_id(commit.head.cluster_id), to_state=state)
+    commit.audit(replace(cause, fact=fact), run_id=job.run_id(commit.head.cluster_id), to_state=state)
     commit.mark_changed(f"schedule:{job.spec.schedule_id}")
 
 

@@ -40,10 +40,10 @@ from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, EndPaus
 from fencepost.runner.checkpoint.records import Pool, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries, schema
 from fencepost.runner.checkpoint.tables.cache import Cache
-from fencepost.runner.checkpoint.tables.open_attempts import ByWorker, OpenAttempts
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCount, RunCounts
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import EARLIEST_INSTANT_MS, LATEST_INSTANT_MS
+from fencepost.runner.ids import LATEST_INSTANT_MS, MIN_TIMESTAMP_MS
 
 TABLES: Final = schema.TABLES
 MAX_REFUSALS: Final = 10_000
@@ -97,7 +97,7 @@ class Checkpoint:
             FailStop: the command has a version, op or field that this program does not know.
         """
         cache = self._cache_on(db)
-        result = _apply(cache, ops.decode(command))
+        result = _apply_command(cache, ops.decode(command))
         if cache.credentials_changed:
             cache.credentials_changed = False
             self.on_credentials()
@@ -115,11 +115,11 @@ class Checkpoint:
     def forget(self) -> None:
         """Drop all cached state after a rollback or a snapshot install, and call `on_credentials`."""
         self._cache = None
-        self._open_attempts.forget()
-        self._run_counts.forget()
+        self._open_attempts.invalidate()
+        self._run_counts.discard_uncommitted()
         self.on_credentials()
 
-    def open_attempts(self, db: sqlite3.Connection) -> ByWorker:
+    def open_attempts(self, db: sqlite3.Connection) -> AttemptsByWorker:
         """Return a read-only view of attempts with a deadline, by worker; `db` reads committed state."""
         return self._open_attempts.read(db)
 
@@ -147,7 +147,7 @@ class Checkpoint:
         return self._cache
 
 
-def _apply(cache: Cache, command: ops.Command) -> CommandResult:
+def _apply_command(cache: Cache, command: ops.Command) -> CommandResult:
     """Apply the ops as one new revision and advance checkpoint time, unless the epoch or revision mismatches."""
     head = cache.head()
     if command.expect_epoch != head.epoch:
@@ -157,9 +157,9 @@ def _apply(cache: Cache, command: ops.Command) -> CommandResult:
     # Checkpoint time is monotonic and stays within the range of timestamps.
     now_ms = max(head.now_ms, min(command.now_ms, LATEST_INSTANT_MS - _HEADROOM_MS))
     commit = Commit(cache, replace(head, revision=head.revision + 1, now_ms=now_ms), command.actor, command.version)
-    answers = tuple(_apply_op(commit, op) for op in command.ops)
+    results = tuple(_apply_op(commit, op) for op in command.ops)
     cache.put_head(commit.head)
-    return CommandResult("applied", commit.head.epoch, commit.head.revision, now_ms, answers)
+    return CommandResult("applied", commit.head.epoch, commit.head.revision, now_ms, results)
 
 
 def _apply_op(commit: Commit, op: Op) -> OpResult:
@@ -173,23 +173,23 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
         return OpResult("refused", "no_owner")
     change = _CHANGES.get(type(op))
     if change is None:
-        result = _ORDINARY[type(op)](commit, op)
+        result = _UNKEYED_OPS[type(op)](commit, op)
     else:
-        commit.asked = op.operation  # type: ignore[union-attr]  # each has one
+        commit.operation = op.operation  # type: ignore[union-attr]  # each has one
         result = idempotency.apply_once(commit, op.operation, lambda: _check_scope(commit, op) or change(commit, op))  # type: ignore[union-attr]  # every change has `operation`
-        commit.asked = None
+        commit.operation = None
         if type(op) is SubmitJob and result.reason in {"key_before_restore", "key_too_old"}:
             result = jobs.answer_stale_submission(commit, op)
-    if commit.ended and (cancelled := dependants.trigger_dependants(commit)):  # tells the owner to wake workers
+    if commit.finished_runs and (cancelled := dependants.trigger_dependants(commit)):  # tells the owner to wake workers
         result = replace(
             result, detail={**result.detail, "cancelled": [*result.detail.get("cancelled", ()), *cancelled]}
         )
-    return replace(result, changed=commit.take_changed(), news=commit.take_news())
+    return replace(result, changed=commit.take_changed(), news=commit.take_events())
 
 
 def _check_scope(commit: Commit, op: Op) -> OpResult | None:
     """Return the refusal of a change that reaches beyond its caller's target patterns, or None."""
-    targets = UNSET if commit.asked is None else commit.asked.targets
+    targets = UNSET if commit.operation is None else commit.operation.targets
     return None if targets is UNSET else ScopeCheck(commit.tables, targets).check_change(op)
 
 
@@ -198,7 +198,7 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
     before = commit.head.owner
     commit.head = replace(commit.head, epoch=commit.head.epoch + 1, owner=op.owner)
     commit.mark_changed("head")
-    commit.event(
+    commit.audit(
         Cause(op.owner, "acquire", fact=Fact("acquired", epoch=commit.head.epoch)), from_state=before, to_state=op.owner
     )
     return OpResult("done", detail={"owner": op.owner, "epoch": commit.head.epoch})
@@ -206,7 +206,7 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
 
 def _accept_clock(commit: Commit, op: AcceptClock) -> OpResult:
     """Record in the audit log that an operator accepted the clock. This handler changes no other state."""
-    commit.event(Cause(op.operation.principal, "accept_clock", fact=Fact("clock_accepted")))
+    commit.audit(Cause(op.operation.principal, "accept_clock", fact=Fact("clock_accepted")))
     return OpResult("done")
 
 
@@ -214,28 +214,28 @@ def _write_audit_lines(commit: Commit, op: Note) -> OpResult:
     """Write audit events. Only `MAX_REFUSALS` refusals are kept, because unauthenticated callers can cause them."""
     for line in op.lines:
         fact = None if line.fields is UNSET else Fact(line.what, **asdict(line.fields))
-        commit.event(Cause(line.actor, line.what, line.why if fact is None else None, fact=fact))
+        commit.audit(Cause(line.actor, line.what, line.why if fact is None else None, fact=fact))
     if any(line.what == REFUSED for line in op.lines):
         commit.tables.execute(_PRUNE_REFUSALS, (MAX_REFUSALS,))
     return OpResult("done")
 
 
-_ORDINARY: Final[Handlers] = {
+_UNKEYED_OPS: Final[Handlers] = {
     ops.Acquire: _acquire,
     Materialise: materialise.materialise,
     Prune: prune.prune,
     **jobs.OWNER_OPS,
     EndPause: pause.end_pause,
-    Overdue: notices.overdue,
+    Overdue: notices.mark_overdue,
     PinZone: pin_zone.pin_zone,
     ClusterTrouble: notices.on_cluster_problem,
-    CloseOp: cancel.close,
+    CloseOp: cancel.expire_run,
     ForgetOperations: idempotency.prune_results,
     ClaimOp: admission.claim,
     AdmitOp: admission.admit,
     FenceOp: admission.fence,
     ReportOp: reports.report,
-    LoseOp: reports.lose,
+    LoseOp: reports.mark_lost,
     ResumeOp: reports.resume,
     Note: _write_audit_lines,
 }
@@ -267,33 +267,35 @@ def _is_storable(value: Struct) -> bool:
     numbers, others = _integer_fields(type(value))
     for name in numbers:
         number = getattr(value, name)
-        if number is not None and not EARLIEST_INSTANT_MS <= number <= LATEST_INSTANT_MS:
+        if number is not None and not MIN_TIMESTAMP_MS <= number <= LATEST_INSTANT_MS:
             return False
     for name in others:
-        held = getattr(value, name)
-        if held is not None and not _fits(held):
+        member = getattr(value, name)
+        if member is not None and not _integers_in_range(member):
             return False
     return True
 
 
-def _fits(value: object) -> bool:
+def _integers_in_range(value: object) -> bool:
     """Return whether the integers in `value`, nested ones included, are within the storable range."""
     if type(value) is int:
-        return EARLIEST_INSTANT_MS <= value <= LATEST_INSTANT_MS
+        return MIN_TIMESTAMP_MS <= value <= LATEST_INSTANT_MS
     if type(value) is tuple:
         if len(value) > 1 and set(map(type, value)) == {int}:  # a deferred plan lists many times
-            return _fits(min(value)) and _fits(max(value))
-        return all(map(_fits, value))
+            return _integers_in_range(min(value)) and _integers_in_range(max(value))
+        return all(map(_integers_in_range, value))
     return not isinstance(value, Struct) or _is_storable(value)
 
 
-_NUMBERS: Final = (int, int | None)
-_TEXTS: Final = (str, str | None, bool, tuple[str, ...], tuple[str, ...] | None)
+_INTEGER_TYPES: Final = (int, int | None)
+_NON_INTEGER_TYPES: Final = (str, str | None, bool, tuple[str, ...], tuple[str, ...] | None)
 
 
 @cache
 def _integer_fields(kind: type[Struct]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names of integer fields and of fields that may contain integers."""
     hints = get_type_hints(kind)
-    numbers = tuple(name for name, held in hints.items() if held in _NUMBERS)
-    return numbers, tuple(name for name, held in hints.items() if held not in _NUMBERS and held not in _TEXTS)
+    numbers = tuple(name for name, hint in hints.items() if hint in _INTEGER_TYPES)
+    return numbers, tuple(
+        name for name, hint in hints.items() if hint not in _INTEGER_TYPES and hint not in _NON_INTEGER_TYPES
+    )

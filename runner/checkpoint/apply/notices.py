@@ -18,10 +18,10 @@ from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notification_run
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
-from fencepost.runner.checkpoint.ops.results import News, OpResult
+from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Overdue
 from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS, STORED_FACTS
-from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleMoves
+from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables import payloads, queries
@@ -112,10 +112,12 @@ def on_missed(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int, c
     subject, until_ms = (schedule.spec.namespace, schedule.spec.name), None if count == 1 else last_ms
     has_rules = bool(commit.cache.rules(schedule.spec.namespace))  # reading the audit log forces a flush
     reason = FROZEN if has_rules and overlaps_last_freeze(commit.tables, first_ms, last_ms) else None
-    _mark_unhealthy(commit, schedule, News("missed", *subject, commit.now_ms, None, first_ms, until_ms, count, reason))
+    _mark_unhealthy(
+        commit, schedule, NotificationEvent("missed", *subject, commit.now_ms, None, first_ms, until_ms, count, reason)
+    )
 
 
-def overdue(commit: Commit, op: Overdue) -> OpResult:
+def mark_overdue(commit: Commit, op: Overdue) -> OpResult:
     """If a schedule has passed its `expect` deadline, clear that, mark the schedule unhealthy and notify rules."""
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
@@ -123,7 +125,9 @@ def overdue(commit: Commit, op: Overdue) -> OpResult:
     if schedule.overdue_ms is None or commit.now_ms < schedule.overdue_ms:
         return OpResult("refused", "not_yet")
     _update_schedule(commit, schedule, overdue_ms=None)
-    event = News("overdue", schedule.spec.namespace, schedule.spec.name, commit.now_ms, planned_ms=schedule.well_ms)
+    event = NotificationEvent(
+        "overdue", schedule.spec.namespace, schedule.spec.name, commit.now_ms, planned_ms=schedule.well_ms
+    )
     _mark_unhealthy(commit, schedule, event)
     return OpResult("done")
 
@@ -131,13 +135,13 @@ def overdue(commit: Commit, op: Overdue) -> OpResult:
 def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
     """Record and notify the start or end of a cluster problem, once even across failovers."""
     subject = (op.kind, op.of)
-    if (subject in queries.problems(commit.tables)) is not op.is_over:
+    if (subject in queries.cluster_problems(commit.tables)) is not op.is_over:
         return OpResult("done", detail={"unchanged": True})
     if op.is_over:
         commit.tables.execute("DELETE FROM troubles WHERE kind = ? AND of = ?", subject)
     else:
         commit.tables.execute("INSERT INTO troubles (kind, of, since_ms) VALUES (?, ?, ?)", (*subject, commit.now_ms))
-    event = News(op.kind, "", op.of, commit.now_ms, is_over=op.is_over)
+    event = NotificationEvent(op.kind, "", op.of, commit.now_ms, is_over=op.is_over)
     commit.emit(event)
     for rule in commit.cache.rules(None):
         if isinstance(rule.spec.trigger, OnNews) and op.kind in rule.spec.trigger.kinds:
@@ -147,7 +151,7 @@ def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
 
 def on_endpoint_state_changed(commit: Commit, endpoint: Endpoint) -> None:
     """Emit an event and notify rules that an endpoint is off or, from cluster version 2, failing or recovered."""
-    event = News("endpoint_off", endpoint.namespace, endpoint.name, commit.now_ms)
+    event = NotificationEvent("endpoint_off", endpoint.namespace, endpoint.name, commit.now_ms)
     if not endpoint.off:
         if commit.version < ENDPOINT_ALERTS:
             return
@@ -159,7 +163,7 @@ def on_endpoint_state_changed(commit: Commit, endpoint: Endpoint) -> None:
 
 def queue_test_notification(commit: Commit, rule: Schedule) -> str:
     """Queue a test notification and return its run id. Real events never join it, because readers would ignore them."""
-    event = News("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
+    event = NotificationEvent("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
     if commit.version >= STORED_FACTS:
         run = _new_notification(commit, rule, event, commit.now_ms, TEST_SUFFIX)
     else:
@@ -220,9 +224,9 @@ def _store_target(commit: Commit, run: Run, target: Target) -> Run:
     return replace(run, digest=digest)
 
 
-def _update_schedule(commit: Commit, schedule: Schedule, **updates: Unpack[ScheduleMoves]) -> None:
+def _update_schedule(commit: Commit, schedule: Schedule, **updates: Unpack[ScheduleUpdates]) -> None:
     """Set fields of a schedule at the commit's revision, and mark it as changed."""
-    commit.cache.move_schedule(schedule.schedule_id, revision=commit.revision, **updates)
+    commit.cache.update_schedule(schedule.schedule_id, revision=commit.revision, **updates)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
@@ -232,16 +236,18 @@ def _event_kind(run: Run) -> NewsKind | None:
     return kind if required_reason in {None, run.reason} else None
 
 
-def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -> News:
+def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -> NotificationEvent:
     """Build a notification event for the run; a failure includes the last attempt's status and output."""
     last = attempts[-1] if attempts else None
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     outcome = (None, None, "") if last is None or kind != "failed" else (last.exit_code, last.http_status, last.tail)
     reason = FROZEN if kind == "missed" and commit.head.frozen else run.reason
-    return News(kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *outcome)
+    return NotificationEvent(
+        kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *outcome
+    )
 
 
-def _mark_unhealthy(commit: Commit, schedule: Schedule, event: News) -> None:
+def _mark_unhealthy(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:
     """Mark a schedule unhealthy and notify rules, except about a repeated failure. One-off jobs have no health.
 
     The event is always emitted. An earlier problem stays recorded, unless the new one is a failure.
@@ -256,26 +262,26 @@ def _mark_unhealthy(commit: Commit, schedule: Schedule, event: News) -> None:
         _emit_and_notify(commit, schedule, event)
 
 
-def _emit_and_notify(commit: Commit, schedule: Schedule, event: News) -> None:
+def _emit_and_notify(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:
     """Add the event to the operation's result, and queue notifications for the rules that match it."""
     commit.emit(event)
     _notify(commit, schedule, event)
 
 
-def _notify(commit: Commit, schedule: Schedule, event: News) -> None:
+def _notify(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:
     """Pass a schedule's event to the matching rules, unless the schedule is itself a notification rule."""
     if not isinstance(schedule.spec.trigger, OnNews):  # failed notifications cause no notifications
         _notify_rules(commit, schedule.spec.namespace, event)
 
 
-def _notify_rules(commit: Commit, namespace: str, event: News) -> None:
+def _notify_rules(commit: Commit, namespace: str, event: NotificationEvent) -> None:
     """Add the event to the notification batch of each rule in `namespace` that subscribes to it."""
     for rule in commit.cache.rules(namespace):
         if _subscribes(rule.spec, event):
             _add_to_batch(commit, rule, event)
 
 
-def _subscribes(rule: ScheduleSpec, event: News) -> bool:
+def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
     """Return whether a notification rule matches an event by kind and schedule pattern.
 
     Endpoint failure and recovery events skip rules that send to that endpoint or have `body = "events"`.
@@ -293,7 +299,7 @@ def _subscribes(rule: ScheduleSpec, event: News) -> bool:
     return watches_endpoints and (event.kind == "endpoint_failing" or "recovered" in kinds)
 
 
-def _queue_alert(commit: Commit, rule: Schedule, event: News) -> str:
+def _queue_alert(commit: Commit, rule: Schedule, event: NotificationEvent) -> str:
     """Insert and audit a notification run for this event alone, and return its ID.
 
     Until its first claim, the run's body holds the event without job output, made unique by the run ID.
@@ -305,7 +311,7 @@ def _queue_alert(commit: Commit, rule: Schedule, event: News) -> str:
     return run.run_id
 
 
-def _add_to_batch(commit: Commit, rule: Schedule, event: News) -> str:
+def _add_to_batch(commit: Commit, rule: Schedule, event: NotificationEvent) -> str:
     """Add an event to a rule's Pending notification, creating one if needed; return its run id.
 
     A PagerDuty rule gets a separate run for each event instead.
@@ -327,11 +333,11 @@ def _add_to_batch(commit: Commit, rule: Schedule, event: News) -> str:
 
 
 def _new_notification(
-    commit: Commit, rule: Schedule, event: News, start_ms: int, suffix: str = "", *, as_alert: bool = False
+    commit: Commit, rule: Schedule, event: NotificationEvent, start_ms: int, suffix: str = "", *, as_alert: bool = False
 ) -> Run:
     """Build a notification run and write its audit event. The caller inserts the run."""
     fact = Fact("notification", event.kind, event.namespace or None, event.of)
-    ordinal = commit.event(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
+    ordinal = commit.audit(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
     # The generation keeps the id, and so the idempotency key, unique after a restore.
     notification_id = f"{commit.head.generation}.{commit.revision}.{ordinal}{suffix}"
     if as_alert:

@@ -36,7 +36,7 @@ class Placement(Struct, frozen=True, gc=False):
 
 @dataclass(slots=True)
 class SlotState:
-    """The state of a schedule's overlap slot while one batch is placed; `place` updates it.
+    """The state of a schedule's overlap slot while one batch is placed; `place_next` updates it.
 
     Attributes:
         policy: applies when a run of an earlier batch is unfinished.
@@ -63,15 +63,15 @@ class SlotState:
     delayed: int | None = None
 
     @property
-    def stops_others(self) -> bool:
+    def cancels_previous(self) -> bool:
         """Whether earlier runs must be cancelled."""
         return self.held and self.policy == CANCEL_PREVIOUS and self.delayed is None
 
-    def cleared(self, displaced: "Displaced") -> "SlotState":
+    def after_displacing(self, displaced: "Displaced") -> "SlotState":
         """Return the state once earlier runs were displaced: the batch waits for the run that still holds the slot."""
         return replace(self, taken=displaced.slot_run_id is not None, held=False)
 
-    def place(self, *, caught_up: bool) -> Placement:
+    def place_next(self, *, caught_up: bool) -> Placement:
         """Decide whether the next occurrence takes the slot, queues, runs concurrently or is skipped; count it.
 
         Args:

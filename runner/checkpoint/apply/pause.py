@@ -49,7 +49,7 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     action = "enable" if op.enabled else "disable"
     reason = "catch_up" if op.enabled and op.catch_up else None
     fact = Fact("schedule", reason, op.namespace, op.name, until=detail.get("until"))
-    commit.event(Cause(op.operation.principal, action, fact=fact), to_state=f"{action}d")
+    commit.audit(Cause(op.operation.principal, action, fact=fact), to_state=f"{action}d")
     return OpResult("done", detail={**detail, "unchanged": False})
 
 
@@ -63,7 +63,7 @@ def end_pause(commit: Commit, op: EndPause) -> OpResult:
         return OpResult("refused", "not_yet")
     _store_enabled(commit, schedule, schedule.resume_ms - 1, None, enabled=True)
     fact = Fact("schedule", "pause_expired", schedule.spec.namespace, schedule.spec.name)
-    commit.event(Cause(commit.voter, "enable", fact=fact), to_state="enabled")
+    commit.audit(Cause(commit.voter, "enable", fact=fact), to_state="enabled")
     return OpResult("done")
 
 

@@ -12,6 +12,6 @@ def pin_zone(commit: Commit, op: PinZone) -> OpResult:
         return OpResult("refused", "no_such_schedule")
     if (op.schedule_revision, op.after_ms) != (schedule.definition_revision, schedule.watermark_ms):
         return OpResult("refused", "stale_plan")
-    commit.cache.move_schedule(op.schedule_id, zone_offsets=op.offsets, revision=commit.revision)
+    commit.cache.update_schedule(op.schedule_id, zone_offsets=op.offsets, revision=commit.revision)
     commit.mark_changed(f"schedule:{op.schedule_id}")
     return OpResult("done")

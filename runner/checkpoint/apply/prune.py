@@ -59,12 +59,14 @@ def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) 
     """
     released = [commit.cache.run(run.run_id) for run in runs if run.state == RunState.UNKNOWN.value]
     # Dependent schedules stop waiting for these runs.
-    commit.ended += [run for run in released if run is not None and run.scheduled_for_ms is not None]
+    commit.finished_runs += [run for run in released if run is not None and run.scheduled_for_ms is not None]
     db, ids_json = commit.tables, _json_list([run.run_id for run in runs])
     events.delete_of_runs(db, [run.run_id for run in runs])
     for statement in _DELETE_RUNS:
         db.execute(statement, (ids_json,))
-    rows.count_runs(db, [(RunState(state), -n) for state, n in sorted(Counter(run.state for run in runs).items())])
+    rows.add_to_run_totals(
+        db, [(RunState(state), -n) for state, n in sorted(Counter(run.state for run in runs).items())]
+    )
     for digest in sorted({run.digest for run in runs} - {schedule.digest}):
         payloads.delete_unused(db, digest)
     for run in runs:
@@ -97,7 +99,7 @@ def _advance_pruned_before(commit: Commit, schedule: Schedule, expired: ExpiredH
     pruned_before_ms = reached_ms if before is None else max(before, reached_ms)
     tail_ms = None if schedule.tail_skip_ms in expired.skips else schedule.tail_skip_ms
     if expired.planned or (pruned_before_ms, tail_ms) != (before, schedule.tail_skip_ms):
-        commit.cache.move_schedule(
+        commit.cache.update_schedule(
             schedule.schedule_id,
             pruned_before_ms=pruned_before_ms,
             watermark_ms=schedule.watermark_ms if runs_after else max(schedule.watermark_ms, pruned_before_ms),

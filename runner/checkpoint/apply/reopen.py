@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, livene
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import LATEST_INSTANT_MS
-from fencepost.runner.schedule_spec import window_ms
+from fencepost.runner.schedule_spec import max_lateness_ms
 
 
 def rerun(commit: Commit, op: Rerun) -> OpResult:
@@ -51,7 +51,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         liveness = liveness_detail(commit.version, op.heard, alive) if reason == "still_alive" else {}
         return OpResult("refused", reason, detail=detail | liveness)
     fact = Fact("rerun", "restored" if is_stale else None, despite=op.despite)
-    closes_ms = commit.now_ms + window_ms(schedule.spec) + 1 if run.backlog is None else LATEST_INSTANT_MS
+    closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else LATEST_INSTANT_MS
     reopen = run_states.Reopen(closes_ms, skipped=has_occurrence_rules)
     return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
-from fencepost.runner.checkpoint.apply.new_runs.materialise import count_for_dependants
+from fencepost.runner.checkpoint.apply.new_runs.materialise import count_lost_runs_downstream
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
@@ -66,7 +66,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     commit = Commit(cache, head, declared.attester, declared.version)
     cause = Cause(declared.attester, "restore", fact=Fact("restored", generation=declared.generation))
     stated = replace(cause, evidence=declared.statement)
-    commit.event(stated, from_state=f"generation {before.generation}", to_state=f"generation {declared.generation}")
+    commit.audit(stated, from_state=f"generation {before.generation}", to_state=f"generation {declared.generation}")
     for schedule_id in jobs.due(db, now_ms):
         create_run_if_due(commit, schedule_id)
     states: Counter[str] = Counter()
@@ -77,7 +77,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         schedule = commit.cache.schedule(run.schedule_id)
         assert schedule is not None, "a schedule's row outlives its runs"
         if commit.version >= OCCURRENCE_RULES and run.scheduled_for_ms is not None:
-            count_for_dependants(commit, schedule, 1)
+            count_lost_runs_downstream(commit, schedule, 1)
         if is_job(run.schedule) and run.state is RunState.PENDING:
             history = replace(history, releases=True)
         command = run_states.Restore(

@@ -97,7 +97,7 @@ def delete(commit: Commit, op: Delete) -> OpResult:
         commit.mark_changed(f"schedule:{schedule_id}")
         fact = Fact("schedule", namespace=op.namespace, name=op.name)
         # Deletions are indexed by the name in `why`.
-        commit.event(
+        commit.audit(
             Cause(op.operation.principal, "delete", f"{op.namespace}/{op.name}", fact=fact), to_state="deleted"
         )
     open_runs = queries.count_open_runs(commit.tables, schedule_id)
@@ -135,7 +135,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     pools = [name for name in (_put_pool(commit, pool, limits) for pool in op.pools) if name is not None]
     if pools:
         fact = Fact("pools", limits={pool.name: pool.limit for pool in op.pools if pool.name in pools})
-        commit.event(Cause(op.operation.principal, "apply", fact=fact), to_state="changed")
+        commit.audit(Cause(op.operation.principal, "apply", fact=fact), to_state="changed")
     endpoint_names = endpoints.store_changed(commit, op)
     outcomes = [_put_schedule(commit, edit, op.operation.principal) for edit in edits]
     return OpResult("done", detail={"pools": pools, "endpoints": endpoint_names, "schedules": outcomes})
@@ -198,10 +198,10 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
 def _place_manual_run(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, dict[str, list[str]]]:
     """Apply the overlap policy to a manual run, which may cancel earlier runs; return its placement and those runs."""
     slot, affected = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
-    if slot.stops_others:
+    if slot.cancels_previous:
         displaced = cancel_previous(commit, schedule, op.operation.principal, Fact("superseded", key=op.operation.key))
-        slot, affected = slot.cleared(displaced), displaced.detail
-    return slot.place(caught_up=False), affected
+        slot, affected = slot.after_displacing(displaced), displaced.detail
+    return slot.place_next(caught_up=False), affected
 
 
 def _check_pool_names(pools: Sequence[PoolSpec]) -> OpResult | None:
@@ -338,7 +338,7 @@ def _put_schedule(commit: Commit, edit: _Edit, principal: str) -> dict[str, Any]
         _write_schedule(commit, spec, stored, edit.target)
         keys = changed_keys(stored.spec, spec) if stored is not None and outcome == "changed" else []
         fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=tuple(keys) or None)
-        commit.event(Cause(principal, "apply", fact=fact), to_state=outcome)
+        commit.audit(Cause(principal, "apply", fact=fact), to_state=outcome)
     identity = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id}
     return {**identity, "outcome": outcome}
 

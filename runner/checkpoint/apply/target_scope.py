@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import jobs, queries
-from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec, kind_from_capability, needs_of
+from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec, kind_from_capability, required_capability
 from fencepost.worker.protocol.targets import PodTarget, SecretName, WebhookTarget, kind_of
 
 OUT_OF_SCOPE: Final = "out_of_scope"
@@ -29,7 +29,7 @@ _OPEN_TARGETS: Final = "SELECT DISTINCT needs, endpoint FROM runs WHERE schedule
 
 def allows_spec(targets: Sequence[str], spec: ScheduleSpec) -> bool:
     """Return whether the patterns allow a schedule's own target. They never allow a notification rule."""
-    name = spec.target.endpoint if isinstance(spec.target, WebhookTarget) else needs_of(spec.target)
+    name = spec.target.endpoint if isinstance(spec.target, WebhookTarget) else required_capability(spec.target)
     return not isinstance(spec.trigger, OnNews) and matches(targets, kind_of(spec.target), name)
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply import notices
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.versions import FIRST
+from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
@@ -33,7 +33,7 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
         cancelled=run.cancelled,
         given_up=run.reason if run.state is _SKIPPED else run_states.MISSED_WINDOW if run.closed else None,
         retried_codes=retried_exit_codes(run),
-        strict_cancel=version > FIRST and run.state is not RunState.CANCELLED,  # an upgrade changes no result
+        strict_cancel=version > FIRST_VERSION and run.state is not RunState.CANCELLED,  # an upgrade changes no result
     )
 
 
@@ -41,7 +41,7 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
     """Insert a run with its audit event, and record it as the slot holder if it is one."""
     commit.cache.insert_run(run)
     commit.mark_changed(f"run:{run.run_id}")
-    commit.event(cause, run_id=run.run_id, to_state=run.state.value)
+    commit.audit(cause, run_id=run.run_id, to_state=run.state.value)
     if run.holds_slot:
         commit.take_slot(run.schedule_id, run.run_id)
 
@@ -66,7 +66,7 @@ def write_transition(
             is_audited |= put_attempt(commit, earlier, attempt, cause, new_state)
     _put_run(commit, run, after, status, min_retry_delay_ms)
     if new_state is not None and not is_audited:
-        commit.event(cause, run_id=run.run_id, from_state=run.state.value, to_state=new_state)
+        commit.audit(cause, run_id=run.run_id, from_state=run.state.value, to_state=new_state)
     return status
 
 
@@ -83,7 +83,7 @@ def put_attempt(
     if from_state == to_state:
         return False
     states = {"from_state": from_state, "to_state": to_state, "run_state": run_state}
-    commit.event(cause, run_id=after.run_id, attempt=after.n, **states)
+    commit.audit(cause, run_id=after.run_id, attempt=after.n, **states)
     return True
 
 
@@ -117,7 +117,7 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, m
     if (after.state, after.reason) != (run.state, run.reason):
         notices.on_run_changed(commit, after, history.attempts)
         if status.state in run_states.TERMINAL and run.scheduled_for_ms is not None:
-            commit.ended.append(after)
+            commit.finished_runs.append(after)
     if ended and run.holds_slot:
         pass_slot_to_next_run(commit, run.schedule_id)
     elif _retries_after_release(run, status) and queries.slot_holder_id(commit.tables, run.schedule_id) is None:

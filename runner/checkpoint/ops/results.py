@@ -18,7 +18,7 @@ Kind = Literal[
 ]
 
 
-class News(Struct, frozen=True, omit_defaults=True):
+class NotificationEvent(Struct, frozen=True, omit_defaults=True):
     """An event that notification rules can subscribe to.
 
     Attributes:
@@ -72,7 +72,7 @@ class OpResult(Struct, frozen=True, gc=False, omit_defaults=True):
     again: bool = False
     detail: dict[str, Any] = {}
     changed: tuple[str, ...] = ()
-    news: tuple[News, ...] = ()
+    news: tuple[NotificationEvent, ...] = ()
 
 
 class CommandResult(Struct, frozen=True, gc=False):

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Materi
 from fencepost.runner.schedule_spec import Manual, OnNews, ScheduleSpec
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
-FIRST: Final = 1
+FIRST_VERSION: Final = 1
 OCCURRENCE_RULES: Final = 2
 """The cluster version from which operations obey `states.occurrence`."""
 
@@ -65,13 +65,15 @@ def downgrade(op: Op, version: int) -> Op:
             return op
 
 
-def version_of(value: object) -> int:
+def required_version(value: object) -> int:
     """Return the lowest cluster version that supports an operation and all its contents."""
     if isinstance(value, Struct):
         kind = type(value)
-        held = {name: getattr(value, name) for name in kind.__struct_fields__}
-        brought = (SINCE.get((kind, name), FIRST) for name, each in held.items() if each is not UNSET)
-        return max(SINCE.get(kind, FIRST), *brought, *map(version_of, held.values()), FIRST)
+        fields = {name: getattr(value, name) for name in kind.__struct_fields__}
+        field_versions = (SINCE.get((kind, name), FIRST_VERSION) for name, each in fields.items() if each is not UNSET)
+        return max(
+            SINCE.get(kind, FIRST_VERSION), *field_versions, *map(required_version, fields.values()), FIRST_VERSION
+        )
     if isinstance(value, tuple | list | dict):
-        return max(map(version_of, value.values() if isinstance(value, dict) else value), default=FIRST)
-    return FIRST
+        return max(map(required_version, value.values() if isinstance(value, dict) else value), default=FIRST_VERSION)
+    return FIRST_VERSION

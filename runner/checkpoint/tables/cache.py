@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.records import (
     Run,
     RunState,
     Schedule,
-    ScheduleMoves,
+    ScheduleUpdates,
     SkipRange,
 )
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
@@ -50,7 +50,7 @@ class _CachedRows:
 
     head: Head | None = None
     schedules: dict[str, Schedule] = field(default_factory=dict)
-    lines: dict[str, QueueCounts] = field(default_factory=dict)
+    queue_counts: dict[str, QueueCounts] = field(default_factory=dict)
     runs: dict[str, Run] = field(default_factory=dict)
     attempts: dict[str, tuple[Attempt, ...]] = field(default_factory=dict)
     pools: dict[str, Pool] = field(default_factory=dict)
@@ -71,7 +71,7 @@ class _Changes:
 
     Attributes:
         runs: the stored version of each changed run; likewise `schedules` and `attempts`.
-        instants: schedule id and scheduled time of each new run.
+        occurrences: schedule id and scheduled time of each new run.
         skips: new skip ranges, by schedule ID and first time.
         counts: transitions and skipped occurrences, for metrics.
         ended: finished runs to evict.
@@ -84,7 +84,7 @@ class _Changes:
     runs: dict[str, Run] = field(default_factory=dict)
     new_attempts: dict[tuple[str, int], None] = field(default_factory=dict)
     attempts: dict[tuple[str, int], Attempt] = field(default_factory=dict)
-    instants: set[tuple[str, int | None]] = field(default_factory=set)
+    occurrences: set[tuple[str, int | None]] = field(default_factory=set)
     skips: dict[tuple[str, int], SkipRange] = field(default_factory=dict)
     events: list[Event] = field(default_factory=list)
     routine_rows: list[routine_events.RoutineRow] = field(default_factory=list)
@@ -128,7 +128,7 @@ class Cache:
         self.flush()
         return self.db
 
-    def edited_tables(self) -> sqlite3.Connection:
+    def flush_and_clear(self) -> sqlite3.Connection:
         """Flush and clear the cache, and return the connection for arbitrary writes."""
         self.flush()
         self._known = _CachedRows()
@@ -136,27 +136,27 @@ class Cache:
 
     def flush(self) -> None:
         """Write all changes inside the caller's transaction; evict finished runs, or all rows if over the limit."""
-        db, known, changes = self.db, self._known, self._changes
+        db, cached, changes = self.db, self._known, self._changes
         if not changes:
             return
         self._changes = _Changes()
         writing.HEAD.overwrite(db, () if changes.head is None else (changes.head,))
-        writing.RUNS.insert(db, map(known.runs.__getitem__, changes.new_runs))
-        writing.RUNS.update(db, ((row, known.runs[run_id]) for run_id, row in changes.runs.items()))
-        writing.ATTEMPTS.insert(db, map(self._attempt, changes.new_attempts))
-        self._open_attempts.flushed(map(self._attempt, (*changes.new_attempts, *changes.attempts)))
-        writing.ATTEMPTS.update(db, ((row, self._attempt(key)) for key, row in changes.attempts.items()))
-        writing.SCHEDULES.update(db, ((row, known.schedules[each]) for each, row in changes.schedules.items()))
-        writing.ENDPOINTS.overwrite(db, map(known.endpoints.__getitem__, changes.endpoints))
+        writing.RUNS.insert(db, map(cached.runs.__getitem__, changes.new_runs))
+        writing.RUNS.update(db, ((row, cached.runs[run_id]) for run_id, row in changes.runs.items()))
+        writing.ATTEMPTS.insert(db, map(self._cached_attempt, changes.new_attempts))
+        self._open_attempts.flushed(map(self._cached_attempt, (*changes.new_attempts, *changes.attempts)))
+        writing.ATTEMPTS.update(db, ((row, self._cached_attempt(key)) for key, row in changes.attempts.items()))
+        writing.SCHEDULES.update(db, ((row, cached.schedules[each]) for each, row in changes.schedules.items()))
+        writing.ENDPOINTS.overwrite(db, map(cached.endpoints.__getitem__, changes.endpoints))
         writing.SKIPS.insert(db, changes.skips.values())
         writing.EVENTS.insert(db, changes.events)
         db.executemany(routine_events.INSERT, changes.routine_rows)
-        writing.count_runs(db, changes.tallies.items())
+        writing.add_to_run_totals(db, changes.tallies.items())
         self._run_counts.flushed(changes.counts)
         for run_id in changes.ended:
-            known.runs.pop(run_id, None)
-            known.attempts.pop(run_id, None)
-        if known.size > MAX_CACHED:
+            cached.runs.pop(run_id, None)
+            cached.attempts.pop(run_id, None)
+        if cached.size > MAX_CACHED:
             self._known = _CachedRows()
 
     # Reads. Rows that are not cached are current in the tables.
@@ -177,10 +177,10 @@ class Cache:
         return found
 
     def rules(self, namespace: str | None) -> tuple[Schedule, ...]:
-        """Return `queries.rules`, cached. Only their definitions are current."""
+        """Return `queries.notification_rules`, cached. Only their definitions are current."""
         found = self._known.rules.get(namespace)
         if found is None:
-            found = self._known.rules[namespace] = queries.rules(self.db, namespace)
+            found = self._known.rules[namespace] = queries.notification_rules(self.db, namespace)
         return found
 
     def dependants(self, namespace: str, name: str) -> tuple[str, ...]:
@@ -198,7 +198,7 @@ class Cache:
             if found is None:
                 return None
             self._cache_run(found, tuple(queries.attempts(self.db, run_id)))
-        holds_slot = self._schedule(found.schedule_id).slot_run_id == run_id
+        holds_slot = self._existing_schedule(found.schedule_id).slot_run_id == run_id
         if found.holds_slot is not holds_slot:
             found = self._known.runs[run_id] = replace(found, holds_slot=holds_slot)
         return found
@@ -206,29 +206,29 @@ class Cache:
     def attempts(self, run_id: str) -> tuple[Attempt, ...]:
         """Return an existing run's attempts, oldest first. A miss loads the run into the cache."""
         if run_id not in self._known.attempts:
-            self._run(run_id)
+            self._existing_run(run_id)
         return self._known.attempts[run_id]
 
     def line(self, schedule_id: str) -> QueueCounts:
         """Return a schedule's cached, mutable queue counts, including unflushed changes; load them on first use."""
-        found = self._known.lines.get(schedule_id)
+        found = self._known.queue_counts.get(schedule_id)
         if found is None:
-            found = self._known.lines[schedule_id] = slot_queue.queue_counts(self.db, schedule_id)
+            found = self._known.queue_counts[schedule_id] = slot_queue.queue_counts(self.db, schedule_id)
         return found
 
     def next_in_line(self, schedule_id: str) -> str | None:
         """Return the run that gets a schedule's free slot next, or None. Flushes the cache if any run is queued."""
-        if self.line(schedule_id).in_line == 0:
+        if self.line(schedule_id).queued == 0:
             return None
         self.flush()
         return slot_queue.next_in_line(self.db, schedule_id)
 
-    def has_run(self, schedule_id: str, instant_ms: int) -> bool:
+    def has_run(self, schedule_id: str, at_ms: int) -> bool:
         """Return whether the occurrence at this time has a run."""
-        if instant_ms > self.line(schedule_id).newest_ms:
+        if at_ms > self.line(schedule_id).newest_ms:
             return False
-        is_new = (schedule_id, instant_ms) in self._changes.instants
-        return is_new or self.db.execute(_HAS_RUN, (schedule_id, instant_ms)).fetchone() is not None
+        is_new = (schedule_id, at_ms) in self._changes.occurrences
+        return is_new or self.db.execute(_HAS_RUN, (schedule_id, at_ms)).fetchone() is not None
 
     def skip_at(self, schedule_id: str, first_ms: int) -> SkipRange | None:
         """Return the skip range that starts at this time, or None."""
@@ -254,10 +254,10 @@ class Cache:
 
     def is_retired(self, worker: str, incarnation: str) -> bool:
         """Return whether this incarnation was attested as stopped, which bars it from claims and permits."""
-        life = (worker, incarnation)
-        if life not in self._known.retired:
-            self._known.retired[life] = queries.is_retired(self.db, worker, incarnation)
-        return self._known.retired[life]
+        key = (worker, incarnation)
+        if key not in self._known.retired:
+            self._known.retired[key] = queries.is_retired(self.db, worker, incarnation)
+        return self._known.retired[key]
 
     # Writes. Counters are loaded before the change, so that it is not counted twice.
 
@@ -267,27 +267,27 @@ class Cache:
 
     def insert_run(self, run: Run) -> None:
         """Add a run that has no attempt yet, and update the queue, retention and state counters."""
-        line = self.line(run.schedule_id)
-        line.count(run, 1)
+        queue = self.line(run.schedule_id)
+        queue.add(run, 1)
         if run.scheduled_for_ms is not None:
-            line.newest_ms = max(line.newest_ms, run.scheduled_for_ms)
-            kept_runs = self._schedule(run.schedule_id).kept_runs + 1
-            self.move_schedule(run.schedule_id, kept_runs=kept_runs, revision=run.revision)
+            queue.newest_ms = max(queue.newest_ms, run.scheduled_for_ms)
+            kept_runs = self._existing_schedule(run.schedule_id).kept_runs + 1
+            self.update_schedule(run.schedule_id, kept_runs=kept_runs, revision=run.revision)
         self._changes.new_runs[run.run_id] = None
-        self._changes.instants.add((run.schedule_id, run.scheduled_for_ms))
+        self._changes.occurrences.add((run.schedule_id, run.scheduled_for_ms))
         self._changes.tallies[run.state] += 1
-        self.count(run.schedule_id, run.state)
+        self.count_for_metrics(run.schedule_id, run.state)
         self._cache_run(run, ())
 
     def put_run(self, run: Run) -> None:
         """Replace an existing run in the cache and update the counters that depend on it; the next flush writes it."""
-        before, line = self._run(run.run_id), self.line(run.schedule_id)
-        line.count(before, -1)
-        line.count(run, 1)
+        before, queue = self._existing_run(run.run_id), self.line(run.schedule_id)
+        queue.add(before, -1)
+        queue.add(run, 1)
         if run.state is not before.state:
             self._changes.tallies[before.state] -= 1
             self._changes.tallies[run.state] += 1
-            self.count(run.schedule_id, run.state)
+            self.count_for_metrics(run.schedule_id, run.state)
         if run.endpoint is not None:
             self._update_in_flight(before, run)
         if run.run_id not in self._changes.new_runs:
@@ -307,22 +307,22 @@ class Cache:
             self._changes.attempts.setdefault(key, before)
         self._known.attempts[attempt.run_id] = with_attempt(others, attempt)
 
-    def move_endpoint(self, endpoint: Endpoint) -> None:
+    def put_endpoint(self, endpoint: Endpoint) -> None:
         """Replace the cached endpoint; the next flush writes its circuit breaker state."""
         key = (endpoint.namespace, endpoint.name)
         self._known.endpoints[key], self._changes.endpoints[key] = endpoint, None
 
-    def move_schedule(self, schedule_id: str, *, revision: int, **moves: Unpack[ScheduleMoves]) -> None:
+    def update_schedule(self, schedule_id: str, *, revision: int, **updates: Unpack[ScheduleUpdates]) -> None:
         """Set the revision and the given fields of an existing schedule in the cache; the next flush writes them."""
-        before = self._schedule(schedule_id)
+        before = self._existing_schedule(schedule_id)
         self._changes.schedules.setdefault(schedule_id, before)
-        self._known.schedules[schedule_id] = replace(before, revision=revision, **moves)
+        self._known.schedules[schedule_id] = replace(before, revision=revision, **updates)
 
     def delete_schedule(self, schedule_id: str) -> None:
         """Flush, then delete and evict a schedule that has no runs or dependants."""
         self.tables().execute("DELETE FROM schedules WHERE schedule_id = ?", (schedule_id,))
         self._known.schedules.pop(schedule_id, None)
-        self._known.lines.pop(schedule_id, None)
+        self._known.queue_counts.pop(schedule_id, None)
 
     def insert_skip(self, skip: SkipRange) -> None:
         """Insert a skip range immediately."""
@@ -338,19 +338,19 @@ class Cache:
         """Add `skip` to the stored range at `first_ms`; False if that is missing or has another reason or blocker."""
         if (buffered := self._changes.skips.pop((skip.schedule_id, first_ms), None)) is not None:
             self.insert_skip(buffered)
-        whose = (skip.schedule_id, first_ms, skip.reason, skip.blocked_by)
-        return self.db.execute(_EXTEND_SKIP, (skip.last_ms, skip.count, skip.revision, *whose)).rowcount > 0
+        key = (skip.schedule_id, first_ms, skip.reason, skip.blocked_by)
+        return self.db.execute(_EXTEND_SKIP, (skip.last_ms, skip.count, skip.revision, *key)).rowcount > 0
 
-    def drop_skip(self, skip: SkipRange, *, with_line: bool = True) -> None:
-        """Flush, then delete a skip range and, if `with_line`, its audit event."""
+    def drop_skip(self, skip: SkipRange, *, with_event: bool = True) -> None:
+        """Flush, then delete a skip range and, if `with_event`, its audit event."""
         db = self.tables()
         db.execute(_DROP_SKIP, (skip.schedule_id, skip.first_ms))
-        if with_line:
+        if with_event:
             db.execute(_DELETE_EVENT, (skip.line_revision, skip.line_ordinal))
 
-    def count(self, schedule_id: str, state: RunState, by: int = 1) -> None:
+    def count_for_metrics(self, schedule_id: str, state: RunState, by: int = 1) -> None:
         """Add `by` to a schedule's metric for `state`. One-off jobs and states outside `COUNTED` are ignored."""
-        if state in COUNTED and not is_job(self._schedule(schedule_id).spec.name):
+        if state in COUNTED and not is_job(self._existing_schedule(schedule_id).spec.name):
             self._changes.counts[schedule_id, state] += by
 
     def add_event(self, event: Event, version: int) -> None:
@@ -363,10 +363,10 @@ class Cache:
 
     def _update_in_flight(self, before: Run, run: Run) -> None:
         """Update the in-flight count of a cached endpoint."""
-        known = self._known.endpoints.get((run.namespace, run.endpoint or ""))
-        if known is not None:
-            held = known.held + (run.state in SENDING) - (before.state in SENDING)
-            self._known.endpoints[known.namespace, known.name] = replace(known, held=held)
+        cached = self._known.endpoints.get((run.namespace, run.endpoint or ""))
+        if cached is not None:
+            held = cached.held + (run.state in SENDING) - (before.state in SENDING)
+            self._known.endpoints[cached.namespace, cached.name] = replace(cached, held=held)
 
     def _cache_run(self, run: Run, attempts: tuple[Attempt, ...]) -> None:
         """Cache a run and its attempts, and list a finished run for eviction."""
@@ -374,20 +374,20 @@ class Cache:
         if run.ended_ms is not None:
             self._changes.ended.append(run.run_id)
 
-    def _attempt(self, key: tuple[str, int]) -> Attempt:
+    def _cached_attempt(self, key: tuple[str, int]) -> Attempt:
         """Return the attempt with this run ID and number, which must be cached."""
         run_id, n = key
         found = find_attempt(self._known.attempts[run_id], n)
         assert found is not None, "a changed attempt is known"
         return found
 
-    def _run(self, run_id: str) -> Run:
+    def _existing_run(self, run_id: str) -> Run:
         """Return a run that must exist."""
         found = self.run(run_id)
         assert found is not None, "an attempt without its run"
         return found
 
-    def _schedule(self, schedule_id: str) -> Schedule:
+    def _existing_schedule(self, schedule_id: str) -> Schedule:
         """Return a schedule that must exist."""
         found = self.schedule(schedule_id)
         assert found is not None, "a schedule's row outlives its runs"

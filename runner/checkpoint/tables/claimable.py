@@ -120,26 +120,26 @@ class ScanCursor:
     concurrent: Mapping[Scope, RunPosition] = field(default_factory=dict)
 
 
-def claimable(
+def find_claimable(
     db: sqlite3.Connection,
     served: ServedScopes,
     now_ms: int,
     cursor: ScanCursor,
     free_slots: int = MAX_SCHEDULES,
     *,
-    does: Collection[str] = ("",),
-    is_taken: Callable[[Claimable], bool] = lambda _: True,
-    only_notices: bool = False,
+    capabilities: Collection[str] = ("",),
+    is_runnable: Callable[[Claimable], bool] = lambda _: True,
+    only_notifications: bool = False,
     spare: int = MAX_SCHEDULES,
 ) -> tuple[tuple[Claimable, ...], ScanCursor]:
     """Return claimable runs and the cursor for the next scan. Successive scans cover all runs.
 
-    `served` must list only pools with capacity. `free_slots` is the number of free worker slots, `does` the supported
-    `Run.needs` values ("" for commands), and `is_taken` a further filter. Set `only_notices` during a freeze.
+    `served` must list only pools with capacity. `free_slots` is the number of free worker slots, `capabilities` the supported
+    `Run.needs` values ("" for commands), and `is_runnable` a further filter. Set `only_notifications` during a freeze.
     Up to `spare` concurrent runs beyond `free_slots` are returned, because the oldest may be quarantined.
     """
     scopes, more = _pending_scopes(db, served, cursor.scope)
-    capability_list = "\n".join(("", *sorted(does), ""))  # a name holds no newline
+    capability_list = "\n".join(("", *sorted(capabilities), ""))  # a name holds no newline
     per_scope = max(MAX_SCHEDULES // max(len(scopes), 1), 1)
     found: dict[str, Claimable] = {}
     within: dict[Scope, str] = {}
@@ -151,16 +151,16 @@ def claimable(
             "limit": min(per_scope, free_slots),
             "now_ms": now_ms,
             "does": capability_list,
-            "only_notices": only_notices,
+            "only_notices": only_notifications,
         }
         resume = cursor.concurrent.get((pool, namespace))
-        runs, resume = _concurrent_runs(db, values, min(per_scope, free_slots + spare), is_taken, resume)
+        runs, resume = _concurrent_runs(db, values, min(per_scope, free_slots + spare), is_runnable, resume)
         found.update((one.run_id, one) for one in runs)
         if resume is not None:
             concurrent[pool, namespace] = resume
-        if only_notices:
+        if only_notifications:
             continue
-        heads, end = _queue_heads(db, values, cursor.within.get((pool, namespace), ""), per_scope, is_taken)
+        heads, end = _queue_heads(db, values, cursor.within.get((pool, namespace), ""), per_scope, is_runnable)
         found.update((one.run_id, one) for one in heads)
         if end is not None:
             within[pool, namespace] = end
@@ -171,7 +171,7 @@ def _concurrent_runs(
     db: sqlite3.Connection,
     values: Mapping[str, Any],
     limit: int,
-    is_taken: Callable[[Claimable], bool],
+    is_runnable: Callable[[Claimable], bool],
     resume: RunPosition | None,
 ) -> tuple[list[Claimable], RunPosition | None]:
     """Return about `limit` concurrent runs, oldest first, and the next scan's `resume`.
@@ -179,12 +179,12 @@ def _concurrent_runs(
     Any number of one-off jobs may wait for a worker that accepts them. If the oldest runs are such, the scan also
     examines a stretch from `resume`, so that every run is reached, and the newest, so that those start on time.
     """
-    found, gave_up_at = _scan_segment(db, _CONCURRENT, values, _START, limit, is_taken)
+    found, gave_up_at = _scan_segment(db, _CONCURRENT, values, _START, limit, is_runnable)
     if gave_up_at is None:
         return found, None
     start = max(resume or _START, gave_up_at)
-    middle, resume = _scan_segment(db, _CONCURRENT, values, start, limit, is_taken)
-    newest, _ = _scan_segment(db, _NEWEST_CONCURRENT, values, gave_up_at, limit, is_taken)
+    middle, resume = _scan_segment(db, _CONCURRENT, values, start, limit, is_runnable)
+    newest, _ = _scan_segment(db, _NEWEST_CONCURRENT, values, gave_up_at, limit, is_runnable)
     return [*found, *middle, *newest], start if len(middle) == limit else resume
 
 
@@ -194,14 +194,14 @@ def _scan_segment(
     values: Mapping[str, Any],
     after: RunPosition,
     limit: int,
-    is_taken: Callable[[Claimable], bool],
+    is_runnable: Callable[[Claimable], bool],
 ) -> tuple[list[Claimable], RunPosition | None]:
     """Return up to `limit` accepted runs later than `after`, and the position reached if `MAX_PASSED_OVER` were not."""
     found: list[Claimable] = []
     with closing(db.execute(query, {**values, "after_ms": after[0], "after": after[1]})) as rows:
         for seen, (not_before_ms, is_supported, *fields) in enumerate(rows, 1):
             run = Claimable(*fields)
-            if is_supported and is_taken(run):
+            if is_supported and is_runnable(run):
                 found.append(run)
             if len(found) >= limit:
                 break
@@ -215,7 +215,7 @@ def _queue_heads(
     values: Mapping[str, Any],
     start: str,
     max_scanned: int,
-    is_taken: Callable[[Claimable], bool],
+    is_runnable: Callable[[Claimable], bool],
 ) -> tuple[list[Claimable], str | None]:
     """Scan the queue heads of one pool and namespace from `start`, wrapping around, until `values["limit"]` are ready.
 
@@ -228,7 +228,7 @@ def _queue_heads(
         limit = min(values["limit"], max_scanned - seen)
         rows = db.execute(_HEADS, {**values, "after": after, "limit": limit}).fetchall()
         ready = (Claimable(run_id, *rest) for _, run_id, *rest in rows if run_id is not None)
-        found += filter(is_taken, ready)
+        found += filter(is_runnable, ready)
         seen += len(rows)
         if len(rows) == limit:
             after = rows[-1][0]

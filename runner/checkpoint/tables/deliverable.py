@@ -45,15 +45,15 @@ _DUE: Final = f"{_WAITING.format('runs_to_send')} AND not_before_ms <= ? ORDER B
 _TRIED_BEFORE: Final = f"{_WAITING.format('runs_tried')} AND revision < ? ORDER BY revision LIMIT ?"
 
 
-def deliverable(
+def find_deliverable(
     db: sqlite3.Connection,
     served: ServedScopes,
     now_ms: int,
     after: EndpointKey | None,
     free_slots: Mapping[str, int],
     *,
-    is_taken: Callable[[Claimable], bool] = lambda _: True,
-    only_notices: bool = False,
+    is_runnable: Callable[[Claimable], bool] = lambda _: True,
+    only_notifications: bool = False,
 ) -> tuple[list[Claimable], EndpointKey | None]:
     """Return claimable deliveries and the cursor for the next scan, or None to start over.
 
@@ -61,8 +61,8 @@ def deliverable(
         served: pools with capacity and a worker that sends webhooks.
         after: the cursor from the previous scan.
         free_slots: by pool, how many deliveries its workers can take.
-        is_taken: whether an available worker supports a delivery.
-        only_notices: the cluster is frozen, and no other delivery would be granted a claim.
+        is_runnable: whether an available worker supports a delivery.
+        only_notifications: the cluster is frozen, and no other delivery would be granted a claim.
     """
     found: list[Claimable] = []
     free = dict(free_slots)
@@ -71,7 +71,11 @@ def deliverable(
         endpoint = queries.endpoint(db, namespace, name)
         if endpoint is not None and endpoint_states.denial_reason(endpoint, now_ms) is None:
             limit = min(endpoint.places, _endpoint_slot_share(endpoint, free[pool])) - endpoint.held
-            runs = _ready_deliveries(db, (*key, only_notices), endpoint, now_ms, limit, is_taken) if limit > 0 else ()
+            runs = (
+                _ready_deliveries(db, (*key, only_notifications), endpoint, now_ms, limit, is_runnable)
+                if limit > 0
+                else ()
+            )
             found += runs
             free[pool] -= len(runs)
         if seen == MAX_ENDPOINTS:
@@ -93,7 +97,7 @@ def _ready_deliveries(
     endpoint: Endpoint,
     now_ms: int,
     limit: int,
-    is_taken: Callable[[Claimable], bool],
+    is_runnable: Callable[[Claimable], bool],
 ) -> Sequence[Claimable]:
     """Return up to `limit` of an endpoint's deliveries that are due or were last attempted before it recovered.
 
@@ -105,7 +109,7 @@ def _ready_deliveries(
         """Return up to `count` runs of `query` that a worker can take, each with whether it was tried before."""
         with closing(db.execute(query, (*filter_values, bound, count + MAX_PASSED_OVER))) as rows:
             runs = ((Claimable(run_id, namespace, pool, n, endpoint=name), tried) for run_id, n, tried in rows)
-            return list(islice(((run, tried) for run, tried in runs if is_taken(run)), count))
+            return list(islice(((run, tried) for run, tried in runs if is_runnable(run)), count))
 
     if endpoint.rests_until_ms is not None:
         return [run for run, _ in fetch_runnable(_TRIED_BEFORE, _NEVER, 1)]

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import NOTIFICATION_PREFIX
@@ -44,7 +44,7 @@ _IN_USE: Final = (
 )
 _BATCH: Final = "SELECT run_id, count, news, quiet_until_ms FROM notices WHERE schedule_id = ?"
 _AMONG: Final = "SELECT run_id FROM runs WHERE run_id IN (SELECT value FROM json_each(?)) AND instr(occurrence, ?) = 1"
-decode_events: Final = msgspec.msgpack.Decoder(list[News]).decode
+decode_events: Final = msgspec.msgpack.Decoder(list[NotificationEvent]).decode
 
 
 class Batch(Struct, frozen=True, gc=False):
@@ -69,17 +69,17 @@ class Draft(Struct, frozen=True):
     rule: str
     trigger: OnNews
     is_webhook: bool
-    news: Sequence[News]
+    news: Sequence[NotificationEvent]
     count: int
     cluster_id: str | None = None
 
 
-def subject_key(event: News) -> str:
+def subject_key(event: NotificationEvent) -> str:
     """Return the key that a problem and its recovery share."""
     return f"{SUBJECT_TYPES.get(event.kind, 'schedule')}/{event.subject}"
 
 
-def alert_id(event: News, generation: int, revision: int, ordinal: int) -> str:
+def alert_id(event: NotificationEvent, generation: int, revision: int, ordinal: int) -> str:
     """Return the id of an unbatched notification. Ids sort by subject, then in commit order."""
     subject = hashlib.sha256(subject_key(event).encode()).hexdigest()[:_SUBJECT_CHARS]
     return f"{_ALERT}{subject}.{generation:06x}.{revision:012x}.{ordinal:06x}"
@@ -127,9 +127,9 @@ def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
         return None
     elif is_alert(run):
         assert isinstance(target, WebhookTarget)
-        events, count = [*msgspec.json.decode(target.body, type=dict[str, News]).values()], 1
+        events, count = [*msgspec.json.decode(target.body, type=dict[str, NotificationEvent]).values()], 1
     elif run.occurrence.endswith(TEST_SUFFIX):
-        events, count = [News("test", run.namespace, run.schedule, run.created_ms)], 1
+        events, count = [NotificationEvent("test", run.namespace, run.schedule, run.created_ms)], 1
     else:
         return None
     # The run's own target decides, because the rule may have changed since.

@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.tables import queries
 
 AttemptKey = tuple[str, int]
 """Run id and launch number."""
-ByWorker = Mapping[str, Mapping[AttemptKey, Attempt]]
+AttemptsByWorker = Mapping[str, Mapping[AttemptKey, Attempt]]
 
 
 class OpenAttempts:
@@ -35,12 +35,12 @@ class OpenAttempts:
         self._flushed.clear()
         self._may_cache = True
 
-    def forget(self) -> None:
+    def invalidate(self) -> None:
         """Invalidate the index until the next commit, which may include changes that are no longer buffered."""
         self._known, self._may_cache = None, False
         self._flushed.clear()
 
-    def read(self, db: sqlite3.Connection) -> ByWorker:
+    def read(self, db: sqlite3.Connection) -> AttemptsByWorker:
         """Return open attempts by worker, read-only. A miss reads committed state from `db` and may cache it."""
         if self._known is not None:
             return self._known
@@ -52,12 +52,12 @@ class OpenAttempts:
         return found
 
 
-def _put(known: dict[str, dict[AttemptKey, Attempt]], attempt: Attempt) -> None:
-    """Index the attempt under its worker, or remove it from `known` if it is finished or Unknown."""
-    key, of_worker = (attempt.run_id, attempt.n), known.setdefault(attempt.worker, {})
+def _put(index: dict[str, dict[AttemptKey, Attempt]], attempt: Attempt) -> None:
+    """Index the attempt under its worker, or remove it from `index` if it is finished or Unknown."""
+    key, of_worker = (attempt.run_id, attempt.n), index.setdefault(attempt.worker, {})
     if attempt.ended_ms is None and attempt.state is not AttemptState.UNKNOWN:
         of_worker[key] = attempt
     else:
         of_worker.pop(key, None)
         if not of_worker:
-            del known[attempt.worker]
+            del index[attempt.worker]

@@ -6,17 +6,17 @@ from typing import Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.tables.schema import PLANNED, PLANS
+from fencepost.runner.checkpoint.tables.schema import PLANNED, WORK_SCOPE
 from fencepost.runner.ids import is_job
 from fencepost.worker.protocol.slots import Kind
 
 MAX_PLANNED: Final = 200
 """Read limit; this many suffice to show that slots are shared."""
 
-_AMONG: Final = f"FROM schedules INDEXED BY schedules_planned WHERE {PLANNED} AND {PLANS}"
-_NEXT: Final = f"SELECT {PLANS} {_AMONG} > ? ORDER BY {PLANS} LIMIT 1"
+_AMONG: Final = f"FROM schedules INDEXED BY schedules_planned WHERE {PLANNED} AND {WORK_SCOPE}"
+_NEXT: Final = f"SELECT {WORK_SCOPE} {_AMONG} > ? ORDER BY {WORK_SCOPE} LIMIT 1"
 _JOBS: Final = "FROM schedules INDEXED BY jobs_planned WHERE listens < 0"
-_NEXT_OF_JOBS: Final = f"SELECT {PLANS} {_JOBS} AND {PLANS} > ? ORDER BY {PLANS} LIMIT 1"
+_NEXT_OF_JOBS: Final = f"SELECT {WORK_SCOPE} {_JOBS} AND {WORK_SCOPE} > ? ORDER BY {WORK_SCOPE} LIMIT 1"
 _BY_SCOPE: Final = f"SELECT name, digest {_AMONG} = ? AND NOT IFNULL(json_extract(spec, '$.shadow'), 0) LIMIT ?"
 _OLDEST_PENDING: Final = (
     "SELECT schedule, digest FROM runs INDEXED BY runs_beside"
@@ -25,7 +25,7 @@ _OLDEST_PENDING: Final = (
 )
 
 
-class Planned(Struct, frozen=True, gc=False):
+class WorkScope(Struct, frozen=True, gc=False):
     """A namespace that has an enabled schedule or a retained job of a kind of work in a pool."""
 
     pool: str
@@ -33,7 +33,7 @@ class Planned(Struct, frozen=True, gc=False):
     namespace: str
 
 
-def planned_work(db: sqlite3.Connection) -> tuple[Planned, ...]:
+def scopes_with_work(db: sqlite3.Connection) -> tuple[WorkScope, ...]:
     """Return each combination of pool, kind and namespace that has an enabled schedule or a retained job.
 
     Finished jobs count, because an application that submits without a delay has no job waiting in advance.
@@ -41,27 +41,27 @@ def planned_work(db: sqlite3.Connection) -> tuple[Planned, ...]:
     return tuple(dict.fromkeys(_distinct_scopes(db, _NEXT) + _distinct_scopes(db, _NEXT_OF_JOBS)))
 
 
-def _distinct_scopes(db: sqlite3.Connection, next_query: str) -> tuple[Planned, ...]:
+def _distinct_scopes(db: sqlite3.Connection, next_query: str) -> tuple[WorkScope, ...]:
     """Return up to `MAX_PLANNED` scopes by repeating a query for the POOL/KIND/NAMESPACE after a given one."""
-    found: list[Planned] = []
+    found: list[WorkScope] = []
     latest = ("",)
     while len(found) < MAX_PLANNED and (latest := db.execute(next_query, latest).fetchone()) is not None:
         pool, kind, namespace = latest[0].split("/")
-        found.append(Planned(pool, kind, namespace))
+        found.append(WorkScope(pool, kind, namespace))
     return tuple(found)
 
 
-def task_schedules(db: sqlite3.Connection, most: int) -> Iterator[tuple[Planned, str, str]]:
-    """Yield the scope, name and target digest of up to `most` enabled task schedules."""
-    for place in _distinct_scopes(db, _NEXT):
-        if place.kind == "task" and most > 0:
-            of = f"{place.pool}/{place.kind}/{place.namespace}"
-            rows = db.execute(_BY_SCOPE, (of, most)).fetchall()
-            most -= len(rows)
-            yield from ((place, name, digest) for name, digest in rows)
+def task_schedules(db: sqlite3.Connection, limit: int) -> Iterator[tuple[WorkScope, str, str]]:
+    """Yield the scope, name and target digest of up to `limit` enabled task schedules."""
+    for scope in _distinct_scopes(db, _NEXT):
+        if scope.kind == "task" and limit > 0:
+            key = f"{scope.pool}/{scope.kind}/{scope.namespace}"
+            rows = db.execute(_BY_SCOPE, (key, limit)).fetchall()
+            limit -= len(rows)
+            yield from ((scope, name, digest) for name, digest in rows)
 
 
-def pending_task_jobs(db: sqlite3.Connection, per_scope: int) -> Iterator[tuple[Planned, str, str]]:
+def pending_task_jobs(db: sqlite3.Connection, per_scope: int) -> Iterator[tuple[WorkScope, str, str]]:
     """Yield the scope, name and target digest of task jobs among each scope's `per_scope` oldest Pending runs.
 
     Only concurrent runs are examined. A job that no worker accepts soon becomes one of the oldest.

@@ -107,7 +107,7 @@ def schedules_after(db: sqlite3.Connection, schedule_id: str, limit: int) -> Ite
     )
 
 
-def rules(db: sqlite3.Connection, namespace: str | None) -> tuple[Schedule, ...]:
+def notification_rules(db: sqlite3.Connection, namespace: str | None) -> tuple[Schedule, ...]:
     """Return a namespace's enabled notification rules, or the cluster's for None, ordered by name.
 
     Rules for all namespaces are included in both cases.
@@ -130,7 +130,7 @@ def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, st
     return found
 
 
-def problems(db: sqlite3.Connection) -> frozenset[tuple[str, str]]:
+def cluster_problems(db: sqlite3.Connection) -> frozenset[tuple[str, str]]:
     """Return the recorded cluster problems as pairs of kind and pool or voter."""
     return frozenset(db.execute("SELECT kind, of FROM troubles").fetchall())
 
@@ -149,7 +149,7 @@ def count_pending_notifications(db: sqlite3.Connection, schedule_id: str) -> tup
     return waiting, attempted
 
 
-def overdue(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
+def overdue_schedule_ids(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
     """Return schedules with an unreported missed `expect` deadline, most overdue first."""
     late = "SELECT schedule_id FROM schedules WHERE overdue_ms <= ? ORDER BY overdue_ms, schedule_id LIMIT ?"
     return [row[0] for row in db.execute(late, (now_ms, limit))]
@@ -226,7 +226,7 @@ def target(db: sqlite3.Connection, digest: str) -> Target:
     return _target(row[0])
 
 
-def claimed_target(db: sqlite3.Connection, digest: str) -> Target | None:
+def verified_target(db: sqlite3.Connection, digest: str) -> Target | None:
     """Return the frozen target that a claim binds by digest; None if no stored bytes fit that digest."""
     row = db.execute("SELECT target FROM payloads WHERE digest = ?", (digest,)).fetchone()
     return None if row is None or digest_of(row[0]) != digest else _target(row[0])
@@ -262,17 +262,17 @@ def endpoints(
     namespaces: Collection[str] | None = None,
     after: tuple[str, str] = ("", ""),
     limit: int = -1,
-    troubled: bool = False,
+    unhealthy_only: bool = False,
 ) -> list[Endpoint]:
-    """Return a page of endpoints ordered by namespace and name; `troubled` selects disabled and failing ones."""
+    """Return a page of endpoints ordered by namespace and name; `unhealthy_only` selects disabled and failing ones."""
     among = "" if namespaces is None else f" AND namespace IN ({', '.join('?' * len(namespaces))})"
-    among += f" AND (off = 1 OR rests_until_ms IS NOT NULL OR failures >= {FAILING})" if troubled else ""
+    among += f" AND (off = 1 OR rests_until_ms IS NOT NULL OR failures >= {FAILING})" if unhealthy_only else ""
     values = (*after, *sorted(namespaces or ()), limit)
     where = f"WHERE (namespace, name) > (?, ?){among} ORDER BY namespace, name LIMIT ?"
     return [endpoint_of(row) for row in db.execute(f"{_ENDPOINTS} {where}", values)]
 
 
-def waiting_for(db: sqlite3.Connection, endpoint: Endpoint) -> int:
+def count_pending_deliveries(db: sqlite3.Connection, endpoint: Endpoint) -> int:
     """Count an endpoint's Pending deliveries."""
     waiting = "SELECT COUNT(*) FROM runs WHERE namespace = ? AND endpoint = ? AND state = 'Pending'"
     count: int = db.execute(waiting, (endpoint.namespace, endpoint.name)).fetchone()[0]
@@ -300,7 +300,7 @@ def is_drained_or_retired(db: sqlite3.Connection, worker: str, incarnation: str)
     return bool(db.execute(query, (worker, incarnation, worker.partition("/")[0])).fetchone()[0])
 
 
-def drained(db: sqlite3.Connection) -> dict[str, int]:
+def drained_workers(db: sqlite3.Connection) -> dict[str, int]:
     """Return the time at which each drained worker was drained."""
     return dict(db.execute("SELECT worker, since_ms FROM drained ORDER BY worker").fetchall())
 
@@ -322,7 +322,7 @@ def attempts_where(db: sqlite3.Connection, condition: str, values: Sequence[obje
     return map(attempt_of, db.execute(f"{_ATTEMPTS} WHERE {condition}", values))
 
 
-def closing(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
+def expired_pending_run_ids(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
     """Return the Pending runs past their start deadline, oldest deadline first."""
     rows = db.execute(
         "SELECT run_id FROM runs INDEXED BY runs_closing"  # otherwise SQLite scans all Pending runs
@@ -436,7 +436,7 @@ def recorded_times(
     return {row[0] for each in statements for row in db.execute(each, (schedule_id, *span_ms, limit))}
 
 
-def counts(db: sqlite3.Connection) -> dict[str, int]:
+def counts_by_state(db: sqlite3.Connection) -> dict[str, int]:
     """Count occurrences per run state, including each occurrence of a skip range."""
     found = {state.value: 0 for state in RunState}
     found.update(db.execute("SELECT state, count FROM tallies ORDER BY state").fetchall())

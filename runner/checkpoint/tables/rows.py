@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.records import (
     Run,
     RunState,
     Schedule,
-    ScheduleMoves,
+    ScheduleUpdates,
     SkipRange,
 )
 from fencepost.runner.checkpoint.tables.batch_writes import TableWriter
@@ -110,7 +110,7 @@ ATTEMPTS: Final = TableWriter(
     mutable=tuple(name for name in Attempt.__struct_fields__ if name not in _IMMUTABLE_ATTEMPT_COLUMNS),
 )
 SCHEDULES: Final = TableWriter(
-    "schedules", Schedule, key=("schedule_id",), mutable=(*ScheduleMoves.__annotations__, "revision")
+    "schedules", Schedule, key=("schedule_id",), mutable=(*ScheduleUpdates.__annotations__, "revision")
 )
 ENDPOINTS: Final = TableWriter(
     "endpoints",
@@ -122,6 +122,6 @@ EVENTS: Final = TableWriter("events", Event)
 SKIPS: Final = TableWriter("skips", SkipRange)
 
 
-def count_runs(db: sqlite3.Connection, changes: Iterable[tuple[RunState, int]]) -> None:
+def add_to_run_totals(db: sqlite3.Connection, changes: Iterable[tuple[RunState, int]]) -> None:
     """Add deltas to the per-state run totals."""
     db.executemany(_COUNT, [(state.value, by) for state, by in changes])

@@ -35,7 +35,7 @@ class RunCounts:
             self._committed.update(self._flushed)
             self._flushed.clear()
 
-    def forget(self) -> None:
+    def discard_uncommitted(self) -> None:
         """Discard buffered changes after a rollback."""
         self._flushed.clear()
 

@@ -80,7 +80,7 @@ def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str
     return counts
 
 
-def troubled(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[tuple[str, str, str]]:
+def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[tuple[str, str, str]]:
     """Return the namespace, name and problem of enabled, unhealthy schedules."""
     namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
     where = f"WHERE troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{namespace_filter} ORDER BY namespace, name LIMIT ?"

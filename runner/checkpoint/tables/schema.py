@@ -196,13 +196,13 @@ LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
 """SQL: the digest of a schedule's target, also after it was deleted."""
 PLANNED: Final = "enabled = 1 AND listens = 0"
 """SQL: the schedule plans work."""
-PLANS: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
+WORK_SCOPE: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
 """SQL: POOL/KIND/NAMESPACE as one string, because SQLite seeks on only one expression."""
 RUNS_AFTER: Final = "json_extract(spec, '$.trigger.schedule')"
 """SQL: the name of the schedule that this one runs after; NULL for any other trigger."""
 
 # Occurrences per run state, stored because counting them would scan all retained runs.
-# `rows.count_runs` counts runs, which are written and deleted in sets; triggers count skips.
+# `rows.add_to_run_totals` counts runs, which are written and deleted in sets; triggers count skips.
 _TALLIES: Final = """
 CREATE TABLE tallies (
     state TEXT PRIMARY KEY, count INTEGER NOT NULL
@@ -266,14 +266,14 @@ _INDEXES: Final = (
     "CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE listens > 0",
     "CREATE INDEX schedules_troubled ON schedules (namespace, name) WHERE troubled_by IS NOT NULL",
     "CREATE INDEX schedules_listed ON schedules (listens, deleted_ms, namespace, name, enabled, troubled_by)",
-    f"CREATE INDEX schedules_planned ON schedules ({PLANS}) WHERE {PLANNED}",
+    f"CREATE INDEX schedules_planned ON schedules ({WORK_SCOPE}) WHERE {PLANNED}",
     f"CREATE INDEX schedules_to_endpoint ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {TARGET_ENDPOINT} IS NOT NULL",
     f"CREATE INDEX schedules_after ON schedules (namespace, {RUNS_AFTER}) WHERE {RUNS_AFTER} IS NOT NULL",
     "CREATE INDEX schedules_defined ON schedules (schedule_id, enabled) WHERE listens >= 0",
     f"CREATE INDEX schedules_sending ON schedules (namespace, {TARGET_ENDPOINT}) WHERE listens >= 0 AND {TARGET_ENDPOINT} IS NOT NULL",
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
     "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
-    f"CREATE INDEX jobs_planned ON schedules ({PLANS}) WHERE listens < 0",
+    f"CREATE INDEX jobs_planned ON schedules ({WORK_SCOPE}) WHERE listens < 0",
     "CREATE INDEX jobs_expiring ON schedules (job_check_ms) WHERE job_check_ms IS NOT NULL",
     "CREATE INDEX skips_by_time ON skips (last_ms, schedule_id)",
     "CREATE INDEX skips_of_schedule ON skips (schedule_id, last_ms)",

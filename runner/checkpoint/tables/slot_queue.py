@@ -34,7 +34,7 @@ class QueueCounts:
     """Counts of one schedule's unfinished runs.
 
     Attributes:
-        in_line: runs that hold the overlap slot or are queued for it.
+        queued: runs that hold the overlap slot or are queued for it.
         pending: of those, how many are Pending.
         beside: concurrent runs that count toward overlap limits.
         newest_ms: the latest scheduled time that has a run.
@@ -42,21 +42,21 @@ class QueueCounts:
         delayed: of those in line, how many queued behind a backfill.
     """
 
-    in_line: int
+    queued: int
     pending: int
     beside: int
     newest_ms: int
     backfilled: int = 0
     delayed: int = 0
 
-    def count(self, run: Run, by: int) -> None:
+    def add(self, run: Run, by: int) -> None:
         """Add a run to the counts (`by` = 1) or remove it (-1), unless it is finished or exempt from overlap limits."""
         if run.ended_ms is not None or run.apart:
             return
         if run.beside:
             self.beside += by
         else:
-            self.in_line += by
+            self.queued += by
             self.pending += by if run.state is _PENDING else 0
             if run.backlog == "delayed":
                 self.delayed += by
@@ -69,7 +69,7 @@ def queue_counts(db: sqlite3.Connection, schedule_id: str) -> QueueCounts:
     counts = db.execute(_COUNTS, (schedule_id,)).fetchall()
     queued = [(pending, count) for beside, pending, _, count in counts if not beside]
     return QueueCounts(
-        in_line=sum(count for _, count in queued),
+        queued=sum(count for _, count in queued),
         pending=sum(count for pending, count in queued if pending),
         beside=sum(count for beside, _, _, count in counts if beside),
         backfilled=sum(count for _, _, backlog, count in counts if backlog in BACKFILLED),

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.ops.management_ops import Operation
-from fencepost.runner.checkpoint.ops.results import News, OpResult
+from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run
 from fencepost.runner.checkpoint.tables.cache import Cache
@@ -50,8 +50,8 @@ class Commit:
         head: already has this command's revision and time.
         voter: name of the voter that proposed.
         version: the command's cluster version, whose behavior every later release must reproduce.
-        ended: planned runs that ended in the running op, for the schedules that run after theirs.
-        asked: the caller and key of the current operation, if it has them.
+        finished_runs: planned runs that ended in the running op, for the schedules that run after theirs.
+        operation: the caller and key of the current operation, if it has them.
         displace_budget: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.
     """
@@ -60,13 +60,13 @@ class Commit:
     head: Head
     voter: str
     version: int
-    ended: list[Run] = field(default_factory=list)
-    asked: Operation | None = None
+    finished_runs: list[Run] = field(default_factory=list)
+    operation: Operation | None = None
     displace_budget: int = MAX_DISPLACED
     now_ms: int = field(init=False)
     revision: int = field(init=False)
     _changed: dict[str, None] = field(default_factory=dict)
-    _events: list[News] = field(default_factory=list)
+    _events: list[NotificationEvent] = field(default_factory=list)
     _ordinal: int = 0
 
     def __post_init__(self) -> None:
@@ -76,7 +76,7 @@ class Commit:
     @property
     def db(self) -> sqlite3.Connection:
         """The connection for arbitrary writes. Each access flushes and clears the cache, so do not keep the value."""
-        return self.cache.edited_tables()
+        return self.cache.flush_and_clear()
 
     @property
     def tables(self) -> sqlite3.Connection:
@@ -93,17 +93,17 @@ class Commit:
         self._changed.clear()
         return changed
 
-    def emit(self, event: News) -> None:
+    def emit(self, event: NotificationEvent) -> None:
         """Add an event to the current operation's `event`."""
         self._events.append(event)
 
-    def take_news(self) -> tuple[News, ...]:
+    def take_events(self) -> tuple[NotificationEvent, ...]:
         """Return and clear the events emitted since the last call, in order."""
         events = tuple(self._events)
         self._events.clear()
         return events
 
-    def event(
+    def audit(
         self,
         cause: Cause,
         *,
@@ -117,7 +117,9 @@ class Commit:
 
         The caller's `because` comment is prepended to the evidence, which is then truncated.
         """
-        comment = self.asked.because if self.asked is not None and self.asked.principal == cause.actor else None
+        comment = (
+            self.operation.because if self.operation is not None and self.operation.principal == cause.actor else None
+        )
         why, observed, fact = cause.why, cause.evidence, None
         if cause.fact is not None and self.version >= STORED_FACTS:
             message = cause.fact.message
@@ -140,7 +142,7 @@ class Commit:
 
     def take_slot(self, schedule_id: str, run_id: str | None) -> None:
         """Give the schedule's overlap slot to a run, or free it."""
-        self.cache.move_schedule(schedule_id, slot_run_id=run_id, revision=self.revision)
+        self.cache.update_schedule(schedule_id, slot_run_id=run_id, revision=self.revision)
         self.mark_changed(f"schedule:{schedule_id}")
 
     def has_free_slot(self, pool: str) -> bool:

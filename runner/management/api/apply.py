@@ -27,7 +27,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget, NewId, Read, Steps
-from fencepost.runner.management.definitions.endpoint import endpoint_of
+from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, BadPolicy
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
@@ -45,7 +45,7 @@ from fencepost.runner.schedule_spec import (
     PoolSpec,
     ScheduleSpec,
     changed_keys,
-    window_ms,
+    max_lateness_ms,
 )
 from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
@@ -165,7 +165,7 @@ def _validate(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[D
 def _endpoint_spec(body: EndpointBody) -> EndpointSpec:
     """Convert an endpoint body to its spec, raising a `Problem` that names the invalid key."""
     try:
-        return endpoint_of(body)
+        return endpoint_spec(body)
     except BadPolicy as error:
         raise _as_problem(
             InvalidItem(f"endpoint {body.namespace}/{body.name}", _with_key_path(error.keys, str(error)))
@@ -183,7 +183,11 @@ def _rule_spec(body: NotifyBody) -> ScheduleSpec:
 
 
 def _preview(
-    db: sqlite3.Connection, definitions: Definitions, targets: Sequence[str] | None, calls: DiagnoseTarget, now_ms: int
+    db: sqlite3.Connection,
+    definitions: Definitions,
+    targets: Sequence[str] | None,
+    diagnose: DiagnoseTarget,
+    now_ms: int,
 ) -> Steps[PreviewForm]:
     """Check scope, dependencies, quotas and repeated occurrences, raising `Problem`; return the dry run's steps."""
     if targets is not None and (forbidden := ScopeCheck(db, targets).check_definitions(definitions.schedules)):
@@ -207,11 +211,11 @@ def _preview(
     if repeated is not None:
         raise refusal_problem(ALREADY_RAN, repeated.detail)
     return _build_preview(
-        definitions, limits, head, rows, stored_endpoints, _check_targets(definitions, rows, calls) + past
+        definitions, limits, head, rows, stored_endpoints, _check_targets(definitions, rows, diagnose) + past
     )
 
 
-def _prepare(db: sqlite3.Connection, definitions: Definitions, calls: DiagnoseTarget, now_ms: int) -> Steps[Change]:
+def _prepare(db: sqlite3.Connection, definitions: Definitions, diagnose: DiagnoseTarget, now_ms: int) -> Steps[Change]:
     """Read the stored schedules and return steps that build the apply change with its warnings.
 
     If a past `at` would repeat a run, `force` is set to False so that the state machine refuses the change.
@@ -221,7 +225,7 @@ def _prepare(db: sqlite3.Connection, definitions: Definitions, calls: DiagnoseTa
     if repeated is not None:
         # The state machine refuses it. Setting the field keeps it from cluster version 1, which would not.
         definitions = dataclasses.replace(definitions, force=False)
-    return _build_change(definitions, queries.head(db), rows, _check_targets(definitions, rows, calls) + past)
+    return _build_change(definitions, queries.head(db), rows, _check_targets(definitions, rows, diagnose) + past)
 
 
 def _check_past_times(
@@ -242,14 +246,14 @@ def _check_past_times(
     return warnings, repeated
 
 
-def _check_targets(definitions: Definitions, rows: Sequence[Schedule | None], calls: DiagnoseTarget) -> list[str]:
+def _check_targets(definitions: Definitions, rows: Sequence[Schedule | None], diagnose: DiagnoseTarget) -> list[str]:
     """Return warnings about targets that workers cannot run now, and about shell syntax in `command.argv`.
 
     Raises:
         Problem: 422 if every worker with the task rejects the arguments of a new or changed schedule.
     """
     diagnoses = (
-        (spec, None if has_required_params(spec) else calls(default_target(spec), spec.pool, spec.namespace))
+        (spec, None if has_required_params(spec) else diagnose(default_target(spec), spec.pool, spec.namespace))
         for spec in definitions.schedules
     )
     found = [(spec, row, problem) for row, (spec, problem) in zip(rows, diagnoses, strict=True) if problem is not None]
@@ -345,7 +349,7 @@ def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) ->
         return
     # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
-    after_ms = head.now_ms - (window_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)
+    after_ms = head.now_ms - (max_lateness_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)
     anchor_ms = first_watermark.planning_start(spec, row, head, OCCURRENCE_RULES).anchor_ms
     try:
         check_timing(timing_of(spec, anchor_ms, head.now_ms), after_ms)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from fencepost.models.schedules import (
     BlockedForm,
 )
-from fencepost.runner.checkpoint.apply.freeze import freeze_of
+from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, slot_queue
@@ -19,7 +19,7 @@ from fencepost.runner.management.api.request_kinds import (
 from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker, schedule_name
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import After, ScheduleSpec
-from fencepost.runner.workers.task_fit import CallTrouble
+from fencepost.runner.workers.task_fit import TargetProblem
 
 Chain = tuple[Schedule, ...]
 """A schedule followed by its upstream schedules. The last one has the calendar."""
@@ -28,13 +28,13 @@ Chain = tuple[Schedule, ...]
 class DependencyChains:
     """Caches dependency chains and their blockers for one snapshot of the checkpoint."""
 
-    def __init__(self, db: sqlite3.Connection, calls: DiagnoseTarget, rows: Collection[Schedule] = ()) -> None:
+    def __init__(self, db: sqlite3.Connection, diagnose: DiagnoseTarget, rows: Collection[Schedule] = ()) -> None:
         """Cache `rows`, and read the freeze state and their uncertain runs from the database."""
-        self._db, self._diagnose, self._freeze = db, calls, freeze_of(db)
+        self._db, self._diagnose, self._freeze = db, diagnose, current_freeze(db)
         self._rows: dict[tuple[str, str], Schedule | None] = {(row.spec.namespace, row.spec.name): row for row in rows}
         self._blockers: dict[str, BlockedForm | None] = {}
         self._uncertain = slot_queue.unresolved_runs(db, [row.schedule_id for row in rows])
-        self._worker_problems: dict[bytes, CallTrouble | None] = {}
+        self._worker_problems: dict[bytes, TargetProblem | None] = {}
 
     def chain_of(self, row: Schedule) -> Chain:
         """Return the schedule, then its upstream schedules, nearest first, until one is missing. Lookups are cached."""
@@ -73,7 +73,7 @@ class DependencyChains:
             self._blockers[row.schedule_id] = blocked_form(row, self._freeze, run, self._worker_problem(row.spec))
         return self._blockers[row.schedule_id]
 
-    def _worker_problem(self, spec: ScheduleSpec) -> CallTrouble | None:
+    def _worker_problem(self, spec: ScheduleSpec) -> TargetProblem | None:
         """Return why workers cannot run a schedule's default target, or None.
 
         Returns None without checking if a parameter has no default. Cached, because the check visits every worker.

@@ -13,7 +13,7 @@ from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.ports import Node
-from fencepost.runner.workers.task_fit import CallTrouble
+from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import OutputPiece, StreamName, Target
 from fencepost.worker.protocol.slots import Places, Taken
 
@@ -131,13 +131,13 @@ class Owner(Protocol):
         """Return the workers that polled since the takeover."""
         ...
 
-    def refused(self) -> Mapping[str, str]:
+    def lineage_errors(self) -> Mapping[str, str]:
         """Return why workers of another cluster or a later generation are refused, by the names of their credentials."""
         ...
 
-    def call_trouble(
+    def diagnose_target(
         self, target: Target | None, pool: str, namespace: str, *, drained: Collection[str]
-    ) -> CallTrouble | None:
+    ) -> TargetProblem | None:
         """Return why some or all workers cannot run a target, or None.
 
         Args:

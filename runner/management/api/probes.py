@@ -20,7 +20,7 @@ from fencepost.runner.management.api.metrics import (
 from fencepost.runner.management.api.parameters import int_param, reject_unknown_params
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
-from fencepost.runner.management.api.status import ahead_s, status_form
+from fencepost.runner.management.api.status import clock_offsets_s, status_form
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
 
@@ -40,7 +40,7 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     limit = int_param(request, "schedules", DEFAULT_SCHEDULE_LIMIT, minimum=0, maximum=MAX_SCHEDULE_LIMIT)
     status = _status_query(management, request)
     tables = management.reader(request.principal)
-    form, drained = await tables.read(lambda db: (status(db), queries.drained(db)))
+    form, drained = await tables.read(lambda db: (status(db), queries.drained_workers(db)))
     wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names("worker")
     body = cluster_series(form, drained, valid_workers, wall_ms) + certificate_series(management.certificates())
     body += await schedule_series(tables, management.memory.run_counts(), request.principal, limit, wall_ms)
@@ -57,11 +57,11 @@ def _status_query(management: Management, request: Request) -> Callable[[sqlite3
         timing=management.timing,
         certificates={name: (expiry_ms - now_ms) // DAY_MS for name, expiry_ms in management.certificates().items()},
         principal=request.principal,
-        employed=management.bearers.names("worker"),
+        valid_workers=management.bearers.names("worker"),
     )
     # Compare clocks when the query runs, because it may have been queued.
     return lambda db: build_form(
-        db, ahead=ahead_s(management.node.clocks(), management.clock.wall_ms(), management.clock.mono_s())
+        db, ahead=clock_offsets_s(management.node.clocks(), management.clock.wall_ms(), management.clock.mono_s())
     )
 
 

@@ -70,12 +70,12 @@ class Reader:
         return value
 
     def _bind_query(self, read: Read) -> Callable[[sqlite3.Connection], object]:
-        """Return the read's query with the `now_ms` and `calls` arguments bound, if it asks for them."""
+        """Return the read's query with the `now_ms` and `diagnose` arguments bound, if it asks for them."""
         query = partial(read.query, now_ms=self.clock.wall_ms()) if read.needs_clock else read.query
 
         def with_diagnosis(db: sqlite3.Connection) -> object:
-            """Run the query with `calls`, a function that reports why no undrained worker can run a target."""
-            return query(db, calls=partial(self.owner.call_trouble, drained=queries.drained(db)))
+            """Run the query with `diagnose`, a function that reports why no undrained worker can run a target."""
+            return query(db, diagnose=partial(self.owner.diagnose_target, drained=queries.drained_workers(db)))
 
         return with_diagnosis if read.needs_diagnosis else query
 

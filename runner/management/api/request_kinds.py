@@ -9,7 +9,7 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.management.api.ports import JoinConfig, Voter
-from fencepost.runner.workers.task_fit import CallTrouble
+from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import Target
 
 MAX_ROWS: Final = 1_000
@@ -37,7 +37,7 @@ class Page:
     rows_per_step: int = 20  # a row may cost some milliseconds (a rare date)
 
 
-DiagnoseTarget: TypeAlias = Callable[[Target | None, str, str], CallTrouble | None]
+DiagnoseTarget: TypeAlias = Callable[[Target | None, str, str], TargetProblem | None]
 """Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
 
 
@@ -48,7 +48,7 @@ class Read:
     It may also return a lazy `Page`, `Steps` or another `Read`.
 
     Attributes:
-        needs_diagnosis: the query is also given `DiagnoseTarget`, as `calls`.
+        needs_diagnosis: the query is also given `DiagnoseTarget`, as `diagnose`.
         needs_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
     """
 

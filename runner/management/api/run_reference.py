@@ -38,13 +38,13 @@ def resolve_run(reference: str, principal: Principal, answer: DiagnosingQuery) -
 
 
 def _resolve(
-    db: sqlite3.Connection, reference: str, principal: Principal, answer: DiagnosingQuery, calls: DiagnoseTarget
+    db: sqlite3.Connection, reference: str, principal: Principal, answer: DiagnosingQuery, diagnose: DiagnoseTarget
 ) -> object:
     """Call `answer` for a run id, an id suffix or the latest run of NAMESPACE/NAME; raise 404 if that has none."""
 
     def answer_for(db: sqlite3.Connection, run_id: str) -> object:
-        """Call `answer` for the resolved run ID, supplying `calls`."""
-        return answer(db, run_id, calls)
+        """Call `answer` for the resolved run ID, supplying `diagnose`."""
+        return answer(db, run_id, diagnose)
 
     namespace, slash, name = reference.partition("/")
     if slash:

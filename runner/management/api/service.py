@@ -42,7 +42,7 @@ from fencepost.runner.management.api.request_kinds import Change, DeferredChange
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space
-from fencepost.runner.ports import Memory
+from fencepost.runner.ports import CheckpointCache
 
 BARRIER_TIMEOUT_S: Final = 3.0
 UNAVAILABLE: Final = 503
@@ -72,7 +72,7 @@ class Management:
 
     name: str
     node: Member
-    memory: Memory
+    memory: CheckpointCache
     owner: Owner
     relay: Relay
     clock: Clock

@@ -23,39 +23,43 @@ from fencepost.models.cluster import (
 )
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
-from fencepost.runner.checkpoint.apply.freeze import Freeze, freeze_of
+from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
-from fencepost.runner.checkpoint.tables.planned import Planned, pending_task_jobs, task_schedules
+from fencepost.runner.checkpoint.tables.planned import WorkScope, pending_task_jobs, task_schedules
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
 from fencepost.runner.management.forms.blocked import describe_missing_worker
-from fencepost.runner.management.forms.endpoints import advice
+from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from fencepost.worker.protocol.slots import Places, Taken
 
-MOST_TROUBLED: Final = 100
-MOST_CALLS: Final = 1_000
+MAX_LISTED: Final = 100
+MAX_CHECKED_TASKS: Final = 1_000
 """Task schedules checked per status request; the same limit applies to jobs."""
 JOBS_PER_SCOPE: Final = 20
 """Pending jobs checked per pool and namespace."""
-CLOCK_SEEN_S: Final = 10.0
+MAX_CLOCK_AGE_S: Final = 10.0
 
 
-def workers_form(db: sqlite3.Connection, owner: Owner, principal: Principal, employed: Collection[str]) -> WorkersForm:
+def workers_form(
+    db: sqlite3.Connection, owner: Owner, principal: Principal, valid_workers: Collection[str]
+) -> WorkersForm:
     """Return the owner's view of its workers, tasks without a worker, overloaded namespaces and clock state.
 
     Args:
-        employed: the names of valid worker credentials; other workers are omitted.
+        valid_workers: the names of valid worker credentials; other workers are omitted.
     """
-    workers = [each for each in _workers(db, owner) if _credential(each.name) in employed]
-    refused = {name: why for name, why in sorted(owner.refused().items()) if name in employed}
-    unheard = sorted({*employed} - {_credential(each.name) for each in workers} - queries.drained(db).keys())
-    calls = list(islice(_tasks_without_worker(db, owner, principal), MOST_TROUBLED))
+    workers = [each for each in _worker_forms(db, owner) if _credential(each.name) in valid_workers]
+    refused = {name: why for name, why in sorted(owner.lineage_errors().items()) if name in valid_workers}
+    unseen = sorted(
+        {*valid_workers} - {_credential(each.name) for each in workers} - queries.drained_workers(db).keys()
+    )
+    unserved_tasks = list(islice(_tasks_without_worker(db, owner, principal), MAX_LISTED))
     visible = (each for each in owner.overloaded().items() if may_access(principal, each[0]))
-    overloaded = {name: instant_text(since_ms // 1000 * 1000) for name, since_ms in islice(visible, MOST_TROUBLED)}
-    return WorkersForm(workers, unheard, refused, calls, owner.clock_state(), overloaded)
+    overloaded = {name: instant_text(since_ms // 1000 * 1000) for name, since_ms in islice(visible, MAX_LISTED)}
+    return WorkersForm(workers, unseen, refused, unserved_tasks, owner.clock_state(), overloaded)
 
 
 def _credential(worker: str) -> str:
@@ -68,19 +72,19 @@ def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Princ
 
     Of a namespace's jobs that wait for the same reason, only the first is reported.
     """
-    drained = queries.drained(db)
+    drained = queries.drained_workers(db)
 
     @cache
-    def missing_worker(scope: Planned, digest: str) -> str | None:
+    def missing_worker(scope: WorkScope, digest: str) -> str | None:
         """Explain why no worker can run a target, or return None. Many schedules may share one target."""
-        call = owner.call_trouble(queries.target(db, digest), scope.pool, scope.namespace, drained=drained)
-        return describe_missing_worker(call) if call is not None and call.waits else None
+        problem = owner.diagnose_target(queries.target(db, digest), scope.pool, scope.namespace, drained=drained)
+        return describe_missing_worker(problem) if problem is not None and problem.waits else None
 
-    for scope, name, digest in task_schedules(db, MOST_CALLS):
+    for scope, name, digest in task_schedules(db, MAX_CHECKED_TASKS):
         if may_access(principal, scope.namespace) and (why := missing_worker(scope, digest)) is not None:
             yield UncalledForm(f"{scope.namespace}/{name}", why)
     first_jobs: dict[tuple[str, str], str] = {}
-    for scope, name, digest in islice(pending_task_jobs(db, JOBS_PER_SCOPE), MOST_CALLS):
+    for scope, name, digest in islice(pending_task_jobs(db, JOBS_PER_SCOPE), MAX_CHECKED_TASKS):
         if may_access(principal, scope.namespace) and (why := missing_worker(scope, digest)) is not None:
             first_jobs.setdefault((scope.namespace, why), name)
     yield from (UncalledForm(f"{namespace}/{name}", why) for (namespace, why), name in first_jobs.items())
@@ -88,15 +92,15 @@ def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Princ
 
 def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
     """Yield the accessible endpoints that are failing, or disabled with deliveries waiting."""
-    for row in queries.endpoints(db, namespaces=principal.namespaces, troubled=True):
-        waiting, says = queries.waiting_for(db, row), advice(row)
-        if says and (waiting or not row.off):
-            yield HeldUpForm(f"{row.namespace}/{row.name}", waiting, says)
+    for row in queries.endpoints(db, namespaces=principal.namespaces, unhealthy_only=True):
+        waiting, message = queries.count_pending_deliveries(db, row), describe_endpoint_problem(row)
+        if message and (waiting or not row.off):
+            yield HeldUpForm(f"{row.namespace}/{row.name}", waiting, message)
 
 
-def _workers(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
+def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
     """Return a status form for each worker known to the owner, including its drain time and slot usage."""
-    drained = {worker: instant_text(since_ms) for worker, since_ms in queries.drained(db).items()}
+    drained = {worker: instant_text(since_ms) for worker, since_ms in queries.drained_workers(db).items()}
     return [
         WorkerForm(
             name=each.name,
@@ -119,24 +123,24 @@ def _slot_usage(places: Places, taken: Sequence[Taken]) -> list[PlacesForm]:
         count = sum(each.count for each in taken if places.group_of(each.kind, each.pool)[0] == kind)
         if kind is not None or places.other or count:
             found.append(PlacesForm(kind, None, count, places.of_kind(kind)))
-    for pool, most in sorted(places.pools.items()):
-        found.append(PlacesForm(None, pool, sum(each.count for each in taken if each.pool == pool), most))
+    for pool, limit in sorted(places.pools.items()):
+        found.append(PlacesForm(None, pool, sum(each.count for each in taken if each.pool == pool), limit))
     return found
 
 
-def ahead_s(clocks: Iterable[PeerClock], wall_ms: int, mono_s: float) -> dict[str, float]:
+def clock_offsets_s(clocks: Iterable[PeerClock], wall_ms: int, mono_s: float) -> dict[str, float]:
     """Return how far each recently seen voter's clock is ahead of this one's."""
-    heard = [each for each in clocks if mono_s - each.seen_mono_s <= CLOCK_SEEN_S]
-    return {each.name: round((each.wall_ms - wall_ms) / 1000 + mono_s - each.seen_mono_s, 3) for each in heard}
+    recent = [each for each in clocks if mono_s - each.seen_mono_s <= MAX_CLOCK_AGE_S]
+    return {each.name: round((each.wall_ms - wall_ms) / 1000 + mono_s - each.seen_mono_s, 3) for each in recent}
 
 
-def _freeze(freeze: Freeze, principal: Principal) -> FreezeForm:
+def _freeze_form(freeze: Freeze, principal: Principal) -> FreezeForm:
     """Describe a freeze. Its reason is shown only to principals that could read it in the audit log."""
     may_read = principal.namespaces is None and may_read_output(principal)
     return FreezeForm(instant_text(freeze.since_ms), freeze.by, freeze.because if may_read else None)
 
 
-def _voters(status: Status, ahead: Mapping[str, float]) -> list[VoterForm]:
+def _voter_forms(status: Status, ahead: Mapping[str, float]) -> list[VoterForm]:
     """Describe each voter for the status response; `ahead` holds clock offsets in seconds."""
     return [
         VoterForm(
@@ -164,16 +168,16 @@ def status_form(
     timing: Mapping[str, float],
     certificates: Mapping[str, int],
     principal: Principal,
-    employed: Collection[str],
+    valid_workers: Collection[str],
 ) -> StatusForm:
     """Return this voter's status. Owner-only fields are null on other voters.
 
     Args:
         ahead: by how much the clocks of other voters are ahead of this one's, seconds.
-        employed: as in `workers_form`.
+        valid_workers: as in `workers_form`.
     """
-    head, freeze, backup_ms = queries.head(db), freeze_of(db), backups.newest_ms(db)
-    heard = workers_form(db, owner, principal, employed) if owner.drives else None
+    head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
+    owner_view = workers_form(db, owner, principal, valid_workers) if owner.drives else None
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
     return StatusForm(
         caller=CallerForm(principal.name, principal.role, namespaces),
@@ -187,27 +191,27 @@ def status_form(
         revision=head.revision,
         term=status.term,
         applied_index=status.applied_index,
-        voters=_voters(status, ahead),
-        workers=None if heard is None else heard.workers,
-        unheard=None if heard is None else heard.unheard,
-        refused=None if heard is None else heard.refused,
-        uncalled=None if heard is None else heard.uncalled,
-        overloaded=None if heard is None else heard.overloaded,
-        runs=queries.counts(db),
+        voters=_voter_forms(status, ahead),
+        workers=None if owner_view is None else owner_view.workers,
+        unheard=None if owner_view is None else owner_view.unheard,
+        refused=None if owner_view is None else owner_view.refused,
+        uncalled=None if owner_view is None else owner_view.uncalled,
+        overloaded=None if owner_view is None else owner_view.overloaded,
+        runs=queries.counts_by_state(db),
         waiting_pools=sorted(queries.waiting_pools(db)),
         tzdata=zones.version(),
-        clock=None if heard is None else heard.clock,
+        clock=None if owner_view is None else owner_view.clock,
         now=instant_text(head.now_ms),
-        frozen=None if freeze is None else _freeze(freeze, principal),
+        frozen=None if freeze is None else _freeze_form(freeze, principal),
         backup=None if backup_ms is None else instant_text(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
         unresolved=attestable.count_unresolved(db),
         troubled=[
             TroubledForm(f"{namespace}/{name}", by)
-            for namespace, name, by in schedule_lists.troubled(db, principal.namespaces, MOST_TROUBLED)
+            for namespace, name, by in schedule_lists.unhealthy(db, principal.namespaces, MAX_LISTED)
         ],
-        held_up=list(islice(_blocked_endpoints(db, principal), MOST_TROUBLED)),
-        uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MOST_TROUBLED),
+        held_up=list(islice(_blocked_endpoints(db, principal), MAX_LISTED)),
+        uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MAX_LISTED),
         untold=undelivered_notifications(db, principal),
         trouble=status.trouble,
         certificates=dict(certificates),

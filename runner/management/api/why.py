@@ -65,11 +65,11 @@ def explain_range(span: ScheduleRange, principal: Principal, *, newest: bool = F
 
 
 def _read_schedule(
-    db: sqlite3.Connection, span: ScheduleRange, principal: Principal, *, newest: bool, calls: DiagnoseTarget
+    db: sqlite3.Connection, span: ScheduleRange, principal: Principal, *, newest: bool, diagnose: DiagnoseTarget
 ) -> Steps[Read]:
     """Read the schedule and its upstream chain, and return steps that enumerate its occurrences in the span."""
     row = visible_schedule(db, principal, (span.namespace, span.name))
-    chains = DependencyChains(db, calls)
+    chains = DependencyChains(db, diagnose)
     chain = chains.chain_of(row)
     blocked, slot_note = chains.first_blocker(chain), describe_slot_holder(db, row)
     planned_ms = planned_until_ms(chain[-1], queries.head(db), blocked)
@@ -156,14 +156,14 @@ def _explain_all(
     revisions: list[int],
     calendar: _Calendar,
     newest: bool,  # noqa: FBT001 -- by its name, as all of them
-    calls: DiagnoseTarget,
+    diagnose: DiagnoseTarget,
 ) -> list[WhyForm]:
     """Explain each occurrence, including recorded ones from earlier definitions.
 
     Raises `Problem` if a definition changed meanwhile, or if there are too many and `newest` is not set.
     """
     row = queries.schedule_named(db, span.namespace, span.name)
-    chains = DependencyChains(db, calls)
+    chains = DependencyChains(db, diagnose)
     chain = () if row is None else chains.chain_of(row)
     if row is None or _revisions(chain) != revisions:
         raise refusal_problem("stale_plan")

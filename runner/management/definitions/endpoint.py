@@ -15,7 +15,7 @@ MAX_VALUE_CHARS: Final = 4_096
 MAX_TIMEOUT_MS: Final = 600_000
 
 
-def endpoint_of(body: EndpointBody) -> EndpointSpec:
+def endpoint_spec(body: EndpointBody) -> EndpointSpec:
     """Return an endpoint's definition.
 
     Raises:

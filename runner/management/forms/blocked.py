@@ -8,8 +8,8 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import UNRESOLVED
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.advice import Advice
-from fencepost.runner.schedule_spec import LATENESS_MS, Every, ScheduleSpec, window_ms
-from fencepost.runner.workers.task_fit import CallTrouble
+from fencepost.runner.schedule_spec import LATENESS_MS, Every, ScheduleSpec, max_lateness_ms
+from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import WebhookTarget
 
 WAITING: Final = frozenset({"frozen", "no_task"})
@@ -29,7 +29,7 @@ _STATES: Final = {
 
 
 def blocked_form(
-    row: Schedule, freeze: Freeze | None, uncertain: Run | None, problem: CallTrouble | None
+    row: Schedule, freeze: Freeze | None, uncertain: Run | None, problem: TargetProblem | None
 ) -> BlockedForm | None:
     """Return the first condition that blocks a schedule, or None.
 
@@ -71,7 +71,7 @@ def _form_from_advice(
 
 def describe_catch_up_after_freeze(spec: ScheduleSpec) -> str:
     """Describe how a schedule will catch up after a freeze."""
-    late_s = window_ms(spec) // 1_000
+    late_s = max_lateness_ms(spec) // 1_000
     late = next(f"up to {late_s // size_s} {unit} late" for size_s, unit in _UNITS if late_s % size_s == 0)
     is_dense = isinstance(spec.trigger, Every) and spec.trigger.interval_s * 1_000 < LATENESS_MS
     if isinstance(spec.target, WebhookTarget):
@@ -85,7 +85,7 @@ def describe_catch_up_after_freeze(spec: ScheduleSpec) -> str:
     return f"waits for the unfreeze; then {then}; `fencepost unfreeze` ends the freeze"
 
 
-def describe_missing_worker(problem: CallTrouble) -> str:
+def describe_missing_worker(problem: TargetProblem) -> str:
     """Explain that a schedule's runs wait because no worker can run its task."""
     return f"{problem.message}; its runs wait for a compatible worker"
 

@@ -33,7 +33,7 @@ def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
         under_way=row.held,
         waiting=waiting,
         next_try=None if row.off or row.rests_until_ms is None else instant_text(row.rests_until_ms),
-        says=advice(row),
+        says=describe_endpoint_problem(row),
         used=used,
         row_revision=row.revision,
     )
@@ -66,7 +66,7 @@ def endpoint_waiting_reason(row: Endpoint, now_ms: int) -> WaitingForm | None:
             return WaitingForm(reason.value, f"endpoint {name}, which {state}", f"fencepost endpoint enable {name}")
 
 
-def advice(row: Endpoint) -> str | None:
+def describe_endpoint_problem(row: Endpoint) -> str | None:
     """Describe an endpoint's problem and its fix; None if it is healthy."""
     name = f"{row.namespace}/{row.name}"
     match health_of(row):

@@ -14,7 +14,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
 from fencepost.runner.schedule_spec import POD, REMOTE
-from fencepost.runner.workers.task_fit import CallTrouble
+from fencepost.runner.workers.task_fit import TargetProblem
 
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
 _CAPABILITIES: Final = {REMOTE: "reaches remote engines", POD: "has a [kubernetes] table in its configuration"}
@@ -66,7 +66,7 @@ def waiting_reason(
     first_queued: str | None,
     pool: Pool | None,
     now_ms: int,
-    problem: CallTrouble | None = None,
+    problem: TargetProblem | None = None,
     shared: bool = False,
 ) -> WaitingForm | None:
     """Return what a Pending run waits for; None for any other run.
@@ -100,7 +100,7 @@ def waiting_text(waiting: WaitingForm) -> str:
     return str(Advice(waiting.summary, fix if waiting.command else "", waiting.command))
 
 
-def _describe_needed_worker(run: Run, problem: CallTrouble | None, *, shared: bool) -> str:
+def _describe_needed_worker(run: Run, problem: TargetProblem | None, *, shared: bool) -> str:
     """Describe the worker that a Pending run waits for; `shared` adds that the last free slot is reserved."""
     if problem is not None and problem.waits:
         return f"a worker that can take it: {problem.message}"

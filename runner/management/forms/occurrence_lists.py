@@ -11,7 +11,15 @@ from msgspec.structs import replace
 
 from fencepost.models.common import Fold, Gap
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm
-from fencepost.runner.calendar import Occurrence, Timing, describe_rule, next_run, occurrences, starts_ms, timing_of
+from fencepost.runner.calendar import (
+    Occurrence,
+    Timing,
+    describe_rule,
+    jittered_starts_ms,
+    next_run,
+    occurrences,
+    timing_of,
+)
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.pinned_zone import decode_pin
@@ -19,7 +27,7 @@ from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.blocked import describe_catch_up_after_freeze, describe_run, schedule_name
-from fencepost.runner.schedule_spec import Cron, window_ms
+from fencepost.runner.schedule_spec import Cron, max_lateness_ms
 
 MAX_COUNTED: Final = 1_000
 """How many runs are counted to project the remaining `max_runs`."""
@@ -111,7 +119,7 @@ def with_upstream_note(
     forms: Iterator[tuple[int, PlannedForm]], row: Schedule, after: Schedule
 ) -> Iterator[tuple[int, PlannedForm]]:
     """Yield upstream occurrences with a note that `after` must succeed first; none if `row` reached `max_runs`."""
-    if row.has_run_out:
+    if row.reached_max_runs:
         return
     for at_ms, form in forms:
         if isinstance(form, ExplainedForm) and form.skipped is None:
@@ -195,7 +203,7 @@ def _explained_form(timing: Timing, occurrence: Occurrence, start_ms: StartMs | 
 
 def _start_ms(row: Schedule, timing: Timing, at_ms: int) -> int:
     """Return when the occurrence at `at_ms` starts, after jitter."""
-    (start,) = starts_ms(row.spec, row.schedule_id, timing, window_ms(row.spec), (at_ms,))
+    (start,) = jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), (at_ms,))
     return start
 
 

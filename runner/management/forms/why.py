@@ -117,7 +117,8 @@ def explain_unplanned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm
         message = f"the schedule was disabled, deleted or past its limits then; it was edited at {instant_text(row.defined_ms)}"
         return WhyForm(form.at, BEFORE_CREATION, None, message)
     return WhyForm(
-        form.at, *(("max_runs", None, _DISABLED_OR_MAX_RUNS) if row.has_run_out else ("disabled", None, _WAS_DISABLED))
+        form.at,
+        *(("max_runs", None, _DISABLED_OR_MAX_RUNS) if row.reached_max_runs else ("disabled", None, _WAS_DISABLED)),
     )
 
 
@@ -178,7 +179,7 @@ def explain_future(form: ExplainedForm, row: Schedule, blocked: BlockedForm | No
     """Explain an occurrence that is not planned yet."""
     if is_due and form.skipped is None and blocked is not None:
         return WhyForm(form.at, blocked.why, blocked.run_id, blocked.says)
-    if is_due and row.has_run_out:
+    if is_due and row.reached_max_runs:
         return WhyForm(form.at, "max_runs", None, "the schedule has reached `max_runs`; raise it to plan more runs")
     if form.skipped is not None:
         run_id = None if blocked is None or form.skipped != blocked.why else blocked.run_id

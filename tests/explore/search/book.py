@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import starmap
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.admission.listing import Listing, listing_of
+from fencepost.runner.admission.listing import Listing, read_listing
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import write_run
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import claimable as waiting
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.deliverable import deliverable
+from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.workers.registry import AttemptKey
 from fencepost.worker.protocol import CannotTell, Held
 from tests.explore.search.bounds import Bounds
@@ -134,13 +134,13 @@ class Book:
         found = self._listings.get(key)
         if found is None:
             self._load(book)
-            found = self._listings[key] = listing_of(self._db, self._machine, *key[1:], {})
+            found = self._listings[key] = read_listing(self._db, self._machine, *key[1:], {})
         return found
 
     def resumed(self, book: int, who: Life, held: Mapping[AttemptKey, Held]) -> tuple[AttemptKey, ...]:
         """Return the attempts that a poll reports as reattached."""
         self._load(book)
-        return listing_of(self._db, self._machine, who.worker, who.incarnation, who.ledger, held).resumed
+        return read_listing(self._db, self._machine, who.worker, who.incarnation, who.ledger, held).resumed
 
     def past_closing(self, book: int, run_id: str) -> int:
         """Return the state in which a run's current deadline has passed but has not been processed."""
@@ -238,11 +238,11 @@ class Book:
             skips=list(starmap(SkipRange, db.execute(f"{skips} ORDER BY first_ms"))),
             held=queries.pool(db, "default").held,
             claimable=[
-                each.run_id for each in waiting.claimable(db, {"default": None}, NOW_MS, waiting.ScanCursor())[0]
+                each.run_id for each in waiting.find_claimable(db, {"default": None}, NOW_MS, waiting.ScanCursor())[0]
             ]
-            + [each.run_id for each in deliverable(db, {"default": None}, NOW_MS, None, {"default": 100})[0]],
+            + [each.run_id for each in find_deliverable(db, {"default": None}, NOW_MS, None, {"default": 100})[0]],
             open=queries.open_attempts(db),
-            closing=queries.closing(db, NOW_MS, 100),
+            closing=queries.expired_pending_run_ids(db, NOW_MS, 100),
             retired=frozenset(db.execute("SELECT worker, incarnation FROM retired")),
         )
 

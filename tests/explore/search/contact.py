@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers import liveness
 from fencepost.runner.workers.assignment import worker_capacities
-from fencepost.runner.workers.failure_detector import overdue, watch
+from fencepost.runner.workers.failure_detector import overdue_attempt_ops, update_timers
 from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequestSeen, WorkerRegistry
 from fencepost.worker.protocol import VERSION, Held, Poll
 from tests.explore.search.state import Life, Listed, State
@@ -33,9 +33,11 @@ def given_up(
     asks: Mapping[AttemptKey, PermitRequestSeen] = NO_ASKS,
     now_ms: int = 0,
 ) -> list[FenceOp | LoseOp]:
-    """Return what `failure_detector.overdue` proposes after so much served time."""
-    watches = watch({}, attempts, 0.0)
-    return overdue(attempts, watches, asks, contact_of, epoch=epoch, served_s=served_s, now_ms=now_ms, timing=TIMING)
+    """Return what `failure_detector.overdue_attempt_ops` proposes after so much served time."""
+    watches = update_timers({}, attempts, 0.0)
+    return overdue_attempt_ops(
+        attempts, watches, asks, contact_of, epoch=epoch, served_s=served_s, now_ms=now_ms, timing=TIMING
+    )
 
 
 def listed(world: World, s: State, i: int) -> Listed:
@@ -102,7 +104,7 @@ def last_contact(s: State, who: Life) -> str | None:
     for i in s.heard:
         if i != NOBODY and s.lives[i].alive:
             hear(known, s, i, [])
-    return liveness.last_contact(known, who.worker, who.incarnation, 0.0, TIMING)
+    return liveness.describe_last_contact(known, who.worker, who.incarnation, 0.0, TIMING)
 
 
 def hear(known: WorkerRegistry, s: State, i: int, held: list[Held], served_s: float = 0.0) -> None:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.admission.operations import answers, fence_op, permit_op
+from fencepost.runner.admission.operations import fence_op, permit_op, to_answers
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -152,7 +152,7 @@ class Notes:
     def answer(self, word: int, result: OpResult) -> Answer:
         """Return what the listener answers."""
         is_report = not isinstance(self.words[word], PermitRequest | FenceRequest)
-        return answers([result], refused="evidence" if is_report else "denied").items[0]
+        return to_answers([result], refused="evidence" if is_report else "denied").items[0]
 
     def hears(self, task: Task, word: int, answer: Answer) -> Task:
         """Return the task after the worker receives the response to a pending report."""

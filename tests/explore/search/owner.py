@@ -116,7 +116,7 @@ def _tries(world: World, s: State, attempts: list[Attempt]) -> Iterator[Proposal
 
 
 def _deadlines(world: World, s: State, attempts: list[Attempt]) -> Iterator[Proposal]:
-    """Yield what `failure_detector.overdue` proposes once each of its waits is over."""
+    """Yield what `failure_detector.overdue_attempt_ops` proposes once each of its waits is over."""
     seen = set()
     waits = (
         (TIMING.claim_s, 0.0, 0),

@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING,
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL_LIMIT
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
-from fencepost.runner.management.definitions.endpoint import endpoint_of
+from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT, DEFAULT_QUEUED
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.spelling import FILE_KEYS
@@ -148,7 +148,7 @@ def test_the_defaults_and_examples_of_the_tables_are_right(tmp_path: Path, headi
         body = load_schedules(path)
         calendars = Calendars.of(body.calendars)
         schedules = [spec_of(each, calendars, "") for each in body.schedules]
-        return schedules, [endpoint_of(each) for each in body.endpoints], body.pools, body.notify, body.calendars
+        return schedules, [endpoint_spec(each) for each in body.endpoints], body.pools, body.notify, body.calendars
 
     for key, (default, example) in rows(heading).items():
         gone = {key, "every"} if key in {"cron", "at", "trigger", "after", "manual"} else {key}

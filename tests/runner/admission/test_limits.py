@@ -112,9 +112,9 @@ def test_one_credential_never_fills_the_queue_of_all_whatever_copies_it_names() 
 def test_the_voters_own_work_goes_between_the_long_lists_of_one_credential(monkeypatch: pytest.MonkeyPatch) -> None:
     log, looks, passes = FakeLog(), list[int](), 0
 
-    def listing_of(*of: Any) -> Listing:
+    def read_listing(*of: Any) -> Listing:
         looks.append(passes)
-        return listing.listing_of(*of)
+        return listing.read_listing(*of)
 
     async def read_at_once(query: Any) -> Any:
         return query(log.db)  # as a real leader does while no command is under way
@@ -128,7 +128,7 @@ def test_the_voters_own_work_goes_between_the_long_lists_of_one_credential(monke
     async def story() -> None:
         one = voter(log)
         async with running(one):
-            monkeypatch.setattr(service, "listing_of", listing_of)
+            monkeypatch.setattr(service, "read_listing", read_listing)
             monkeypatch.setattr(one.node, "read", read_at_once)
             rows = {
                 (f"r{n}", 1): Held(f"r{n}", 1, "accepted", observable=True) for n in range(HELD_CHECK_THRESHOLD + 1)
@@ -214,7 +214,7 @@ def test_permit_requests_about_nothing_are_forgotten_and_bounded_until_then(monk
             made_up = [PermitRequest(binding(n), "x") for n in range(40)]
             await one.admission.permits(worker.principal, worker.permits(*made_up))
             await asyncio.sleep(1.5)
-            assert set(owned.workers.asks) == {(claim.binding.run_id, 1)}
+            assert set(owned.workers.permit_requests) == {(claim.binding.run_id, 1)}
             several = [one.admission.permits(worker.principal, worker.permits(*made_up)) for _ in range(2)]
             taken, refused = await asyncio.gather(*several, return_exceptions=True)
             assert isinstance(taken, Answers)

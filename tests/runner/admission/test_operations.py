@@ -1,4 +1,4 @@
-from fencepost.runner.admission.operations import answers, fence_op
+from fencepost.runner.admission.operations import fence_op, to_answers
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.protocol import Answer, Binding, FenceRequest
@@ -11,7 +11,7 @@ def test_a_fence_is_asked_for_by_who_authenticated_not_by_who_the_binding_names(
 
 def test_every_answer_is_final_and_a_plain_refusal_becomes_one() -> None:
     results = [OpResult("granted", token=7, again=True), OpResult("denied", "not_due"), OpResult("refused", "no_owner")]
-    assert answers(results, refused="evidence").items == [
+    assert to_answers(results, refused="evidence").items == [
         Answer("granted", token=7),
         Answer("denied", "not_due"),
         Answer("evidence", "no_owner"),

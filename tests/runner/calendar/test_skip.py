@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.runner.calendar import Plan, Timing
 from fencepost.runner.calendar import plan as plan_of
-from fencepost.runner.calendar import skip as skip_of
+from fencepost.runner.calendar import plan_skipped as skip_of
 from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.calendar.planning import MAX_COUNTED, MAX_RANGES, MAX_SPAN_MS, ForcedSkip
 from fencepost.runner.schedule_spec import AnyOf, CatchUp, Cron, Every, Missed, TriggerSpec

@@ -9,9 +9,9 @@ import pytest
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import ApplyBody, NotifyBody
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, ClusterTrouble, Delete, SetEnabled
-from fencepost.runner.checkpoint.ops.versions import version_of
+from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables import queries, schedule_health
 from fencepost.runner.checkpoint.tables.notifications import Draft, uncovered_namespaces
@@ -102,8 +102,8 @@ def test_a_restricted_credential_cannot_write_silence_or_redirect_a_global_rule(
 def test_new_settings_round_trip_and_need_cluster_version_2(changes):
     rule = rule_spec(body(**changes))
     assert notify_body(rule) == body(**changes)
-    assert version_of(rule) == 2
-    assert version_of(rule_spec(body(namespace="ops", endpoint="chat"))) == 1
+    assert required_version(rule) == 2
+    assert required_version(rule_spec(body(namespace="ops", endpoint="chat"))) == 1
 
 
 def test_an_exported_webhook_omits_unset_fields():
@@ -136,7 +136,7 @@ def test_one_run_marks_an_endpoint_failing_and_notifies_from_version_2(version, 
     run_id = book.a_run()
     for n in range(1, 10):
         attempt(book, run_id, n, 405)
-        assert [*map(health_of, queries.endpoints(book.db, troubled=True))] == ["failing"] * (n >= 5)
+        assert [*map(health_of, queries.endpoints(book.db, unhealthy_only=True))] == ["failing"] * (n >= 5)
         assert book.db.execute("SELECT count FROM notices").fetchall() == [(1,)] * (n >= 5 and version == 2)
 
 
@@ -181,7 +181,7 @@ def test_the_largest_notification_fits_and_carries_no_mention_or_header(service)
     hostile = "@everyone <!here>\nBcc: x".ljust(64, "x")
     trigger = rule_spec(body(**(PAGERDUTY if service == "pagerduty" else {"body": service}))).trigger
     for kind in TYPES:
-        news = [News(kind, "n" * 64, "s" * 64, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
+        news = [NotificationEvent(kind, "n" * 64, "s" * 64, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
         message = json.loads(
             render(Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)).body
         )

@@ -48,9 +48,9 @@ def test_backfilled_runs_wait_in_line_behind_what_holds_the_slot_oldest_first(ov
     assert [(run.scheduled_for_ms, run.state.value, run.beside) for run in runs] == [
         (at_ms, "Pending", False) for at_ms in (1_000, 2_000, 3_000)
     ]
-    assert not {run.run_id for run in runs} & set(queries.closing(book.db, CREATED_MS + 9_999 * HOUR_MS, 9)), (
-        "they never expire"
-    )
+    assert not {run.run_id for run in runs} & set(
+        queries.expired_pending_run_ids(book.db, CREATED_MS + 9_999 * HOUR_MS, 9)
+    ), "they never expire"
     assert (row(book).planned_runs, row(book).watermark_ms) == (0, CREATED_MS)
     assert book.claimable() == [holder]
     book.cancel(holder)

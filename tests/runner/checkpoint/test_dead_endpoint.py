@@ -2,7 +2,7 @@
 
 from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.deliverable import deliverable
+from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from tests.rigs.checkpoint import Book, delivering, hook, rendered_events
 from tests.rigs.rows import endpoint
 from tests.runner.checkpoint.test_delivering import answered, due, row, sent, tried
@@ -27,7 +27,9 @@ def test_one_that_does_not_answer_leaves_room_for_the_others() -> None:
     runs = due(book, *(n * 1_000 for n in range(1, 20)))
 
     def next_of(free: int) -> list[str]:
-        return [one.run_id for one in deliverable(book.db, {"default": None}, book.now_ms, None, {"default": free})[0]]
+        return [
+            one.run_id for one in find_deliverable(book.db, {"default": None}, book.now_ms, None, {"default": free})[0]
+        ]
 
     assert next_of(8) == runs[:4]
     for run_id in runs[:4]:

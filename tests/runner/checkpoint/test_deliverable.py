@@ -31,9 +31,9 @@ def waiting() -> Book:
 
 
 def seen(book: Book, served: ServedScopes) -> list[str]:
-    found, after = looks.deliverable(book.db, served, book.now_ms, None, ROOM)
+    found, after = looks.find_deliverable(book.db, served, book.now_ms, None, ROOM)
     while after is not None:
-        more, after = looks.deliverable(book.db, served, book.now_ms, after, ROOM)
+        more, after = looks.find_deliverable(book.db, served, book.now_ms, after, ROOM)
         found += more
     return [one.pool + one.namespace for one in found]
 
@@ -53,7 +53,7 @@ def test_where_nothing_waits_a_look_is_one_statement() -> None:
     book.edit("UPDATE runs SET state = 'Succeeded'")
     ran: list[str] = []
     book.db.set_trace_callback(ran.append)
-    assert looks.deliverable(book.db, dict.fromkeys(POOLS), book.now_ms, None, ROOM) == ([], None)
+    assert looks.find_deliverable(book.db, dict.fromkeys(POOLS), book.now_ms, None, ROOM) == ([], None)
     assert len(ran) == 1
 
 
@@ -67,7 +67,7 @@ def test_a_look_costs_the_same_however_much_waits() -> None:
             counted[0] += 1
 
         book.db.set_progress_handler(count, 10)
-        found, _ = looks.deliverable(book.db, {"default": None}, book.now_ms, None, {"default": 2})
+        found, _ = looks.find_deliverable(book.db, {"default": None}, book.now_ms, None, {"default": 2})
         book.db.set_progress_handler(None, 0)
         assert len(found) == 1
         return counted[0]

@@ -130,7 +130,7 @@ def test_a_rerun_that_succeeds_takes_the_skip_back_and_no_rerun_makes_a_second_r
     assert book.admit(run_id, 4, reservation="x4").kind == "granted"
     book.finish(run_id, 4, succeeded=False)
     assert record(book) == [(1_000, "Pending", None)], "what was made is left alone"
-    assert queries.counts(book.db)["Skipped"] == 0
+    assert queries.counts_by_state(book.db)["Skipped"] == 0
 
 
 def test_it_follows_only_instants_since_it_was_created_or_last_enabled() -> None:
@@ -255,11 +255,11 @@ def test_one_command_ends_no_more_instants_than_it_may_and_the_next_ones_the_res
     for n in range(3):
         result = succeed(book, book.a_run(2_000 + n))
         assert len(result.changed) < 2 * MAX_DISPLACED + 100
-        left.append(queries.counts(book.db)["Pending"])
+        left.append(queries.counts_by_state(book.db)["Pending"])
     assert left == sorted(left, reverse=True)
     for n in range(5):
         succeed(book, book.a_run(3_000 + n))
-    assert queries.counts(book.db)["Pending"] == len(first), "the newest of each is left"
+    assert queries.counts_by_state(book.db)["Pending"] == len(first), "the newest of each is left"
 
 
 def test_it_has_no_more_runs_than_it_may() -> None:

@@ -23,23 +23,23 @@ def test_a_freeze_is_on_record_with_who_and_since_when_and_ends_so() -> None:
     book.admitted(1_000)
     book.now_ms = 5_000
     assert freeze(book).detail == {"frozen": True, "unchanged": False, "open_attempts": 1}
-    assert freezing.freeze_of(book.db) == freezing.Freeze(5_000, "olga")
+    assert freezing.current_freeze(book.db) == freezing.Freeze(5_000, "olga")
     book.now_ms = 6_000
     again = freeze(book)
     assert (again.detail["unchanged"], again.changed) == (True, ())
-    assert freezing.freeze_of(book.db) == freezing.Freeze(5_000, "olga")
+    assert freezing.current_freeze(book.db) == freezing.Freeze(5_000, "olga")
     assert freeze(book, frozen=False).changed == ("head",)
-    assert freezing.freeze_of(book.db) is None
+    assert freezing.current_freeze(book.db) is None
     trail = [(e.op, e.actor, e.to_state) for e in queries.events(book.db, run_id=None, limit=2)]
     assert trail == [("unfreeze", "olga", "not frozen"), ("freeze", "olga", "frozen")]
     freeze(book)
-    assert freezing.freeze_of(book.db) == freezing.Freeze(6_000, "olga")
+    assert freezing.current_freeze(book.db) == freezing.Freeze(6_000, "olga")
 
 
 def test_a_freeze_keeps_why_somebody_wanted_it() -> None:
     book = owned_book()
     book.do(SetFrozen(replace(book.operation(principal="olga"), because="the database moves"), True))
-    assert freezing.freeze_of(book.db) == freezing.Freeze(book.now_ms, "olga", "the database moves")
+    assert freezing.current_freeze(book.db) == freezing.Freeze(book.now_ms, "olga", "the database moves")
 
 
 def test_nothing_starts_while_frozen() -> None:

@@ -35,7 +35,7 @@ def test_run_ids_sort_by_instant() -> None:
         (1_005, "1970-01-01T00:00:01.005000Z"),
         (-1, "1969-12-31T23:59:59.999000Z"),
         (ids.LATEST_INSTANT_MS, "9999-12-31T23:59:59.999000Z"),
-        (ids.EARLIEST_INSTANT_MS, "0001-01-01T00:00:00Z"),
+        (ids.MIN_TIMESTAMP_MS, "0001-01-01T00:00:00Z"),
     ],
 )
 def test_an_instant_has_one_text(ms: int, text: str) -> None:

@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rer
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
 from fencepost.runner.checkpoint.tables import claimable, jobs, queries, schedule_health, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
-from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
+from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources.jobs import find_job
@@ -111,7 +111,7 @@ def test_late_job_runs_unless_it_has_a_deadline(book, target):
     urgent = job(book, "urgent").run_id
     assert book.claim(urgent).kind == "denied"
     book.now_ms = 400 * DAY_MS
-    assert queries.closing(book.db, book.now_ms, 10) == [urgent]
+    assert queries.expired_pending_run_ids(book.db, book.now_ms, 10) == [urgent]
     assert book.do(CloseOp(urgent)).detail["state"] == "Skipped"
     launch(book)
 
@@ -131,7 +131,12 @@ def test_retention_counts_from_the_finish_and_leaves_no_rows(book, cancelled):
     def usage():
         tables = ("schedules", "runs", "attempts", "payloads", "events")
         counts = [book.db.execute(f"SELECT COUNT(*) FROM {table}").fetchone() for table in tables]
-        return counts, queries.quota_usage(book.db, "demo"), jobs.usage(book.db, "demo"), queries.counts(book.db)
+        return (
+            counts,
+            queries.quota_usage(book.db, "demo"),
+            jobs.usage(book.db, "demo"),
+            queries.counts_by_state(book.db),
+        )
 
     before, op = usage(), submission(book, delay_ms=DAY_MS if cancelled else 0)
     book.do(op)
@@ -241,18 +246,20 @@ def test_jobs_that_no_worker_accepts_neither_slow_scans_nor_block_others(book, m
         return run.run_id in {runs[15], runs[-1]}
 
     for _ in range(5):
-        found, cursor = claimable.claimable(book.db, {"default": None}, 30, cursor, does=["charge"], is_taken=accepts)
+        found, cursor = claimable.find_claimable(
+            book.db, {"default": None}, 30, cursor, capabilities=["charge"], is_runnable=accepts
+        )
         offers.append([run.run_id for run in found])
     assert offers == [[runs[-1]]] * 4 + [[runs[15], runs[-1]]]
     assert len(examined) == 5 * 9 + 6
 
 
 def test_namespace_with_only_jobs_shares_slots_and_needs_a_rule_until_they_expire(book):
-    before = planned_work(book.db)
+    before = scopes_with_work(book.db)
     for job_id in "ab":
         submit(book, job_id, namespace="shop")
         book.do(CancelJob(book.operation(), "shop", job_name(job_id)))
-    assert planned_work(book.db) == (*before, Planned("default", "task", "shop"))
+    assert scopes_with_work(book.db) == (*before, WorkScope("default", "task", "shop"))
     assert uncovered_namespaces(book.db, None, 10) == ["demo", "shop"]
     turn(book, DAY_MS)
-    assert (planned_work(book.db), uncovered_namespaces(book.db, None, 10)) == (before, ["demo"])
+    assert (scopes_with_work(book.db), uncovered_namespaces(book.db, None, 10)) == (before, ["demo"])

@@ -56,7 +56,7 @@ def test_a_slot_held_by_an_earlier_batch_skips_each_instant() -> None:
     result = book.materialise(2_000, 3_000, 4_000)
     assert (result.detail["runs"], result.detail["overlap"]) == ([], 3)
     assert skips(book) == [(2_000, 4_000, 3, "overlap")]
-    assert queries.counts(book.db)["Skipped"] == 3
+    assert queries.counts_by_state(book.db)["Skipped"] == 3
 
 
 @pytest.mark.parametrize("state", ["retry", "Unknown", "Cancelling"])
@@ -143,7 +143,7 @@ def test_a_plan_that_does_not_fit_changes_nothing(changes: dict[str, object], re
     schedule = queries.schedule_named(book.db, "demo", "tick")
     assert schedule is not None
     assert schedule.watermark_ms == 0
-    assert sum(queries.counts(book.db).values()) == 0
+    assert sum(queries.counts_by_state(book.db).values()) == 0
 
 
 def test_what_is_skipped_may_lie_between_what_runs() -> None:
@@ -190,7 +190,7 @@ def test_the_same_batch_from_two_owners_is_made_once() -> None:
     assert book.do(plan).kind == "done"
     book.acquire("node2")
     assert book.do(plan).reason == "stale_plan"
-    assert sum(queries.counts(book.db).values()) == 1
+    assert sum(queries.counts_by_state(book.db).values()) == 1
 
 
 def test_an_occurrence_that_has_a_row_is_not_made_again_even_behind_a_wrong_watermark() -> None:
@@ -225,9 +225,11 @@ def test_what_closes_in_line_is_missed_and_the_slot_goes_on() -> None:
     book.now_ms = 3_000
     first, second, third = book.materialise(1_000, 2_000, 3_000).detail["runs"]
     book.now_ms = 1_000 + HOUR_MS
-    assert (queries.closing(book.db, book.now_ms, 10), book.claimable()) == ([], [first]), "exactly as late runs"
+    assert (queries.expired_pending_run_ids(book.db, book.now_ms, 10), book.claimable()) == ([], [first]), (
+        "exactly as late runs"
+    )
     book.now_ms = 2_000 + HOUR_MS + 1
-    assert queries.closing(book.db, book.now_ms, 10) == [first, second]
+    assert queries.expired_pending_run_ids(book.db, book.now_ms, 10) == [first, second]
     assert book.claimable() == []
     assert book.claim(first).reason == "window_passed"
     for run_id in (second, first):

@@ -268,26 +268,26 @@ def test_a_success_that_stays_away_is_told_once_and_counts_from_the_last_one() -
     ended(book, 1_000, succeeded=True)
     book.now_ms = 1_000 + HOUR_MS - 1
     assert book.do(Overdue(schedule_id)).reason == "not_yet"
-    assert queries.overdue(book.db, book.now_ms, 9) == []
+    assert queries.overdue_schedule_ids(book.db, book.now_ms, 9) == []
     book.now_ms += 1
-    assert queries.overdue(book.db, book.now_ms, 9) == [schedule_id]
+    assert queries.overdue_schedule_ids(book.db, book.now_ms, 9) == [schedule_id]
     assert book.do(Overdue(schedule_id)).kind == "done"
     assert book.do(Overdue(schedule_id)).reason == "not_yet", "once"
     (notice,) = notices(book)
     assert "overdue: no run has succeeded since 1970-01-01T00:00:01Z" in str(sent(book, notice)["text"])
     ended(book, book.now_ms + 1, succeeded=True)
     assert len(notices(book)) == 2, "and then it is well again"
-    assert queries.overdue(book.db, book.now_ms + HOUR_MS, 9) == [schedule_id]
+    assert queries.overdue_schedule_ids(book.db, book.now_ms + HOUR_MS, 9) == [schedule_id]
 
 
 def test_nothing_is_expected_of_a_disabled_schedule() -> None:
     book = delivering(spec(expect_s=3_600))
     book.do(SetEnabled(book.operation(), "demo", "tick", enabled=False))
-    assert queries.overdue(book.db, 100 * HOUR_MS, 9) == []
+    assert queries.overdue_schedule_ids(book.db, 100 * HOUR_MS, 9) == []
     book.now_ms = 50 * HOUR_MS
     book.do(SetEnabled(book.operation(), "demo", "tick", enabled=True))
-    assert queries.overdue(book.db, 51 * HOUR_MS - 1, 9) == []
-    assert queries.overdue(book.db, 51 * HOUR_MS, 9) == [spec().schedule_id]
+    assert queries.overdue_schedule_ids(book.db, 51 * HOUR_MS - 1, 9) == []
+    assert queries.overdue_schedule_ids(book.db, 51 * HOUR_MS, 9) == [spec().schedule_id]
 
 
 def test_a_trouble_of_the_cluster_is_told_once_and_so_is_its_end() -> None:

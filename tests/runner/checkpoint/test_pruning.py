@@ -104,7 +104,7 @@ def test_skips_wholly_before_the_bound_go_and_the_newest_range_can_go_on() -> No
         each for each in queries.runs(book.db, schedule_id=None, state=None, limit=9) if isinstance(each, SkipRange)
     ]
     assert (fresh.first_ms, fresh.count) == (book.now_ms, 1)
-    assert queries.counts(book.db)["Skipped"] == 1
+    assert queries.counts_by_state(book.db)["Skipped"] == 1
 
 
 def test_nothing_at_or_before_the_mark_is_ever_planned_again() -> None:

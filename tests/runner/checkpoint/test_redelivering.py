@@ -49,7 +49,7 @@ def test_one_that_was_never_sent_is_sent_after_all() -> None:
     book = delivering()
     run_id = book.a_run(1_000)
     book.now_ms = 25 * HOUR_MS
-    assert queries.closing(book.db, book.now_ms, 9) == [run_id]
+    assert queries.expired_pending_run_ids(book.db, book.now_ms, 9) == [run_id]
     assert book.claim(run_id).reason == "window_passed"
     assert book.do(CloseOp(run_id)).detail["state"] == "Skipped"
     assert redeliver(book, run_id).kind == "done"
@@ -123,7 +123,7 @@ def test_missed_instants_become_runs_of_their_own_and_leave_their_range() -> Non
     made = made_up_for(book, (4_000, 5_000), (1_000, 3_000), (6_000, 9_000)).detail["runs"]
     assert [book.run(run_id).scheduled_for_ms for run_id in made] == [4_000, 5_000]
     assert ranges(book) == [(1_000, 3_000, 3), (6_000, 9_000, 4)]
-    assert queries.counts(book.db)["Skipped"] == 7
+    assert queries.counts_by_state(book.db)["Skipped"] == 7
     assert book.claimable() == sorted(made)
     lines = {row[:2] for row in book.db.execute("SELECT line_revision, line_ordinal FROM skips")}
     assert len(lines) == 2, "each range has a line of the trail, which goes with it"

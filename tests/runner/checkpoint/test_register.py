@@ -169,7 +169,7 @@ def test_an_operation_key_stands_for_one_change_and_its_answer() -> None:
     assert queries.stored_result(book.db, "k") == ("d", msgspec.structs.replace(done, changed=()))
     another = msgspec.structs.replace(first, operation=book.operation("k", principal="bob"))
     assert book.do(another).detail == done.detail, "whoever repeats it, and from wherever"
-    assert queries.counts(book.db)["Pending"] == 1
+    assert queries.counts_by_state(book.db)["Pending"] == 1
 
 
 def test_a_refusal_is_kept_too() -> None:
@@ -235,7 +235,7 @@ def test_runs_are_listed_newest_first_with_skipped_ranges_among_them() -> None:
     assert queries.runs(book.db, schedule_id="nobody", state=None, limit=9) == []
     pending = queries.runs(book.db, schedule_id=None, state=RunState.PENDING, limit=9)
     assert pending == found[:1]
-    assert queries.counts(book.db) == {
+    assert queries.counts_by_state(book.db) == {
         **{state.value: 0 for state in RunState},
         "Pending": 1,
         "Succeeded": 1,

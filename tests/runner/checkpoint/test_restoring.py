@@ -11,8 +11,8 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, ServedScopes, claimable
-from fencepost.runner.checkpoint.tables.deliverable import deliverable
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, ServedScopes, find_claimable
+from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, ConfirmStopped, Finish, Forfeit
@@ -191,8 +191,8 @@ def tried(book: Book, run_id: str) -> int:
 
 def candidates(book: Book) -> list[Claimable]:
     served: ServedScopes = {"default": None}
-    sent, _ = deliverable(book.db, served, book.now_ms, None, {"default": 10})
-    return [*claimable(book.db, served, book.now_ms, ScanCursor())[0], *sent]
+    sent, _ = find_deliverable(book.db, served, book.now_ms, None, {"default": 10})
+    return [*find_claimable(book.db, served, book.now_ms, ScanCursor())[0], *sent]
 
 
 def test_no_number_of_an_attempt_comes_twice_however_often_the_same_image_is_restored() -> None:

@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
-from fencepost.runner.owner.turn_view import TurnQuery, read
+from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.worker.protocol import CommandTarget
 from tests.rigs import pairs
 from tests.rigs.checkpoint import OTHER_SCHEDULE, SCHEDULE, Book, owned_book, spec
@@ -89,14 +89,14 @@ def test_what_the_owner_asks_for_each_turn_is_found_by_index(namespaces: frozens
         edited=frozenset({("demo", "tick")}),
         enabled=True,
         schedules=(SCHEDULE,),
-        roomy=roomy,
+        available_workers=roomy,
         served_s=0.0,
         poll_s=5.0,
-        walks={},
+        scan_cursors={},
         retention_after="",
         ended_ms=2_000,
     )
-    found = plans(book, lambda: read(book.db, wants, book.machine))
+    found = plans(book, lambda: read_view(book.db, wants, book.machine))
     assert any("WITH RECURSIVE" in statement for statement in found), "something waits"
     for statement, plan in found.items():
         # A partial index of what is open is as long as that.
@@ -129,7 +129,7 @@ def lists(book: Book) -> None:
     for run_id in (None, "r", SCHEDULE):  # any UUID serves as a run ID
         queries.events(book.db, run_id=run_id, limit=50)
         queries.events(book.db, run_id=run_id, limit=50, before=EventCursor(9, 1))
-    queries.counts(book.db)
+    queries.counts_by_state(book.db)
     queries.count_open_runs(book.db, SCHEDULE)
     schedule_lists.recent_states(book.db, SCHEDULE, 20)
     slot_queue.queued_runs(book.db, SCHEDULE)
@@ -174,7 +174,7 @@ def test_tallies_are_what_counting_says() -> None:
     book.cancel(slot_queue.queued_runs(book.db, OTHER_SCHEDULE)[0])
     book.now_ms = 20_000
     book.do(Prune(SCHEDULE, 3_000, 100))
-    told = {state: count for state, count in queries.counts(book.db).items() if count}
+    told = {state: count for state, count in queries.counts_by_state(book.db).items() if count}
     counted = dict(book.db.execute("SELECT state, COUNT(*) FROM runs GROUP BY state").fetchall())
     ranged = book.db.execute("SELECT SUM(count) FROM skips").fetchone()[0]
     assert ranged

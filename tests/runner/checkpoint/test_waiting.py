@@ -5,7 +5,7 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import claimable as waiting
-from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, claimable
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, find_claimable
 from fencepost.worker.protocol import TaskTarget
 from tests.rigs.checkpoint import HOUR_MS, Book, owned_book, spec
 
@@ -28,7 +28,7 @@ def many(book: Book, count: int, *, namespace: str = "demo", pool: str = "defaul
 def seen(book: Book, served: waiting.ServedScopes, looks: int) -> list[list[Claimable]]:
     found, walk = [], ScanCursor()
     for _ in range(looks):
-        one, walk = claimable(book.db, served, book.now_ms, walk)
+        one, walk = find_claimable(book.db, served, book.now_ms, walk)
         found.append(list(one))
     return found
 
@@ -80,11 +80,11 @@ def test_a_look_ends_once_there_is_enough_for_the_room_that_there_is() -> None:
     many(book, 25)
     statements: list[str] = []
     book.db.set_trace_callback(statements.append)
-    found, walk = waiting.claimable(book.db, {"default": None}, book.now_ms, waiting.ScanCursor(), 2)
+    found, walk = waiting.find_claimable(book.db, {"default": None}, book.now_ms, waiting.ScanCursor(), 2)
     book.db.set_trace_callback(None)
     assert len(found) == 2
     assert sum("RECURSIVE" in each for each in statements) == 1
-    later, _ = waiting.claimable(book.db, {"default": None}, book.now_ms, walk, 2)
+    later, _ = waiting.find_claimable(book.db, {"default": None}, book.now_ms, walk, 2)
     assert {one.run_id for one in found}.isdisjoint(one.run_id for one in later)
 
 
@@ -94,7 +94,7 @@ def test_a_look_goes_on_past_schedules_whose_slot_is_taken() -> None:
     ready = sorted(book.claimable())
     for run_id in ready[:-1]:
         assert book.claim(run_id).kind == "claimed"
-    found, _ = waiting.claimable(book.db, {"default": None}, book.now_ms, waiting.ScanCursor(), 1)
+    found, _ = waiting.find_claimable(book.db, {"default": None}, book.now_ms, waiting.ScanCursor(), 1)
     assert [one.run_id for one in found] == ready[-1:]
 
 
@@ -149,7 +149,9 @@ def test_calls_that_no_program_can_make_hide_no_other_work() -> None:
     book.send(*(Trigger(book.operation(), "demo", name) for name in names))
 
     def offered(*does: str) -> set[tuple[str, str | None]]:
-        found, _ = claimable(book.db, {"default": None}, book.now_ms, ScanCursor(), free_slots=2, does=does)
+        found, _ = find_claimable(
+            book.db, {"default": None}, book.now_ms, ScanCursor(), free_slots=2, capabilities=does
+        )
         return {(book.run(one.run_id).schedule, one.needs) for one in found}
 
     assert offered("", "close") == {("close", "close"), ("command", None)}
@@ -174,7 +176,13 @@ def test_arguments_that_no_program_takes_hide_no_other_work(
     def is_taken(run: Claimable) -> bool:
         return b"month" in (run.call or b"")
 
-    found, _ = claimable(
-        book.db, {"default": None}, book.now_ms, ScanCursor(), free_slots=1, does=("close",), is_taken=is_taken
+    found, _ = find_claimable(
+        book.db,
+        {"default": None},
+        book.now_ms,
+        ScanCursor(),
+        free_slots=1,
+        capabilities=("close",),
+        is_runnable=is_taken,
     )
     assert [book.run(one.run_id).schedule for one in found] == ["new"]

@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.workers.registry import Contact
-from fencepost.runner.workers.task_fit import CallTrouble, check_call
+from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.worker.protocol import Accept, Target, TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.live_management import LiveOwner, change, live_cluster, permitted
@@ -27,10 +27,10 @@ CALL: dict[str, Any] = {
 def programs(live: LiveOwner, *contacts: Contact) -> None:
     """Let these workers be in contact."""
 
-    def trouble(target: Target, *_: str, drained: Collection[str]) -> CallTrouble | None:
-        return check_call(target, contacts, drained) if isinstance(target, TaskTarget) else None
+    def trouble(target: Target, *_: str, drained: Collection[str]) -> TargetProblem | None:
+        return diagnose_task_call(target, contacts, drained) if isinstance(target, TaskTarget) else None
 
-    live.call_trouble = trouble
+    live.diagnose_target = trouble
 
 
 async def test_an_apply_refuses_what_no_program_takes_and_warns_where_there_is_none() -> None:

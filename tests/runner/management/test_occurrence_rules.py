@@ -10,7 +10,7 @@ from fencepost.client.results import Result
 from fencepost.models.schedules import Backfilled
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Note
-from fencepost.runner.checkpoint.ops.versions import version_of
+from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import At
 from tests.rigs.checkpoint import owned_book, spec
@@ -32,13 +32,13 @@ async def test_skipped_occurrences_run_once_in_any_order_of_backfills(site):
     assert (text[0], text[-1]) == ("no run was created", "6 occurrences skipped; add --include-skipped to run them")
     await site.apply(HOURLY | FIXED)
     await site.backfill(4, 4, include_skipped=True)
-    assert queries.counts(site.db)["Skipped"] == 6
+    assert queries.counts_by_state(site.db)["Skipped"] == 6
     assert [row["launch"] for row in await site.why(6, 7)] == ["never_launched", "deliberately_skipped"]
     assert left(await site.backfill(1, 8, include_skipped=True)) == {1: "has_run", 4: "has_run", 7: "excluded"}
     site.drain()
     await site.backfill(1, 8, include_skipped=True, force=True)
     assert site.drain() == [1, 4, 2, 3, 5, 6, 8]
-    assert queries.counts(site.db)["Skipped"] == 1
+    assert queries.counts_by_state(site.db)["Skipped"] == 1
 
 
 async def test_moving_the_start_does_not_hide_skipped_occurrences(site):
@@ -128,7 +128,7 @@ async def test_a_job_longer_than_its_period_returns_to_skipping_after_a_backfill
     await site.backfill(-1, 0)
     run_for(site, quarters=6, hours=40)
     assert site.launched["tick"][:5] == [-1, 0, 1, 2, 3]
-    assert queries.counts(site.db)["Pending"] == 0
+    assert queries.counts_by_state(site.db)["Pending"] == 0
 
 
 async def test_a_live_run_that_a_backfill_overtakes_does_not_expire(site):
@@ -177,7 +177,7 @@ async def test_a_version_1_cluster_is_never_sent_a_backfill_that_it_would_get_wr
     needed = []
 
     async def submit(op):
-        needed.append(version_of(op))
+        needed.append(required_version(op))
         return site.live.commit(Note(()))
 
     monkeypatch.setattr(site.live, "submit", submit)

@@ -13,7 +13,7 @@ from fencepost.models.params import Param
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
-from fencepost.runner.checkpoint.ops.versions import version_of
+from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Manual
 from fencepost.schedules.file_text import file_text
@@ -152,7 +152,7 @@ async def test_a_manual_schedule_has_no_occurrences_and_exports_as_a_valid_file(
 def test_only_uses_of_the_feature_need_cluster_version_2():
     operation = Operation("alice", key(1), "d")
     new = [spec(trigger=Manual()), spec(params={"a": Param()}), Trigger(operation, "a", "b", params={"a": 1})]
-    assert list(map(version_of, [spec(), Trigger(operation, "a", "b"), *new])) == [1, 1, 2, 2, 2]
+    assert list(map(required_version, [spec(), Trigger(operation, "a", "b"), *new])) == [1, 1, 2, 2, 2]
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.ops.credential_ops import JoinCredential
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
-from fencepost.runner.checkpoint.ops.versions import version_of
+from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.schedule_spec import Missed
@@ -224,7 +224,7 @@ async def test_limits_are_stored_audited_and_survive_rotation(api):
 async def test_limits_need_a_cluster_version_that_excludes_older_voters(limits, version):
     voter, _ = cluster()
     await voter.ask("POST", "/v1/credentials/add", ADD | limits)
-    assert [version_of(op) for op in voter.owner.ops] == [version]
+    assert [required_version(op) for op in voter.owner.ops] == [version]
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
 
 
 def waits_for(one: Voter, run_id: str, drained: Collection[str] = ()) -> str:
-    told = runs.show_run(one.log.db, OPERATOR, run_id, calls=partial(one.runner.call_trouble, drained=drained))
+    told = runs.show_run(one.log.db, OPERATOR, run_id, diagnose=partial(one.runner.diagnose_target, drained=drained))
     assert told.waits_for is not None
     return told.waits_for
 

@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.owner.turn_view import TurnQuery, read
+from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from tests.rigs.checkpoint import Book, spec
 
 A_CALL = 10  # steps of SQLite's machine
@@ -18,18 +18,18 @@ def steps_of_a_look(waiting: int, *, looks: bool) -> int:
     book.now_ms = 1_000
     for name in names:
         book.materialise(1_000, name=name)
-    assert queries.counts(book.db)["Pending"] == waiting
+    assert queries.counts_by_state(book.db)["Pending"] == waiting
     nothing = frozenset[tuple[str, str]]()
     wants = TurnQuery(
         book.now_ms,
         edited=nothing,
         enabled=False,
         schedules=(),
-        roomy=(),
+        available_workers=(),
         served_s=0.0,
         poll_s=5.0,
-        walks={},
-        looks=looks,
+        scan_cursors={},
+        check_health=looks,
     )
     calls = 0
 
@@ -39,7 +39,7 @@ def steps_of_a_look(waiting: int, *, looks: bool) -> int:
         return 0
 
     book.db.set_progress_handler(count, A_CALL)
-    read(book.db, wants, book.machine)
+    read_view(book.db, wants, book.machine)
     return A_CALL * calls
 
 

@@ -9,21 +9,21 @@ AWAY = ("voter_away", "node3")
 
 def test_what_ends_soon_is_told_to_nobody() -> None:
     watch = HealthWatch()
-    assert list(watch.take([AWAY], [], 10.0)) == []
-    assert list(watch.take([], [], 10.0 + MIN_DURATION_S)) == []
-    assert list(watch.take([AWAY], [], 20.0 + MIN_DURATION_S)) == [], "it counts anew"
+    assert list(watch.update([AWAY], [], 10.0)) == []
+    assert list(watch.update([], [], 10.0 + MIN_DURATION_S)) == []
+    assert list(watch.update([AWAY], [], 20.0 + MIN_DURATION_S)) == [], "it counts anew"
 
 
 def test_what_lasts_is_told_once_and_its_end_at_once() -> None:
     watch = HealthWatch()
-    list(watch.take([AWAY], [], 10.0))
-    assert list(watch.take([AWAY], [], 10.0 + MIN_DURATION_S)) == [ClusterTrouble(*AWAY, is_over=False)]  # type: ignore[arg-type]
-    assert list(watch.take([AWAY], [AWAY], 20.0 + MIN_DURATION_S)) == []
-    assert list(watch.take([], [AWAY], 30.0 + MIN_DURATION_S)) == [ClusterTrouble(*AWAY, is_over=True)]  # type: ignore[arg-type]
+    list(watch.update([AWAY], [], 10.0))
+    assert list(watch.update([AWAY], [], 10.0 + MIN_DURATION_S)) == [ClusterTrouble(*AWAY, is_over=False)]  # type: ignore[arg-type]
+    assert list(watch.update([AWAY], [AWAY], 20.0 + MIN_DURATION_S)) == []
+    assert list(watch.update([], [AWAY], 30.0 + MIN_DURATION_S)) == [ClusterTrouble(*AWAY, is_over=True)]  # type: ignore[arg-type]
 
 
 def test_a_new_owner_tells_nothing_twice_and_no_end_that_it_has_not_seen() -> None:
-    assert list(HealthWatch().take([AWAY], [AWAY], 0.0)) == []
+    assert list(HealthWatch().update([AWAY], [AWAY], 0.0)) == []
 
 
 def test_a_pool_needs_a_worker_that_is_heard_serves_it_and_is_not_drained() -> None:

@@ -140,7 +140,7 @@ def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered(
             one.node.fails_trial = lambda op: isinstance(op, Trigger)
             batch = [Trigger(operation(f"t{n}"), "demo", "tick") for n in range(400)]
             assert one.runner.owned is not None
-            one.runner.owned.most = len(batch)  # all in one turn
+            one.runner.owned.batch_limit = len(batch)  # all in one turn
             async with asyncio.TaskGroup() as group:
                 asked = [group.create_task(outcome(one, op)) for op in batch]
             whys = [task.result() for task in asked]
@@ -173,8 +173,8 @@ def test_what_was_set_aside_is_forgotten_after_its_time() -> None:
     aside = Quarantine()
     assert aside.put(("CloseOp", "r1"), 10.0)
     assert not aside.put(("CloseOp", "r1"), 20.0), "named once"
-    assert aside.holds(("CloseOp", "r1"), 10.0 + QUARANTINE_S - 0.1)
-    assert not aside.holds(("CloseOp", "r1"), 10.0 + QUARANTINE_S)
-    assert not aside.holds(("CloseOp", "r2"), 10.0)
+    assert aside.contains(("CloseOp", "r1"), 10.0 + QUARANTINE_S - 0.1)
+    assert not aside.contains(("CloseOp", "r1"), 10.0 + QUARANTINE_S)
+    assert not aside.contains(("CloseOp", "r2"), 10.0)
     aside.put(("CloseOp", "r2"), 10.0 + QUARANTINE_S)
     assert set(aside._until_s) == {("CloseOp", "r2")}

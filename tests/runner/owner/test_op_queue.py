@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
-from fencepost.runner.owner.op_queue import MAX_OP_BYTES, MAX_WAITING, OpQueue, answer_all, outcomes
+from fencepost.runner.owner.op_queue import MAX_OP_BYTES, MAX_WAITING, OpQueue, answer_all, await_results
 
 DONE = OpResult("done")
 
@@ -77,8 +77,8 @@ async def test_what_was_put_back_comes_first_again() -> None:
 async def test_an_entry_whose_caller_went_away_is_never_proposed() -> None:
     inbox = opened()
     async with asyncio.TaskGroup() as group:
-        gone = group.create_task(outcomes(inbox.put([CloseOp("r1"), CloseOp("r2")])))
-        stays = group.create_task(outcomes(inbox.put([CloseOp("r3")])))
+        gone = group.create_task(await_results(inbox.put([CloseOp("r1"), CloseOp("r2")])))
+        stays = group.create_task(await_results(inbox.put([CloseOp("r3")])))
         await asyncio.sleep(0)
         gone.cancel()
         await asyncio.sleep(0)
@@ -93,7 +93,7 @@ async def test_closing_tells_every_caller_that_nothing_was_done() -> None:
     entries = inbox.put([CloseOp("r1"), trigger("t1")])
     inbox.close(NotApplied(Why.NOT_LEADER))
     with pytest.raises(NotApplied):
-        await outcomes(entries)
+        await await_results(entries)
     assert len(inbox) == 0
 
 
@@ -112,4 +112,4 @@ async def test_one_unknown_outcome_makes_the_whole_list_unknown(
         entry.answer(answer)
         entry.answer(OutcomeUnknown("a second answer is no answer"))
     with pytest.raises(raised):
-        await outcomes(entries)
+        await await_results(entries)

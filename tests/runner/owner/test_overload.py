@@ -8,11 +8,17 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Trigger
-from fencepost.runner.checkpoint.ops.versions import version_of
+from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.op_queue import OpQueue
 from fencepost.runner.owner.overload import MIN_SHARE_OPS, SHORTEST_TURNS_PER_S, Backlogs
-from fencepost.runner.planning.due_schedules import Contention, catch_up, due, next_fire_time_of, split_deferred
+from fencepost.runner.planning.due_schedules import (
+    Contention,
+    next_fire_time_of,
+    plan_catch_up,
+    plan_due,
+    split_deferred,
+)
 from fencepost.runner.planning.next_fire_times import NextFireTimes
 from tests.rigs.clock import simulate
 from tests.rigs.occurrences import JOB, Site
@@ -26,7 +32,7 @@ async def deferred_site(overlap, outage_s=0, version=2):
     await site.apply(JOB | {"every_s": 1, "overlap": overlap})
     (row,) = queries.schedules(site.db)
     site.clock.now_ms += 5_000
-    (plan,), _ = catch_up(row, site.clock.now_ms)
+    (plan,), _ = plan_catch_up(row, site.clock.now_ms)
     for part in split_deferred(row, plan, row.watermark_ms + outage_s * 1_000, version):
         assert site.live.commit(part).kind == "done"
     return site
@@ -51,14 +57,14 @@ def launched_seconds(site):
 async def test_deferred_occurrences_meet_the_overlap_policy(overlap, outage_s, expected, version):
     site = await deferred_site(overlap, outage_s, version)
     assert launched_seconds(site) == expected
-    assert queries.counts(site.db)["Skipped"] == 5 - len(expected)
+    assert queries.counts_by_state(site.db)["Skipped"] == 5 - len(expected)
 
 
 @pytest.mark.parametrize(("version", "expected"), [(1, [1, 1]), (2, [2])])
 def test_a_deferred_plan_is_one_operation_only_from_cluster_version_2(version, expected):
     row = schedule("a", spec=tick())
-    (plan,), _ = catch_up(row, NOON_MS + 5_000)
-    assert list(map(version_of, split_deferred(row, plan, NOON_MS, version))) == expected
+    (plan,), _ = plan_catch_up(row, NOON_MS + 5_000)
+    assert list(map(required_version, split_deferred(row, plan, NOON_MS, version))) == expected
 
 
 @pytest.mark.parametrize("fields", [{"deferred": -1}, {"deferred": 3}, {"deferred": 1, "caught_up": 1}])
@@ -66,7 +72,7 @@ async def test_an_invalid_deferred_count_is_refused(fields):
     site = await deferred_site("skip")
     (row,) = queries.schedules(site.db)
     site.clock.now_ms += 3_000
-    (plan,), _ = catch_up(row, site.clock.now_ms)
+    (plan,), _ = plan_catch_up(row, site.clock.now_ms)
     assert site.live.commit(replace(plan, **fields)).reason == "malformed_plan"
 
 
@@ -91,7 +97,7 @@ def test_a_blocked_schedule_records_skips_in_batches_and_resumes_when_its_run_fi
             await worker.report(worker.finish(claim))
             await asyncio.sleep(0.1)
             assert one.states() == ["Succeeded", "Pending"]
-            assert queries.counts(one.log.db)["Skipped"] == 13
+            assert queries.counts_by_state(one.log.db)["Skipped"] == 13
 
     simulate(story)
 
@@ -105,14 +111,14 @@ def test_skips_are_batched_only_at_a_sustained_high_rate(per_s, batched):
 def test_waiting_runs_delay_only_their_own_namespaces_planning():
     rows = [schedule(f"{name}{n}", spec=tick(namespace=name)) for name in "ab" for n in range(20)]
     known = {row.schedule_id: next_fire_time_of(row) for row in rows}
-    plans = due(rows, known, NOON_MS + 1_000, 20, contention=Contention({"a": 30_000}, lambda _: None))
+    plans = plan_due(rows, known, NOON_MS + 1_000, 20, contention=Contention({"a": 30_000}, lambda _: None))
     assert Counter(op.schedule_id[0] for op, _ in plans) == {"a": 1, "b": 10}
 
 
 def test_a_new_owner_reads_a_small_namespace_in_its_first_turn():
     fire_times = NextFireTimes()
     fire_times.queue_all({f"s{n}": "large" for n in range(1_000)} | {"payout": "small"})
-    assert "payout" in fire_times.wanted(NOON_MS)
+    assert "payout" in fire_times.schedules_to_read(NOON_MS)
 
 
 async def test_a_busy_worker_starves_neither_other_workers_nor_api_requests():

@@ -14,7 +14,7 @@ from fencepost.runner.admission.routes import problem_of
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp, CancelOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import Head, SkipRange
-from fencepost.runner.planning.due_schedules import Cutoff, catch_up, cutoffs, due
+from fencepost.runner.planning.due_schedules import Cutoff, plan_catch_up, plan_due, restore_cutoffs
 from fencepost.worker.protocol import Fences, Permits, Reports
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import CLUSTER_ID
@@ -83,11 +83,11 @@ def test_a_refused_lineage_is_no_contact_and_is_told_so_in_words() -> None:
             worker = FakeWorker(one)
             with pytest.raises(LineageRefused):
                 await ask(one, worker, "poll", cluster_id=CLUSTER_ID, generation=5)
-            (told,) = one.runner.refused().values()
+            (told,) = one.runner.lineage_errors().values()
             assert "has seen generation 5" in told
             assert "restore the newest backup with --generation 6" in told
             await ask(one, worker, "poll")
-            assert not one.runner.refused(), "it is answered now"
+            assert not one.runner.lineage_errors(), "it is answered now"
 
     simulate(story)
 
@@ -166,16 +166,16 @@ def test_a_worker_is_told_to_stop_what_was_cancelled_before_the_restore() -> Non
 def test_the_agenda_plans_barred_instants_first() -> None:
     row = schedule(trigger=schedule_spec.Every(10))
     restored = (Cutoff(NOON_MS + 35_000, "restored"),)
-    first, reached = catch_up(row, NOON_MS + 60_000, restored)
+    first, reached = plan_catch_up(row, NOON_MS + 60_000, restored)
     assert reached
     assert [(op.after_ms - NOON_MS, op.until_ms - NOON_MS) for op in first] == [(0, 35_000), (35_000, 60_000)]
     assert [(m.count, m.reason) for m in first[0].missed] == [(3, "restored")]
     assert [(at - NOON_MS) for at in first[1].due] == [40_000, 50_000, 60_000]
-    assert due([row], {}, NOON_MS + 60_000, 10, restored) == []
+    assert plan_due([row], {}, NOON_MS + 60_000, 10, restored) == []
     later = schedule(trigger=schedule_spec.Every(10), watermark_ms=NOON_MS + 40_000)
-    assert catch_up(later, NOON_MS + 60_000, restored)[0][0].missed == ()
-    assert cutoffs(head(None)) == ()
-    assert cutoffs(head(5)) == (Cutoff(5, "restored"),)
+    assert plan_catch_up(later, NOON_MS + 60_000, restored)[0][0].missed == ()
+    assert restore_cutoffs(head(None)) == ()
+    assert restore_cutoffs(head(5)) == (Cutoff(5, "restored"),)
 
 
 def head(restored_ms: int | None) -> Head:

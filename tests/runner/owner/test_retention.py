@@ -66,11 +66,11 @@ def test_a_takeover_with_clocks_that_are_not_believed_forgets_nothing() -> None:
             assert owned.retention_after == ""
             one.clock.step_ms += 40 * DAY_MS
             await asyncio.sleep(2.0)
-            assert isinstance(owned.reckoning, TimeEstimate)
-            assert owned.reckoning.stepped
+            assert isinstance(owned.time_estimate, TimeEstimate)
+            assert owned.time_estimate.stepped
             assert owned.retention_after is None
             assert len(one.runs()) == 1
-            owned.reckoning = None
+            owned.time_estimate = None
             assert owned.retention_after is None, "nor before the first look at the clocks"
 
     simulate(story)
@@ -92,15 +92,15 @@ def full_book(schedules: int, runs_each: int) -> Book:
 
 def grow(sweep: RetentionScan, schedule_id: str, runs: int) -> None:
     made = OpResult("done", detail={"runs": ["r"] * runs})
-    sweep.committed(Materialise(schedule_id, 1, 0, 0, missed=(), due=()), made, 0.0)
+    sweep.on_committed(Materialise(schedule_id, 1, 0, 0, missed=(), due=()), made, 0.0)
 
 
 def forget(book: Book, sweep: RetentionScan, served_s: float) -> list[str]:
     """Propose and commit what the sweep has to forget at an instant; return of which schedules."""
-    prunes = sweep.prunes(served_s, book.now_ms, lambda _: False)
+    prunes = sweep.due_prunes(served_s, book.now_ms, lambda _: False)
     assert sum(op.limit for op in prunes) <= retention.MAX_ROWS
     for op in prunes:
-        sweep.committed(op, book.do(op), served_s)
+        sweep.on_committed(op, book.do(op), served_s)
     return [op.schedule_id for op in prunes]
 
 
@@ -111,14 +111,14 @@ def test_one_look_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pyt
     book = full_book(25, 3)
     book.now_ms = DAY_MS + 30 * DAY_MS
     sweep = RetentionScan(60.0)
-    assert sweep.wanted(0.0) is None, "a new owner has better things to do"
+    assert sweep.due_cursor(0.0) is None, "a new owner has better things to do"
     looks = []
     while not looks or looks[-1].reached is not None:
         served_s = sweep.at_s
-        after = sweep.wanted(served_s)
+        after = sweep.due_cursor(served_s)
         assert after is not None
         looks.append(scan_expired(book.db, after, book.now_ms, book.now_ms))
-        sweep.take(looks[-1], served_s)
+        sweep.record_scan(looks[-1], served_s)
         assert sweep.at_s - served_s == (retention.NEXT_SCAN_S if looks[-1].reached else 60.0)
     names = [f"s{n:03d}" for n in range(25)]
     assert [list(each.found) for each in looks] == [names[:10], names[10:20], names[20:]]
@@ -136,14 +136,16 @@ def test_who_had_something_to_forget_has_its_turn_after_a_handful_of_runs() -> N
     sweep = RetentionScan(60.0)
     grow(sweep, "a", 99)
     assert sweep.wait_s(0.0) is None, "nobody knows of anything to forget"
-    sweep.take(ScanResult(("a", "b"), None), 10.0)
-    assert [op.schedule_id for op in sweep.prunes(10.0, 7, lambda one: one == "a")] == ["b"], "a cannot be pruned now"
-    sweep.committed(Prune("b", 7, 1), none, 10.0)
-    sweep.committed(Prune("a", 7, 1), OpResult("done", detail={"skips": 3, "more": True}), 10.0)
+    sweep.record_scan(ScanResult(("a", "b"), None), 10.0)
+    assert [op.schedule_id for op in sweep.due_prunes(10.0, 7, lambda one: one == "a")] == ["b"], (
+        "a cannot be pruned now"
+    )
+    sweep.on_committed(Prune("b", 7, 1), none, 10.0)
+    sweep.on_committed(Prune("a", 7, 1), OpResult("done", detail={"skips": 3, "more": True}), 10.0)
     assert sweep.wait_s(10.0) == pytest.approx(retention.NEXT_PRUNE_S), "there is more, and it waits for nothing else"
-    assert sweep.prunes(10.0, 7, lambda _: False) == ()
-    assert sweep.prunes(11.0, 7, lambda _: False) == (Prune("a", 7, retention.MAX_ROWS),)
-    sweep.committed(Prune("a", 7, 1), some, 11.0)
+    assert sweep.due_prunes(10.0, 7, lambda _: False) == ()
+    assert sweep.due_prunes(11.0, 7, lambda _: False) == (Prune("a", 7, retention.MAX_ROWS),)
+    sweep.on_committed(Prune("a", 7, 1), some, 11.0)
     grow(sweep, "a", retention.PRUNE_EVERY_RUNS - 1)
     grow(sweep, "b", 99)
     assert sweep.wait_s(11.0) is None, "b had nothing: the round will find it"
@@ -162,11 +164,11 @@ def test_a_thousand_schedules_that_run_each_second_are_kept_up_with() -> None:
             grow(sweep, schedule_id, 1)
         for n in range(round(0.5 / retention.NEXT_PRUNE_S)):
             served_s = second + n * retention.NEXT_PRUNE_S
-            for op in sweep.prunes(served_s, 0, lambda _: False):
+            for op in sweep.due_prunes(served_s, 0, lambda _: False):
                 gone = min(surplus[op.schedule_id], op.limit // 2)  # a run and its attempt
                 surplus[op.schedule_id] -= gone
                 detail = {"runs": gone, "more": 2 * gone == op.limit}
-                sweep.committed(op, OpResult("done", detail=detail), served_s)
+                sweep.on_committed(op, OpResult("done", detail=detail), served_s)
         most = max(most, *surplus.values())
     assert most <= 3 * retention.PRUNE_EVERY_RUNS
 

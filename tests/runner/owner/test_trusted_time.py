@@ -4,10 +4,10 @@ from fencepost.cluster.ports import PeerClock
 from fencepost.runner.owner.trusted_time import (
     ClockState,
     TimeEstimate,
-    accepted,
+    clock_state_of,
     estimate_time,
     fresh_clocks,
-    state_of,
+    with_step_accepted,
 )
 from fencepost.runner.settings import Timing
 
@@ -27,7 +27,7 @@ def looks(
             sorted(clocks),
             mono_s=mono_s,
             committed_ms=committed_ms,
-            unset_ms=T0 + round(mono_s * 1000) if unset_ms is None else unset_ms,
+            unstepped_ms=T0 + round(mono_s * 1000) if unset_ms is None else unset_ms,
             voters=voters,
             timing=TIMING,
         )
@@ -42,7 +42,7 @@ def at(mono_s: float, *offsets_ms: int) -> tuple[float, list[int]]:
 
 def test_peers_clocks_are_advanced_and_old_ones_do_not_count() -> None:
     peers = [PeerClock("b", 5_000, 99.0), PeerClock("c", 9_000, 97.9), PeerClock("d", 4_000, 98.0)]
-    assert fresh_clocks(6_500, peers, mono_s=100.0, seen_s=2.0) == (6_000, 6_000, 6_500)
+    assert fresh_clocks(6_500, peers, mono_s=100.0, max_age_s=2.0) == (6_000, 6_000, 6_500)
 
 
 def test_now_is_the_median_of_three_and_the_lower_of_two() -> None:
@@ -119,10 +119,10 @@ def test_now_stands_still_after_a_believed_step_back_until_the_clocks_reach_it()
 
 
 def test_what_an_operator_is_told_of_a_step_back() -> None:
-    assert state_of(None, TIMING) is ClockState.OK
+    assert clock_state_of(None, TIMING) is ClockState.OK
     far = -20_000
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, far, far) for s in range(1, 40))])
-    told = [state_of(reckoning, TIMING).value for reckoning in found]
+    told = [clock_state_of(reckoning, TIMING).value for reckoning in found]
     assert told == ["ok", *["clock_stepped"] * 10, *["clock_behind"] * 14, *["ok"] * 15]
 
 
@@ -150,7 +150,13 @@ def test_a_person_may_say_that_a_leap_is_true() -> None:
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, far, far) for s in range(1, 90))])
     now = at(90.0, far, far, far)
     after = estimate_time(
-        accepted(found[-1]), now[1], mono_s=now[0], committed_ms=T0 + 89_000, unset_ms=T0, voters=3, timing=TIMING
+        with_step_accepted(found[-1]),
+        now[1],
+        mono_s=now[0],
+        committed_ms=T0 + 89_000,
+        unstepped_ms=T0,
+        voters=3,
+        timing=TIMING,
     )
     assert (after.stepped, after.now_ms) == (False, T0 + 90_000 + far)
 

@@ -63,11 +63,11 @@ def test_what_not_every_voter_knows_is_refused_with_the_reason_and_all_else_is_d
 
 def test_what_a_later_version_brought_counts_wherever_it_stands() -> None:
     known, later = tick(), spec("later", schedule_spec.AnyOf((schedule_spec.Every(1), schedule_spec.At((1,)))))
-    assert versions.version_of(Apply(operation("a1"), (), (known,))) == versions.FIRST
-    assert versions.version_of(Apply(operation("a2"), (), (known, later))) == LATER
+    assert versions.required_version(Apply(operation("a1"), (), (known,))) == versions.FIRST_VERSION
+    assert versions.required_version(Apply(operation("a2"), (), (known, later))) == LATER
 
 
 def test_a_field_counts_where_it_is_set() -> None:
-    assert versions.version_of(Later("a")) == versions.FIRST
-    assert versions.version_of((Later("a"), Later("a", nice=0))) == LATER
+    assert versions.required_version(Later("a")) == versions.FIRST_VERSION
+    assert versions.required_version((Later("a"), Later("a", nice=0))) == LATER
     assert msgspec.json.encode(Later("a")) == b'{"name":"a"}', "and leaves no trace where it is not"

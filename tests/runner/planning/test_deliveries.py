@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.calendar.planning import MAX_ENUMERATED
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.planning.due_schedules import Cutoff, NextFireTime, due, next_fire_time_of
+from fencepost.runner.planning.due_schedules import Cutoff, NextFireTime, next_fire_time_of, plan_due
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.rigs.rows import NOON_MS, schedule, webhook
 
@@ -22,7 +22,7 @@ def all_due(row: Schedule, now_ms: int, *bars: Cutoff) -> tuple[list[int], list[
     runs: list[int] = []
     ranges: list[tuple[int, str]] = []
     fire_time: NextFireTime | None = next_fire_time_of(row)
-    while fire_time is not None and (planned := due([row], {"s1": fire_time}, now_ms, 10, bars)):
+    while fire_time is not None and (planned := plan_due([row], {"s1": fire_time}, now_ms, 10, bars)):
         ((op, fire_time),) = planned
         assert len(op.due) <= MAX_ENUMERATED
         runs += op.due

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
-from fencepost.runner.planning.due_schedules import due, next_fire_time_of
+from fencepost.runner.planning.due_schedules import next_fire_time_of, plan_due
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import CLUSTER_ID, FakeLog
 from tests.rigs.in_memory import InMemory
@@ -146,7 +146,7 @@ def starts_of(row: Schedule, count: int, step_ms: int, leaders: int) -> list[tup
     found: list[tuple[int, int]] = []
     for n in range(count):
         now_ms = NOON_MS + (n + 1) * step_ms + n % leaders  # each owner looks a little later than the one before
-        ((plan, _),) = due([row], {row.schedule_id: next_fire_time_of(row)}, now_ms, 10)
+        ((plan, _),) = plan_due([row], {row.schedule_id: next_fire_time_of(row)}, now_ms, 10)
         found += zip(plan.due, plan.starts_ms, strict=True)
         assert plan.missed == ()
         row = replace(row, watermark_ms=plan.until_ms)

@@ -13,10 +13,10 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
-from fencepost.runner.owner.quarantine import plan_of, subject_of
+from fencepost.runner.owner.quarantine import plan_key, quarantine_key
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning import next_fire_times as aims_module
-from fencepost.runner.planning.next_fire_times import MAX_COMPUTED, MAX_DUE, SPARE, NextFireTimes
+from fencepost.runner.planning.next_fire_times import MAX_COMPUTED, MAX_DUE, MAX_STALE_ENTRIES, NextFireTimes
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
@@ -44,17 +44,17 @@ def test_an_aim_is_reckoned_again_only_when_definition_or_watermark_moved(looks:
     fire_times = NextFireTimes()
     fire_times.queue_all({"s1": "demo"})
     assert not fire_times.complete
-    assert fire_times.wanted(NOON_MS) == ("s1",)
-    assert fire_times.take([schedule()]) == []
+    assert fire_times.schedules_to_read(NOON_MS) == ("s1",)
+    assert fire_times.compute([schedule()]) == []
     assert fire_times.complete
     assert (fire_times.earliest_ms, len(looks)) == (NOON_MS + 1_000, 1)
-    fire_times.take([schedule(revision=9)])
+    fire_times.compute([schedule(revision=9)])
     assert len(looks) == 1, "neither moved"
-    fire_times.take([schedule(watermark_ms=NOON_MS + 1_000)])
+    fire_times.compute([schedule(watermark_ms=NOON_MS + 1_000)])
     assert (fire_times.earliest_ms, len(looks)) == (NOON_MS + 2_000, 2)
-    fire_times.forget(["s1"])
+    fire_times.invalidate(["s1"])
     assert (fire_times.earliest_ms, fire_times.complete) == (None, False)
-    fire_times.take([schedule(enabled=False)])
+    fire_times.compute([schedule(enabled=False)])
     assert (fire_times.known, fire_times.complete) == ({}, True)
 
 
@@ -63,13 +63,13 @@ def test_a_turn_reads_those_due_longest_and_the_first_in_line() -> None:
     fire_times = NextFireTimes()
     fire_times.queue_all({row.schedule_id: "demo" for row in rows})
     for slice_ in _batches(rows):
-        assert fire_times.wanted(NOON_MS) == tuple(row.schedule_id for row in slice_)
-        fire_times.take(slice_)
-    assert fire_times.wanted(NOON_MS) == ()
-    assert fire_times.wanted(NOON_MS + 3_000) == ("s0000", "s0001", "s0002")
-    assert len(fire_times.wanted(NOON_MS + 3_600_000)) == MAX_DUE
-    fire_times.forget(["s0000"])
-    assert fire_times.wanted(NOON_MS + 2_000) == ("s0001", "s0000"), (
+        assert fire_times.schedules_to_read(NOON_MS) == tuple(row.schedule_id for row in slice_)
+        fire_times.compute(slice_)
+    assert fire_times.schedules_to_read(NOON_MS) == ()
+    assert fire_times.schedules_to_read(NOON_MS + 3_000) == ("s0000", "s0001", "s0002")
+    assert len(fire_times.schedules_to_read(NOON_MS + 3_600_000)) == MAX_DUE
+    fire_times.invalidate(["s0000"])
+    assert fire_times.schedules_to_read(NOON_MS + 2_000) == ("s0001", "s0000"), (
         "what was changed stands in line, not among the due"
     )
 
@@ -91,10 +91,10 @@ def test_a_pulse_touches_what_is_due_however_many_schedules_there_are(monkeypatc
         fire_times = NextFireTimes()
         for n in range(size):
             every_s = 10 + n % 7 if n < 3 else 3_600
-            fire_times.take([schedule(f"s{n}", Every(every_s))])
+            fire_times.compute([schedule(f"s{n}", Every(every_s))])
         assert fire_times.earliest_ms == NOON_MS + 10_000
         touched.clear()
-        assert fire_times.wanted(NOON_MS + 30_000) == ("s0", "s1", "s2")
+        assert fire_times.schedules_to_read(NOON_MS + 30_000) == ("s0", "s1", "s2")
         assert len(touched) == 3
 
 
@@ -102,26 +102,26 @@ def test_however_many_are_set_aside_the_others_are_read() -> None:
     rows = [schedule(f"s{n:04}", Every(1)) for n in range(MAX_DUE)] + [schedule("late", Every(9))]
     fire_times = NextFireTimes()
     for row in rows:
-        fire_times.take([row])
+        fire_times.compute([row])
     now_ms = NOON_MS + 10_000
-    assert "late" not in fire_times.wanted(now_ms)
+    assert "late" not in fire_times.schedules_to_read(now_ms)
     for _ in range(2):
-        assert fire_times.wanted(now_ms, lambda one: one != "late") == ("late",)
-    assert len(fire_times.wanted(now_ms)) == MAX_DUE, "they are due still"
+        assert fire_times.schedules_to_read(now_ms, lambda one: one != "late") == ("late",)
+    assert len(fire_times.schedules_to_read(now_ms)) == MAX_DUE, "they are due still"
 
 
 def test_a_plan_is_known_by_its_schedule_before_and_after_it_is_drafted() -> None:
     plan = Materialise("s1", schedule_revision=5, after_ms=1, until_ms=2, missed=(), due=())
-    assert subject_of(plan) == plan_of("s1")
+    assert quarantine_key(plan) == plan_key("s1")
 
 
 def test_what_is_outdated_does_not_pile_up() -> None:
     fire_times = NextFireTimes()
     for n in range(5_000):
-        fire_times.forget(["s1"])
-        fire_times.take([schedule("s1", Every(3_600), watermark_ms=NOON_MS + n)])
-    assert len(fire_times._timers["demo"].heap) <= SPARE + 3
-    assert fire_times.wanted(NOON_MS + 7_200_000) == ("s1",)
+        fire_times.invalidate(["s1"])
+        fire_times.compute([schedule("s1", Every(3_600), watermark_ms=NOON_MS + n)])
+    assert len(fire_times._timers["demo"].heap) <= MAX_STALE_ENTRIES + 3
+    assert fire_times.schedules_to_read(NOON_MS + 7_200_000) == ("s1",)
 
 
 def test_no_call_reckons_more_than_its_share(looks: list[None]) -> None:
@@ -130,7 +130,7 @@ def test_no_call_reckons_more_than_its_share(looks: list[None]) -> None:
     fire_times.queue_all({row.schedule_id: "demo" for row in rows})
     for turn in range(1, 4):
         assert not fire_times.complete
-        fire_times.take(rows)
+        fire_times.compute(rows)
         assert len(looks) == turn * MAX_COMPUTED
     assert fire_times.complete
 
@@ -139,10 +139,10 @@ def test_a_zone_that_is_gone_is_told_once() -> None:
     bad = schedule("s2", Cron("* * * * *"), timezone="Mars/Base")
     fire_times = NextFireTimes()
     fire_times.queue_all({"s2": "demo"})
-    ((schedule_id, fault),) = fire_times.take([bad])
+    ((schedule_id, fault),) = fire_times.compute([bad])
     assert schedule_id == "s2"
     assert "Mars/Base" in fault
-    assert (fire_times.take([bad]), fire_times.complete, fire_times.earliest_ms) == ([], True, None)
+    assert (fire_times.compute([bad]), fire_times.complete, fire_times.earliest_ms) == ([], True, None)
 
 
 async def grown(log: FakeLog, *specs: schedule_spec.ScheduleSpec) -> None:
@@ -290,6 +290,6 @@ def _planned(one: Voter) -> list[Run]:
 def test_hidden_namespaces_do_not_use_up_the_limit_of_upcoming_schedules():
     fire_times = NextFireTimes()
     for name, at_ms in (("hidden", 1), ("own", 2)):
-        fire_times.reach(name, due_schedules.NextFireTime(name, True, 1, 0, at_ms))
+        fire_times.store(name, due_schedules.NextFireTime(name, True, 1, 0, at_ms))
     assert fire_times.soonest(10, 1, None) == ["hidden"]
     assert fire_times.soonest(10, 1, {"own"}) == ["own"]

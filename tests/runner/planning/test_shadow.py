@@ -5,11 +5,11 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from fencepost.runner.calendar import Timing, plan, shadowed
+from fencepost.runner.calendar import Timing, plan, plan_shadow
 from fencepost.runner.calendar.exclusions import compile_exclusions, parse_exclusion
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.records import Run, SkipRange
-from fencepost.runner.planning.due_schedules import due, next_fire_time_of
+from fencepost.runner.planning.due_schedules import next_fire_time_of, plan_due
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, TriggerSpec
 from tests.rigs.clock import simulate
 from tests.rigs.rows import MINUTE_MS, NOON_MS, schedule, spec
@@ -101,7 +101,7 @@ def test_the_shadow_has_the_instants_that_would_run_and_the_calendar_s_own_skips
     free = compile_exclusions([parse_exclusion("sun 13:00-14:00")], {})  # the day of `NOON_MS` is a Sunday
     when = Timing(trigger, "UTC", NOON_MS, exclusions=free)
     until_ms = NOON_MS + 3 * HOUR_MS
-    real, shadow = plan(when, UNLIMITED, NOON_MS, until_ms), shadowed(when, NOON_MS, until_ms)
+    real, shadow = plan(when, UNLIMITED, NOON_MS, until_ms), plan_shadow(when, NOON_MS, until_ms)
     assert sum(each.count for each in shadow.missed if each.reason == "shadow") == len(real.due)
     assert [each for each in shadow.missed if each.reason != "shadow"] == list(real.missed)
     assert (shadow.due, shadow.until_ms, shadow.next_ms) == ((), until_ms, real.next_ms)
@@ -110,7 +110,7 @@ def test_the_shadow_has_the_instants_that_would_run_and_the_calendar_s_own_skips
 def test_a_plan_of_the_shadow_says_when_to_look_again() -> None:
     row = schedule("s1", Every(2))
     row = replace(row, spec=replace(row.spec, shadow=True))
-    ((op, fire_time),) = due([row], {"s1": next_fire_time_of(row)}, NOON_MS + 5_000, 10)
+    ((op, fire_time),) = plan_due([row], {"s1": next_fire_time_of(row)}, NOON_MS + 5_000, 10)
     assert (op.due, [(each.first_ms, each.last_ms) for each in op.missed]) == ((), [(NOON_MS + 2_000, NOON_MS + 4_000)])
     assert fire_time is not None
     assert fire_time.next_ms == NOON_MS + 6_000

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool
 from fencepost.runner.checkpoint.tables.claimable import Claimable, ServedScopes
 from fencepost.runner.schedule_spec import REMOTE
-from fencepost.runner.workers.assignment import WorkerCapacity, match, taken_by, worker_capacities
+from fencepost.runner.workers.assignment import WorkerCapacity, acceptance_check, assign_runs, worker_capacities
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import TaskTarget
@@ -33,7 +33,7 @@ def roomy(*contacts: Contact) -> list[WorkerCapacity]:
 
 
 def done_by(*contacts: Contact) -> frozenset[str]:
-    return run_filters(roomy(*contacts), {"default": pool()})["command"].does
+    return run_filters(roomy(*contacts), {"default": pool()})["command"].capabilities
 
 
 def served(*contacts: Contact, pools: Mapping[str, Pool]) -> ServedScopes:
@@ -47,7 +47,7 @@ def waits(run_id: str = "r1", *, namespace: str = "demo", pool: str = "default",
 def matched(runs: list[Claimable], contacts: list[Contact], **pools: int) -> list[tuple[str, str]]:
     room = worker_capacities(contacts, {}, [], served_s=0.0, poll_s=5.0)
     limits = {name: pool(name, limit) for name, limit in ({"default": 64} | pools).items()}
-    found = match(runs, room, limits, {})
+    found = assign_runs(runs, room, limits, {})
     return [(one.op.run_id, one.op.worker) for one in found]
 
 
@@ -90,10 +90,10 @@ def test_a_call_goes_only_to_a_program_whose_function_takes_its_arguments() -> N
         for n, each in enumerate(args)
     ]
     assert matched(calls, [old, new]) == [("r0", "new"), ("r2", "old")]
-    assert list(map(taken_by([old, new]), calls)) == [True, False, True]
-    assert list(map(taken_by([old]), [*calls, waits()])) == [False, False, True, True]
+    assert list(map(acceptance_check([old, new]), calls)) == [True, False, True]
+    assert list(map(acceptance_check([old]), [*calls, waits()])) == [False, False, True, True]
     elsewhere = contact("new", tasks={"close": month}, namespaces=frozenset({"other"}))
-    assert not taken_by([old, elsewhere])(calls[0])
+    assert not acceptance_check([old, elsewhere])(calls[0])
 
 
 def test_a_remote_job_goes_only_to_a_worker_that_asks_remote_engines() -> None:
@@ -123,11 +123,11 @@ def test_a_pool_is_never_overbooked_in_one_command() -> None:
 
 def test_a_claim_carries_the_workers_pools_and_the_attempts_number() -> None:
     (room,) = worker_capacities([contact(pools=frozenset({"default", "a"}))], {}, [], served_s=0.0, poll_s=5.0)
-    (found,) = match([waits(attempt=2)], [room], {"default": pool()}, {})
+    (found,) = assign_runs([waits(attempt=2)], [room], {"default": pool()}, {})
     op = found.op
     assert (op.attempt, op.incarnation, op.ledger, op.authorities) == (2, "i1", "l1", ("a", "default"))
     (room,) = worker_capacities([contact(pools=None)], {}, [], served_s=0.0, poll_s=5.0)
-    (found,) = match([waits()], [room], {"default": pool()}, {})
+    (found,) = assign_runs([waits()], [room], {"default": pool()}, {})
     assert found.op.authorities == ("default",)
 
 
@@ -140,7 +140,7 @@ def waiting(**counts: int) -> list[Claimable]:
 
 def turns(candidates: list[Claimable], slots: int, last: dict[str, int] | None = None) -> list[str]:
     room = worker_capacities([contact(slots=slots)], {}, [], served_s=0.0, poll_s=5.0)
-    return [one.op.run_id for one in match(candidates, room, {"default": pool(limit=1_000)}, last or {})]
+    return [one.op.run_id for one in assign_runs(candidates, room, {"default": pool(limit=1_000)}, last or {})]
 
 
 def test_namespaces_take_turns_and_within_one_the_oldest_is_first() -> None:
@@ -175,7 +175,7 @@ def test_no_namespace_gets_two_claims_more_than_another_that_still_could(
     runs = [waits(f"r{n:03}", namespace=name, pool=where) for n, (name, where) in enumerate(counts)]
     workers = [contact(f"w{n}", slots=free) for n, free in enumerate(slots)]
     limits = {"default": pool(limit=1_000), "small": pool("small", small)}
-    found = match(runs, worker_capacities(workers, {}, [], served_s=0.0, poll_s=5.0), limits, last)
+    found = assign_runs(runs, worker_capacities(workers, {}, [], served_s=0.0, poll_s=5.0), limits, last)
     assert len({one.op.run_id for one in found}) == len(found) <= sum(slots)
     for worker in workers:
         assert sum(one.op.worker == worker.worker for one in found) <= worker.slots

@@ -3,7 +3,7 @@ import pytest
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.failure_detector import overdue, watch
+from fencepost.runner.workers.failure_detector import overdue_attempt_ops, update_timers
 from fencepost.runner.workers.registry import Contact, PermitRequestSeen
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.protocol import MAX_POLL_S
@@ -27,9 +27,9 @@ def why(
 ) -> tuple[type, str] | None:
     """Return the kind and reason of what is proposed about one attempt, or None."""
     key = (row.run_id, row.n)
-    watches = watch({}, [row], since_s)
+    watches = update_timers({}, [row], since_s)
     asks = {key: ask} if ask else {}
-    found = overdue(
+    found = overdue_attempt_ops(
         [row],
         watches,
         asks,
@@ -121,21 +121,21 @@ def test_a_stop_that_is_not_confirmed_is_unresolved_after_grace_and_deadline() -
 
 def test_evidence_says_what_was_heard() -> None:
     row = attempt(state=S.ACCEPTED)
-    watches = watch({}, [row], 0.0)
+    watches = update_timers({}, [row], 0.0)
     told = contact(incarnation="i2", held=held(phase="consumed", observable=False))
     for by, words in ((None, "has not polled"), (told, "incarnation i2, lists it as consumed")):
         known = {} if by is None else {"w1": by}
-        (op,) = overdue([row], watches, {}, known.get, epoch=3, served_s=30.0, now_ms=0, timing=TIMING)
+        (op,) = overdue_attempt_ops([row], watches, {}, known.get, epoch=3, served_s=30.0, now_ms=0, timing=TIMING)
         assert isinstance(op, LoseOp)
         assert words in op.evidence
 
 
 def test_a_watch_starts_anew_with_each_state_and_ends_with_the_attempt() -> None:
-    first = watch({}, [attempt(state=S.CLAIMED), attempt("r2")], 1.0)
-    second = watch(first, [attempt(state=S.ADMITTED)], 5.0)
+    first = update_timers({}, [attempt(state=S.CLAIMED), attempt("r2")], 1.0)
+    second = update_timers(first, [attempt(state=S.ADMITTED)], 5.0)
     assert {key: seen.since_s for key, seen in first.items()} == {("r1", 1): 1.0, ("r2", 1): 1.0}
     assert {key: seen.since_s for key, seen in second.items()} == {("r1", 1): 5.0}
-    assert watch(second, [attempt(state=S.ADMITTED)], 9.0) == second
+    assert update_timers(second, [attempt(state=S.ADMITTED)], 9.0) == second
 
 
 def test_what_a_worker_left_as_planned_is_awaited_for_ten_minutes_under_any_owner() -> None:

@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.planned import Planned
+from fencepost.runner.checkpoint.tables.planned import WorkScope
 from fencepost.runner.schedule_spec import REMOTE
-from fencepost.runner.workers.assignment import match, worker_capacities
+from fencepost.runner.workers.assignment import assign_runs, worker_capacities
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.registry import Contact
-from fencepost.runner.workers.sharing import tenants
+from fencepost.runner.workers.sharing import slot_demand
 from fencepost.worker.protocol.slots import KINDS, Kind, Places, Taken
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.rows import attempt, by_worker, contact, held, pool
@@ -48,7 +48,7 @@ def runs(wanted: Iterable[Work], namespace: str = "demo") -> list[Claimable]:
 def given_out(wanted: Sequence[Work], *workers: Contact, claimed: Sequence[Attempt] = ()) -> list[tuple[str, Work]]:
     """Return which worker gets what, in order."""
     known = {run.run_id: (run.kind, run.pool) for run in runs(wanted)}
-    found = match(
+    found = assign_runs(
         runs(wanted), worker_capacities(workers, by_worker(claimed), (), served_s=0.0, poll_s=5.0), LIMITS, {}
     )
     return [(each.op.worker, known[each.op.run_id]) for each in found]
@@ -83,7 +83,7 @@ def test_only_work_is_read_that_finds_a_place() -> None:
     full: list[Work] = [("remote", "default")] * 2
     room = worker_capacities([worker(Places(3, {"remote": 2}, {"gpu": 1}), full)], {}, (), served_s=0.0, poll_s=5.0)
     found = run_filters(room, LIMITS)
-    assert {kind: (each.does, each.room) for kind, each in found.items()} == {
+    assert {kind: (each.capabilities, each.free_slots) for kind, each in found.items()} == {
         "command": ({""}, 2),
         "task": ({"t"}, 2),
         "remote": (set(), 0),
@@ -99,11 +99,11 @@ def test_hanging_commands_of_one_namespace_leave_another_a_place_for_commands() 
     places, hang = Places(5, {"command": 3}), [attempt(f"h{n}", namespace="a") for n in range(2)]
     mine = {key: row for each in hang for key, row in held(each.run_id).items()}
     busy = contact(slots=6, places=places, taken=[Taken("command", "default", 2)], held=mine)
-    planned = tuple(Planned("default", "command", name) for name in "ab")
-    shared = tenants(planned, hang, {"w1": busy}.get)
+    planned = tuple(WorkScope("default", "command", name) for name in "ab")
+    shared = slot_demand(planned, hang, {"w1": busy}.get)
     room = worker_capacities([busy], by_worker(hang), (), served_s=0.0, poll_s=5.0)
     for namespace, count in (("a", 0), ("b", 1)):
-        assert len(match(runs([("command", "default")] * 3, namespace), room, LIMITS, {}, shared)) == count
+        assert len(assign_runs(runs([("command", "default")] * 3, namespace), room, LIMITS, {}, shared)) == count
 
 
 work = st.tuples(st.sampled_from(KINDS), st.sampled_from(POOLS))

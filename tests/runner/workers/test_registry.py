@@ -136,13 +136,13 @@ def test_asks_are_kept_for_open_attempts_only() -> None:
     contacts.record_permit_request(("r1", 1), PermitRequestSeen("i1", 1, 0.0))
     contacts.record_permit_request(("r2", 1), PermitRequestSeen("i1", 2, 0.0))
     contacts.prune_permit_requests([("r2", 1)])
-    assert list(contacts.asks) == [("r2", 1)]
+    assert list(contacts.permit_requests) == [("r2", 1)]
 
 
 def test_served_time_counts_turns_that_could_commit_and_no_stall() -> None:
     served = ServedTime(max_gap_s=2.0)
     for mono_s, could_commit in ((100.0, True), (101.0, True), (102.5, False), (103.0, True), (163.0, True)):
-        served.turned(mono_s, could_commit=could_commit)
+        served.record_turn(mono_s, could_commit=could_commit)
     assert served.served_s == pytest.approx(1.0 + 0.5 + 2.0)
 
 

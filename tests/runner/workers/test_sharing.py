@@ -8,15 +8,15 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.planned import Planned
-from fencepost.runner.workers.assignment import match, worker_capacities
+from fencepost.runner.checkpoint.tables.planned import WorkScope
+from fencepost.runner.workers.assignment import assign_runs, worker_capacities
 from fencepost.runner.workers.registry import Contact
-from fencepost.runner.workers.sharing import tenants
+from fencepost.runner.workers.sharing import slot_demand
 from fencepost.worker.protocol.slots import Kind
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.rows import attempt, by_worker, contact, held, pool
 
-BOTH = (Planned("default", "command", "a"), Planned("default", "command", "b"))
+BOTH = (WorkScope("default", "command", "a"), WorkScope("default", "command", "b"))
 
 
 def busy(slots: int, *rows: Attempt, worker: str = "w1") -> Contact:
@@ -33,15 +33,15 @@ def claimed(
     runs: list[Claimable],
     *workers: Contact,
     hang: tuple[Attempt, ...] = (),
-    planned: tuple[Planned, ...] = BOTH,
+    planned: tuple[WorkScope, ...] = BOTH,
     **limits: int,
 ) -> Counter[str]:
     """Return how many claims each namespace gets, and at which worker."""
     contacts = {each.worker: each for each in workers}
     room = worker_capacities(workers, by_worker(hang), (), served_s=0.0, poll_s=5.0)
     pools = {name: pool(name, limit) for name, limit in ({"default": 64} | limits).items()}
-    shared = tenants(planned, hang, contacts.get)
-    return Counter(f"{one.namespace}@{one.op.worker}" for one in match(runs, room, pools, {}, shared))
+    shared = slot_demand(planned, hang, contacts.get)
+    return Counter(f"{one.namespace}@{one.op.worker}" for one in assign_runs(runs, room, pools, {}, shared))
 
 
 def hanging(namespace: str, count: int, worker: str = "w1") -> tuple[Attempt, ...]:
@@ -60,11 +60,11 @@ def test_the_place_that_was_kept_is_given_at_once() -> None:
 
 def test_nothing_is_kept_where_one_namespace_alone_plans_work() -> None:
     assert claimed(of("a", 9), contact(slots=4), planned=BOTH[:1]) == {"a@w1": 4}
-    elsewhere = (BOTH[0], Planned("gpu", "command", "b"))
+    elsewhere = (BOTH[0], WorkScope("gpu", "command", "b"))
     assert claimed(of("a", 9), contact(slots=4, pools=frozenset({"default"})), planned=elsewhere) == {"a@w1": 4}
     bound = contact(slots=4, namespaces=frozenset({"a"}))
     assert claimed(of("a", 9), bound) == {"a@w1": 4}
-    webhooks = (BOTH[0], Planned("default", "webhook", "b"))
+    webhooks = (BOTH[0], WorkScope("default", "webhook", "b"))
     assert claimed(of("a", 9), contact(slots=4, serves=frozenset({"command"})), planned=webhooks) == {"a@w1": 4}
 
 
@@ -102,7 +102,7 @@ def test_however_work_comes_one_namespace_never_has_all_places_unless_there_is_b
     slots: list[int], rounds: list[list[str]]
 ) -> None:
     """Nothing ever ends. Then each namespace that comes while one alone has work gets a place in the very next turn."""
-    planned = tuple(Planned("default", "command", name) for name in "abc")
+    planned = tuple(WorkScope("default", "command", name) for name in "abc")
     opened: list[Attempt] = []
     serial = 0
     for wanted in rounds:
@@ -112,12 +112,12 @@ def test_however_work_comes_one_namespace_never_has_all_places_unless_there_is_b
         serial += len(runs)
         before = {each.namespace for each in opened}
         contacts = {each.worker: each for each in workers}
-        found = match(
+        found = assign_runs(
             runs,
             worker_capacities(workers, by_worker(opened), (), served_s=0.0, poll_s=5.0),
             {"default": pool(limit=99)},
             {},
-            tenants(planned, opened, contacts.get),
+            slot_demand(planned, opened, contacts.get),
         )
         if sum(slots) > 1 and len(before) == 1 and set(wanted) - before:
             assert {one.namespace for one in found} - before, "whoever came got a place at once"
@@ -129,7 +129,7 @@ def test_however_work_comes_one_namespace_never_has_all_places_unless_there_is_b
 def test_the_free_places_of_one_program_are_none_for_the_tasks_of_another() -> None:
     """Two programs that call tasks and run nothing else: what hangs in one leaves its own last place, not the other's."""
     serves = frozenset[Kind]({"task"})
-    planned = (Planned("default", "task", "a"), Planned("default", "task", "b"))
+    planned = (WorkScope("default", "task", "a"), WorkScope("default", "task", "b"))
     one, other = (contact(name, slots=3, serves=serves, tasks={name: TaskForm(name)}) for name in ("w1", "w2"))
     calls = [replace(run, needs="w1") for run in of("a", 9)]
     assert claimed(calls, one, other, planned=planned) == {"a@w1": 2}

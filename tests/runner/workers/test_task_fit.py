@@ -2,7 +2,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.workers.task_fit import check_call, first_argument_error
+from fencepost.runner.workers.task_fit import diagnose_task_call, first_argument_error
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.rows import contact
@@ -34,18 +34,18 @@ def test_what_some_take_and_others_do_not_waits_for_nobody() -> None:
     """A rolling deploy: the old program lacks the parameter, or the whole task."""
     old, new = contact("web/old", tasks={"close": TaskForm("close")}), contact("web/new", tasks={"close": CLOSE})
     call = TaskTarget("close", {"month": "last"})
-    both = check_call(call, [old, new])
+    both = diagnose_task_call(call, [old, new])
     assert both is not None
     assert (both.refused, both.waits) == (False, False)
     assert "1 of the 2 workers" in both.message
-    assert check_call(call, [contact("plain"), new]) is None
-    alone = check_call(call, [old])
+    assert diagnose_task_call(call, [contact("plain"), new]) is None
+    alone = diagnose_task_call(call, [old])
     assert alone is not None
     assert (alone.refused, alone.waits) == (True, True)
-    drained = check_call(call, [old, new], {"web"})
+    drained = diagnose_task_call(call, [old, new], {"web"})
     assert drained is not None
     assert (drained.refused, drained.waits) == (False, True)
     assert drained.message == "task close: all eligible workers are drained: web/new"
-    nobody = check_call(call, [contact("plain")])
+    nobody = diagnose_task_call(call, [contact("plain")])
     assert nobody is not None
     assert (nobody.refused, nobody.waits) == (False, True)

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from fencepost.errors import Mistake
 from fencepost.models.definitions import EndpointBody
-from fencepost.runner.checkpoint.ops.versions import version_of
-from fencepost.runner.management.definitions.endpoint import endpoint_of
+from fencepost.runner.checkpoint.ops.versions import required_version
+from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -68,7 +68,7 @@ def webhook_spec(folder, keys):
 @pytest.mark.parametrize(("method", "needs"), [("POST", (1, set())), ("GET", (2, {"webhook.method"}))])
 def test_only_a_method_other_than_post_needs_upgraded_voters_and_workers(tmp_path, method, needs):
     spec = webhook_spec(tmp_path, f'method = "{method}"')
-    assert (version_of(spec), extensions_of(spec.target)) == needs
+    assert (required_version(spec), extensions_of(spec.target)) == needs
 
 
 @pytest.mark.parametrize(("keys", "error"), [('method = "GET", body = "x"', "no body"), ('method = "get"', "GET")])
@@ -102,7 +102,7 @@ def test_apply_rejects_whatever_sending_rejects(tmp_path, url, header):
     with pytest.raises(Refused) as sending:
         build_request(delivery(url, headers={header: "x"}), SecretFiles(tmp_path), now_ms=0)
     with pytest.raises(BadPolicy) as applying:
-        endpoint_of(EndpointBody(namespace="a", name="hook", sign_with=(), url=url, headers={header: "x"}))
+        endpoint_spec(EndpointBody(namespace="a", name="hook", sign_with=(), url=url, headers={header: "x"}))
     assert str(sending.value) == f"endpoint hook: {applying.value}"
 
 

@@ -22,13 +22,13 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
     This empties `commit.ended`.
     """
     cancelled: list[str] = []
-    while commit.ended:
-        run = commit.ended.pop()
+    while commit.finished_runs:
+        run = commit.finished_runs.pop()
         for schedule_id in commit.cache.dependants(run.namespace, run.schedule):
             schedule = commit.cache.schedule(schedule_id)
             assert schedule is not None, "it was listed a moment ago"
             is_eligible = _scheduled_ms(run) > schedule.watermark_ms or run.backlog in BACKFILLED
-            if schedule.enabled and is_eligible and not schedule.has_run_out:
+            if schedule.enabled and is_eligible and not schedule.reached_max_runs:
                 cancelled += _record_dependent_occurrence(commit, schedule, run)
     return tuple(cancelled)
 
@@ -79,15 +79,15 @@ def _create_or_skip_run(
     """
     schedule_id, slot = schedule.schedule_id, slot_state_of(commit, schedule, at_ms, delayed=delayed)
     cancelled: tuple[str, ...] = ()
-    if slot.stops_others:
+    if slot.cancels_previous:
         keeps_previous = commit.head.frozen or slot_queue.has_later_open_run(commit.tables, schedule_id, at_ms)
         displaced = (
             Displaced(schedule.slot_run_id)
             if keeps_previous
             else cancel_previous(commit, schedule, commit.voter, Fact("superseded", run_id=fact.run_id))
         )
-        slot, cancelled = slot.cleared(displaced), displaced.cancelled
-    decision = slot.place(caught_up=False)
+        slot, cancelled = slot.after_displacing(displaced), displaced.cancelled
+    decision = slot.place_next(caught_up=False)
     if decision.skipped is not None:
         insert_skip(commit, schedule, (at_ms, at_ms, 1), decision.skipped, blocking_run(commit, schedule_id))
         return cancelled
@@ -106,7 +106,7 @@ def _create_or_skip_run(
 
 def _count_toward_max_runs(commit: Commit, schedule: Schedule) -> None:
     """Increment the schedule's stored `planned_runs` and mark it as changed."""
-    commit.cache.move_schedule(schedule.schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
+    commit.cache.update_schedule(schedule.schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 

@@ -14,7 +14,7 @@ def skip_waiting_occurrences(commit: Commit, stored: Schedule, spec: ScheduleSpe
     One command records a bounded number; the watermark prevents the rest from running.
     """
     trigger = stored.spec.trigger
-    if not isinstance(trigger, After) or keeps_upstream(spec, stored) or not stored.enabled or stored.has_run_out:
+    if not isinstance(trigger, After) or keeps_upstream(spec, stored) or not stored.enabled or stored.reached_max_runs:
         return
     upstream = queries.schedule_named(commit.tables, stored.spec.namespace, trigger.schedule)
     assert upstream is not None, "a schedule stays while another one runs after it"

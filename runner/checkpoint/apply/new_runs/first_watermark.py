@@ -18,7 +18,7 @@ from fencepost.runner.schedule_spec import (
     OnNews,
     ScheduleSpec,
     TriggerSpec,
-    window_ms,
+    max_lateness_ms,
 )
 
 AT_HAS_PASSED: Final = "at_has_passed"
@@ -54,7 +54,7 @@ def _keeps_unplanned(spec: ScheduleSpec, stored: Schedule) -> bool:
     """
     old = stored.spec
     same_bounds = not stored.enabled or (old.start_ms, old.end_ms) == (spec.start_ms, spec.end_ms)
-    return has_same_times(spec, stored) and same_bounds and old.shadow == spec.shadow and not stored.has_run_out
+    return has_same_times(spec, stored) and same_bounds and old.shadow == spec.shadow and not stored.reached_max_runs
 
 
 def new_past_times(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
@@ -114,7 +114,7 @@ def _at_times(trigger: TriggerSpec) -> Iterator[int]:
 
 def _unplannable_until_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
     """Return the time up to which a schedule can no longer plan."""
-    floors_ms = [head.now_ms - window_ms(spec) - 1, head.restored_ms or 0]
+    floors_ms = [head.now_ms - max_lateness_ms(spec) - 1, head.restored_ms or 0]
     if stored is not None:
         floors_ms += [stored.watermark_ms, stored.pruned_before_ms or 0]
         if stored.spec.shadow and stored.deleted_ms is None:

@@ -35,7 +35,7 @@ from fencepost.worker.protocol import WebhookTarget
 
 
 @dataclass(slots=True)
-class _Planning:
+class _BatchState:
     """A schedule's mutable state while one batch is written.
 
     Attributes:
@@ -50,10 +50,10 @@ class _Planning:
     blocked_reason: str = ""
 
     @property
-    def has_run_out(self) -> bool:
+    def reached_max_runs(self) -> bool:
         """Whether the schedule has planned its `max_runs`."""
-        most = self.schedule.spec.max_runs
-        return most is not None and self.planned_runs >= most
+        limit = self.schedule.spec.max_runs
+        return limit is not None and self.planned_runs >= limit
 
 
 class _Due(Struct, frozen=True, gc=False):
@@ -74,18 +74,18 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
-    in_order = _in_order(schedule, op)
-    reason = _refusal(commit, schedule, op) or ("malformed_plan" if in_order is None else None)
+    in_order = _ordered_plan_items(schedule, op)
+    reason = _refusal_reason(commit, schedule, op) or ("malformed_plan" if in_order is None else None)
     if reason is not None or in_order is None:
         return OpResult("refused", reason, detail={"watermark_ms": schedule.watermark_ms})
     slot = slot_state_of(commit, schedule, op.due[0] if op.due else op.until_ms)
-    planning = _Planning(schedule, slot, schedule.tail_skip_ms, schedule.planned_runs)
+    planning = _BatchState(schedule, slot, schedule.tail_skip_ms, schedule.planned_runs)
     displaced = _cancel_previous(commit, planning, op)
-    made: list[str] = []
+    created: list[str] = []
     skipped = {"overlap": 0}
     missed = 0
     for index, each in enumerate(in_order):
-        if planning.has_run_out:
+        if planning.reached_max_runs:
             break
         if op.deferred and index == len(op.due) - op.deferred:
             planning.slot = slot_state_of(commit, commit.cache.schedule(op.schedule_id) or schedule, op.due[index])
@@ -94,18 +94,18 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
             missed += each.count
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
             # One row per occurrence, regardless of the watermark.
-            place = planning.slot.place(caught_up=each.caught_up)
+            place = planning.slot.place_next(caught_up=each.caught_up)
             if place.skipped is None:
-                made.append(_create_run(commit, planning, each, place))
+                created.append(_create_run(commit, planning, each, place))
             else:
                 _collect_blocked(commit, planning, each.at_ms, place.skipped)
                 skipped[place.skipped] = skipped.get(place.skipped, 0) + 1
-                if rest := _also_skipped(commit, op, index):
+                if rest := _remaining_skips(commit, op, index):
                     planning.blocked += rest
                     skipped[place.skipped] += len(rest)
                     break
     _write_blocked(commit, planning)
-    commit.cache.move_schedule(
+    commit.cache.update_schedule(
         op.schedule_id,
         watermark_ms=op.until_ms,
         tail_skip_ms=planning.tail_skip_ms,
@@ -113,34 +113,34 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
         revision=commit.revision,
     )
     commit.mark_changed(f"schedule:{op.schedule_id}")
-    detail: dict[str, Any] = {"runs": made, **skipped, "missed": missed}
+    detail: dict[str, Any] = {"runs": created, **skipped, "missed": missed}
     return OpResult("done", detail=detail if displaced is None else detail | displaced.detail)
 
 
-def _write_missed(commit: Commit, planning: _Planning, each: Missed) -> None:
+def _write_missed(commit: Commit, planning: _BatchState, each: Missed) -> None:
     """Record `planning.blocked`, then a missed range. Occurrences lost to a restore count toward `max_runs`."""
     schedule = planning.schedule
     _write_blocked(commit, planning)
-    _skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
+    _record_skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
     if each.reason == RESTORED and commit.version >= OCCURRENCE_RULES:
         planning.planned_runs = counted_runs(schedule.spec, planning.planned_runs, each.count)
-        count_for_dependants(commit, schedule, each.count)
+        count_lost_runs_downstream(commit, schedule, each.count)
 
 
-def count_for_dependants(commit: Commit, schedule: Schedule, possible_runs: int) -> None:
+def count_lost_runs_downstream(commit: Commit, schedule: Schedule, possible_runs: int) -> None:
     """Count runs that a restore may have lost toward `max_runs` of every schedule downstream."""
     for schedule_id in commit.cache.dependants(schedule.spec.namespace, schedule.spec.name):
         dependant = commit.cache.schedule(schedule_id)
         assert dependant is not None, "it was listed a moment ago"
         planned_runs = counted_runs(dependant.spec, dependant.planned_runs, possible_runs)
-        commit.cache.move_schedule(schedule_id, planned_runs=planned_runs, revision=commit.revision)
+        commit.cache.update_schedule(schedule_id, planned_runs=planned_runs, revision=commit.revision)
         commit.mark_changed(f"schedule:{schedule_id}")
-        count_for_dependants(commit, dependant, possible_runs)
+        count_lost_runs_downstream(commit, dependant, possible_runs)
 
 
-def _cancel_previous(commit: Commit, planning: _Planning, op: Materialise) -> Displaced | None:
+def _cancel_previous(commit: Commit, planning: _BatchState, op: Materialise) -> Displaced | None:
     """Cancel or skip earlier runs for this batch, update `planning.slot` and return them; None if not needed."""
-    if planning.has_run_out or not planning.slot.stops_others:
+    if planning.reached_max_runs or not planning.slot.cancels_previous:
         return None
     first_ms = next((at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms)), None)
     if first_ms is None:
@@ -148,11 +148,11 @@ def _cancel_previous(commit: Commit, planning: _Planning, op: Materialise) -> Di
     displaced = cancel_previous(
         commit, planning.schedule, commit.voter, Fact("superseded", scheduled_for=instant_text(first_ms))
     )
-    planning.slot = planning.slot.cleared(displaced)
+    planning.slot = planning.slot.after_displacing(displaced)
     return displaced
 
 
-def _refusal(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
+def _refusal_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
     """Return the reason code for refusing the plan, or None if it may be applied."""
     if not schedule.enabled and not _records_restore(commit, op):
         return "disabled"
@@ -178,13 +178,13 @@ def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> st
         return "pruned"
     if commit.head.frozen and (op.due or any(missed.reason == MISSED_WINDOW for missed in op.missed)):
         return FROZEN  # edits may still record other kinds of skip
-    delivers = isinstance(schedule.spec.target, WebhookTarget)
-    if op.due and not delivers and commit.head.restored_ms is not None and op.due[0] <= commit.head.restored_ms:
+    is_webhook = isinstance(schedule.spec.target, WebhookTarget)
+    if op.due and not is_webhook and commit.head.restored_ms is not None and op.due[0] <= commit.head.restored_ms:
         return "restored"
     return None
 
 
-def _in_order(schedule: Schedule, op: Materialise) -> Iterable[Missed | _Due] | None:
+def _ordered_plan_items(schedule: Schedule, op: Materialise) -> Iterable[Missed | _Due] | None:
     """Merge a plan's skip ranges and due occurrences, oldest first.
 
     Returns None for a malformed plan: items must ascend within (after, until], and starts must be within the jitter.
@@ -192,8 +192,8 @@ def _in_order(schedule: Schedule, op: Materialise) -> Iterable[Missed | _Due] | 
     starts = op.starts_ms or (None,) * len(op.due)
     if not 0 <= op.caught_up <= len(op.due) or len(starts) != len(op.due):
         return None
-    longest_ms = schedule.spec.jitter_ms
-    if not all(0 <= start_ms - at_ms <= longest_ms for at_ms, start_ms in zip(op.due, op.starts_ms, strict=False)):
+    jitter_ms = schedule.spec.jitter_ms
+    if not all(0 <= start_ms - at_ms <= jitter_ms for at_ms, start_ms in zip(op.due, op.starts_ms, strict=False)):
         return None
     due: Iterable[Missed | _Due] = map(_Due, op.due, starts, (n < op.caught_up for n in range(len(op.due))))
     if not op.missed:
@@ -219,7 +219,7 @@ def _is_valid_range(missed: Missed) -> bool:
     return missed.count == 1 if width_ms == 0 else 1 < missed.count <= width_ms + 1
 
 
-def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> str:
+def _create_run(commit: Commit, planning: _BatchState, due: _Due, place: Placement) -> str:
     """Insert a pending run and return its id; count it in `planning` and end the current skip range.
 
     Skips collected in `planning.blocked` are written first.
@@ -243,7 +243,7 @@ def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement
     return run.run_id
 
 
-def _also_skipped(commit: Commit, op: Materialise, index: int) -> tuple[int, ...]:
+def _remaining_skips(commit: Commit, op: Materialise, index: int) -> tuple[int, ...]:
     """Return a plan's occurrences after the skipped one at `index`, or none if they need separate decisions.
 
     A skip leaves the slot unchanged, so the overlap policy would skip the rest for the same reason.
@@ -253,7 +253,7 @@ def _also_skipped(commit: Commit, op: Materialise, index: int) -> tuple[int, ...
     return op.due[index + 1 :] if op.due[index] > commit.cache.line(op.schedule_id).newest_ms else ()
 
 
-def _collect_blocked(commit: Commit, planning: _Planning, at_ms: int, reason: str) -> None:
+def _collect_blocked(commit: Commit, planning: _BatchState, at_ms: int, reason: str) -> None:
     """Add an occurrence to `planning.blocked`, first writing any that were skipped for another reason.
 
     Under cluster version 1, the occurrence is written immediately.
@@ -266,27 +266,27 @@ def _collect_blocked(commit: Commit, planning: _Planning, at_ms: int, reason: st
         _write_blocked(commit, planning)
 
 
-def _write_blocked(commit: Commit, planning: _Planning) -> None:
+def _write_blocked(commit: Commit, planning: _BatchState) -> None:
     """Record the occurrences in `planning.blocked` with one write, and clear the list."""
     if times := planning.blocked:
         blocked_by = blocking_run(commit, planning.schedule.schedule_id)
-        _skip(commit, planning, (times[0], times[-1], len(times)), planning.blocked_reason, blocked_by)
+        _record_skip(commit, planning, (times[0], times[-1], len(times)), planning.blocked_reason, blocked_by)
         times.clear()
 
 
-def _skip(
-    commit: Commit, planning: _Planning, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
+def _record_skip(
+    commit: Commit, planning: _BatchState, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
 ) -> None:
     """Extend the previous skip range if it has the same cause; else insert one, notifying if it was missed.
 
     `skipped` is (first_ms, last_ms, count). A new range becomes `planning.tail_skip_ms`.
     """
     schedule, tail_ms, first_ms = planning.schedule, planning.tail_skip_ms, skipped[0]
-    found = _range_of(commit, schedule, skipped, reason, blocked_by)
+    found = _build_skip_range(commit, schedule, skipped, reason, blocked_by)
     if tail_ms is not None and commit.cache.extend_skip(tail_ms, found):
         # No new audit event: one per occurrence would dominate storage.
         commit.mark_changed(f"skip:{schedule.schedule_id}.{tail_ms}")
-        commit.cache.count(schedule.schedule_id, RunState.SKIPPED, skipped[2])
+        commit.cache.count_for_metrics(schedule.schedule_id, RunState.SKIPPED, skipped[2])
         return
     commit.cache.buffer_skip(_audit_new_range(commit, found))
     planning.tail_skip_ms = first_ms
@@ -303,7 +303,7 @@ def insert_skip(
         skipped: first time, last time and count.
         blocked_by: the blocking run.
     """
-    commit.cache.insert_skip(_audit_new_range(commit, _range_of(commit, schedule, skipped, reason, blocked_by)))
+    commit.cache.insert_skip(_audit_new_range(commit, _build_skip_range(commit, schedule, skipped, reason, blocked_by)))
 
 
 def _audit_new_range(commit: Commit, skip: SkipRange) -> SkipRange:
@@ -311,15 +311,15 @@ def _audit_new_range(commit: Commit, skip: SkipRange) -> SkipRange:
     fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=instant_text(skip.first_ms))
     if skip.count != 1:
         fact = replace(fact, until=instant_text(skip.last_ms), count=skip.count)
-    line = commit.event(Cause(commit.voter, "materialise", fact=fact), to_state=RunState.SKIPPED.value)
+    ordinal = commit.audit(Cause(commit.voter, "materialise", fact=fact), to_state=RunState.SKIPPED.value)
     commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
-    commit.cache.count(skip.schedule_id, RunState.SKIPPED, skip.count)
-    return replace(skip, line_ordinal=line)
+    commit.cache.count_for_metrics(skip.schedule_id, RunState.SKIPPED, skip.count)
+    return replace(skip, line_ordinal=ordinal)
 
 
-def _range_of(
+def _build_skip_range(
     commit: Commit, schedule: Schedule, skipped: tuple[int, int, int], reason: str, blocked_by: str | None
 ) -> SkipRange:
     """Build a skip range from `(first_ms, last_ms, count)` without storing it."""
-    whose = (schedule.schedule_id, schedule.spec.namespace, schedule.spec.name)
-    return SkipRange(*whose, *skipped, reason, commit.revision, commit.revision, 0, blocked_by)
+    identity = (schedule.schedule_id, schedule.spec.namespace, schedule.spec.name)
+    return SkipRange(*identity, *skipped, reason, commit.revision, commit.revision, 0, blocked_by)

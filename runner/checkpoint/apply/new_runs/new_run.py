@@ -5,7 +5,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, manual_occurrence, notification_occurrence, run_id
-from fencepost.runner.schedule_spec import needs_of, window_ms
+from fencepost.runner.schedule_spec import max_lateness_ms, required_capability
 from fencepost.worker.protocol import WebhookTarget
 
 
@@ -71,7 +71,7 @@ def _build_run(
     spec, retry = schedule.spec, schedule.spec.retry
     skipped = placement.skipped is not None
     from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms
-    closes_ms = from_ms + window_ms(spec) + 1  # the first millisecond that is too late
+    closes_ms = from_ms + max_lateness_ms(spec) + 1  # the first millisecond that is too late
     if placement.backlog is not None and not isinstance(spec.target, WebhookTarget):
         closes_ms = LATEST_INSTANT_MS
     return Run(
@@ -89,7 +89,7 @@ def _build_run(
         pool=spec.pool,
         digest=schedule.digest,
         endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None,
-        needs=needs_of(spec.target),
+        needs=required_capability(spec.target),
         attempts_allowed=retry.attempts,
         backoff_ms=retry.backoff_ms,
         factor_milli=retry.factor_milli,

@@ -30,7 +30,7 @@ router: Final = Router()
 def require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op: SetDrained) -> None:
     """Raise a 404 for an unknown worker, because a typo would drain nothing. A retry still gets its stored result."""
     polling = (each.name for each in voter.owner.workers())
-    known = sorted({*voter.bearers.names("worker"), *polling, *queries.drained(db), *queries.busy_workers(db)})
+    known = sorted({*voter.bearers.names("worker"), *polling, *queries.drained_workers(db), *queries.busy_workers(db)})
     if op.worker in known or queries.stored_result(db, op.operation.key) is not None:
         return
     if credentials.was_revoked(db, op.worker.partition("/")[0]):

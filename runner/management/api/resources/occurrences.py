@@ -39,7 +39,7 @@ from fencepost.runner.management.forms.occurrence_lists import (
     waiting_for_upstream_form,
     with_upstream_note,
 )
-from fencepost.runner.planning.due_schedules import starting
+from fencepost.runner.planning.due_schedules import due_after_unfreeze
 from fencepost.runner.schedule_spec import Every
 
 DEFAULT_OCCURRENCES: Final = 20
@@ -108,7 +108,7 @@ def list_next_occurrences(
     after_ms: int | None,
     count: int,
     explain: bool,  # noqa: FBT001 -- given by name, where the request is read
-    calls: DiagnoseTarget,
+    diagnose: DiagnoseTarget,
 ) -> Page:
     """Return a lazy page of a schedule's next occurrences.
 
@@ -121,14 +121,14 @@ def list_next_occurrences(
         Problem: 404 or 409: there is no such schedule, or it was deleted.
     """
     row, head = live_schedule(db, principal, full_name), queries.head(db)
-    chains = DependencyChains(db, calls)
+    chains = DependencyChains(db, diagnose)
     schedules = chains.chain_of(row)
     upstream, root = schedules[1:], schedules[-1]
     blocked = chains.first_blocker(schedules)
     planned_ms = planned_until_ms(root, head, blocked)
     from_ms = after_ms
     if from_ms is None:
-        overdue = starting(root, head, head.now_ms) if planned_ms < head.now_ms else []
+        overdue = due_after_unfreeze(root, head, head.now_ms) if planned_ms < head.now_ms else []
         from_ms = overdue[0] - 1 if overdue else max(planned_ms, head.now_ms)
     forms = occurrence_forms(
         root,
@@ -145,7 +145,7 @@ def list_next_occurrences(
 
 
 def list_upcoming(
-    db: sqlite3.Connection, principal: Principal, schedule_ids: Sequence[str], now_ms: int, calls: DiagnoseTarget
+    db: sqlite3.Connection, principal: Principal, schedule_ids: Sequence[str], now_ms: int, diagnose: DiagnoseTarget
 ) -> Page:
     """Return the next occurrence of each visible schedule, with its explanation.
 
@@ -154,7 +154,7 @@ def list_upcoming(
     """
     rows = [row for each in schedule_ids if (row := queries.schedule(db, each)) is not None]
     visible = [row for row in rows if may_access(principal, row.spec.namespace)]
-    chains, head = DependencyChains(db, calls, visible), queries.head(db)
+    chains, head = DependencyChains(db, diagnose, visible), queries.head(db)
     found = [(row, chains.first_blocker(chains.chain_of(row)), describe_slot_holder(db, row)) for row in visible]
     return Page((form for each in found if (form := _upcoming_form(*each, head, now_ms)) is not None), None)
 
@@ -166,7 +166,7 @@ def _upcoming_form(
     planned_ms = planned_until_ms(row, head, blocked)
     from_ms, overdue = max(planned_ms, head.now_ms), list[int]()
     if blocked is not None and blocked.why == "frozen":
-        overdue = starting(row, head, now_ms)
+        overdue = due_after_unfreeze(row, head, now_ms)
         from_ms = overdue[-1] - 1 if overdue else max(planned_ms, now_ms)
     forms = _without_times(
         occurrence_forms(row, from_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note)
@@ -192,7 +192,7 @@ def _waiting_for_upstream(
         run for each in upstream for run in queries.open_scheduled_runs(db, each.schedule_id, row.watermark_ms, limit)
     ]
     forms = ((run.scheduled_for_ms or 0, waiting_for_upstream_form(run, upstream[-1].spec.timezone)) for run in found)
-    return iter(() if row.has_run_out else sorted(forms, key=itemgetter(0)))
+    return iter(() if row.reached_max_runs else sorted(forms, key=itemgetter(0)))
 
 
 def _without_times(forms: Iterator[tuple[int, PlannedForm]]) -> Iterator[PlannedForm]:

@@ -21,7 +21,7 @@ from fencepost.models.runs import (
     SpanForm,
     WaitingForm,
 )
-from fencepost.runner.checkpoint.apply.freeze import freeze_of
+from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.history import count_buckets
-from fencepost.runner.checkpoint.tables.planned import planned_work
+from fencepost.runner.checkpoint.tables.planned import scopes_with_work
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.ids import instant_text, is_worker_listed
 from fencepost.runner.management.api import parameters, run_output
@@ -99,7 +99,7 @@ def get_run(request: Request) -> ParsedRequest:
     reject_unknown_params(request, set())
     principal = request.principal
     return resolve_run(
-        request.params["id"], principal, lambda db, run_id, calls: show_run(db, principal, run_id, calls)
+        request.params["id"], principal, lambda db, run_id, diagnose: show_run(db, principal, run_id, diagnose)
     )
 
 
@@ -199,7 +199,7 @@ def count_history(
     return [SpanForm(instant_text(first_ms + n * span_ms), counts) for n, counts in enumerate(found)]
 
 
-def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, calls: DiagnoseTarget) -> ShowForm:
+def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, diagnose: DiagnoseTarget) -> ShowForm:
     """Return one run with its attempts, newest events and reason for waiting, redacted for the principal.
 
     Raises:
@@ -211,15 +211,15 @@ def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, calls: D
         for event in queries.events(db, run_id=run_id, limit=MAX_ROWS)
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
-    form = show_form(run, attempts, events, _read_waiting_reason(db, run, calls), zones[run.schedule_id])
+    form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose), zones[run.schedule_id])
     return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
 
 
-def _read_waiting_reason(db: sqlite3.Connection, run: Run, calls: DiagnoseTarget) -> WaitingForm | None:
+def _read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarget) -> WaitingForm | None:
     """Return why a Pending run has not started, or None for a run in any other state."""
     if run.state is not RunState.PENDING:
         return None
-    freeze = freeze_of(db)
+    freeze = current_freeze(db)
     if freeze is not None and not run.is_notice:
         return frozen_waiting_reason(freeze)
     now_ms = queries.head(db).now_ms
@@ -228,9 +228,9 @@ def _read_waiting_reason(db: sqlite3.Connection, run: Run, calls: DiagnoseTarget
         return waits
     schedule = queries.schedule(db, run.schedule_id)
     holder, first = (None, None) if run.beside or schedule is None else _blocker_and_queue_head(db, schedule, run)
-    problem = calls(None, run.pool, run.namespace)
-    if problem is None and (target := queries.claimed_target(db, run.digest)) is not None:
-        problem = calls(target, run.pool, run.namespace)
+    problem = diagnose(None, run.pool, run.namespace)
+    if problem is None and (target := queries.verified_target(db, run.digest)) is not None:
+        problem = diagnose(target, run.pool, run.namespace)
     return waiting_reason(
         run,
         slot_run_id=holder,
@@ -238,7 +238,7 @@ def _read_waiting_reason(db: sqlite3.Connection, run: Run, calls: DiagnoseTarget
         pool=queries.pool(db, run.pool),
         now_ms=now_ms,
         problem=problem,
-        shared=any(each.pool == run.pool and each.namespace != run.namespace for each in planned_work(db)),
+        shared=any(each.pool == run.pool and each.namespace != run.namespace for each in scopes_with_work(db)),
     )
 
 

@@ -138,7 +138,7 @@ def list_schedules(
     filters: Filters,
     after: tuple[str, str],
     limit: int,
-    calls: DiagnoseTarget,
+    diagnose: DiagnoseTarget,
 ) -> Page:
     """Return a page of schedules, ordered by namespace and name.
 
@@ -156,7 +156,7 @@ def list_schedules(
                 db, namespaces=namespaces, after=after, limit=limit, match=filters.match, only=filters.only
             )
         )
-    chains = DependencyChains(db, calls, found)
+    chains = DependencyChains(db, diagnose, found)
     results = schedule_lists.newest_results(db, [row.schedule_id for row in found])
     rows = [
         (
