@@ -74,10 +74,15 @@ def _fork_and_exec(job: Job, path: str, output: tuple[int, int], reset_signals: 
 
     Raises:
         NotStarted: the child failed before exec and has exited.
+        OSError: the pipe or the process could not be created.
     """
     source, sink = os.pipe2(os.O_CLOEXEC)
     with os.fdopen(source, "rb") as errors:
-        child = os.fork()
+        try:
+            child = os.fork()
+        except OSError:
+            os.close(sink)
+            raise
         if child == 0:
             try:
                 _exec_command(job, path, output, reset_signals)
