@@ -7,6 +7,7 @@ until `fencepost voter replace`.
 
 # ruff: noqa: INP001, S603, T201 - a standalone script
 
+import fcntl
 import http.client
 import os
 import shutil
@@ -45,6 +46,11 @@ def fsync(path: Path) -> None:
         os.close(descriptor)
 
 
+def lock_until_exit(mode: int) -> None:
+    """Wait for a lock on the pod's configuration directory, and hold it until this process has exited."""
+    fcntl.flock(os.open(CONFIG, os.O_RDONLY), mode)
+
+
 def is_ready(voter_url: str) -> bool:
     """Ask the voter on a URL's host whether it is healthy and has a leader; False if it is unreachable."""
     tls = ssl.create_default_context(cafile=CREDENTIALS / "ca.pem")
@@ -81,7 +87,6 @@ def set_up_voter(name: str) -> None:
             sys.exit(subprocess.call(prepare))
         time.sleep(1)
     fsync(DATA)
-    time.sleep(2)  # this container's exit would kill a `load` that has yet to report success
 
 
 def load_voter(name: str) -> None:
@@ -98,6 +103,7 @@ def load_voter(name: str) -> None:
             extract_directory(draft)
             if not all((draft / file).exists() for file in ("raft.db", "raft.mark")):
                 sys.exit(f"the archive lacks the data of {name}; create it with: tar -C cluster/data -c {name}")
+            lock_until_exit(fcntl.LOCK_SH)  # keeps the setup container alive
             draft.rename(DATA / name)
         except (OSError, tarfile.TarError) as error:
             sys.exit(f"cannot load {name}: {error}; nothing was changed")
@@ -142,6 +148,7 @@ def main() -> None:
     match sys.argv[1:], ordinal:
         case ["voter"], "1" | "2" | "3":
             set_up_voter(f"node{ordinal}")
+            lock_until_exit(fcntl.LOCK_EX)  # this container's exit would kill a `load` that has yet to report success
         case ["load"], "1" | "2" | "3":
             load_voter(f"node{ordinal}")
         case ["worker"], "1":
