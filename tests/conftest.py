@@ -1,18 +1,24 @@
 """Suite-wide setup: isolation from the caller, logging and test order."""
 
+import asyncio
 import gc
 import os
 import resource
 import signal
 from collections.abc import Iterator
+from functools import cache
 
 import pytest
 import structlog
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadScopeScheduling
 
-settings.register_profile("repeatable", deadline=None, derandomize=True)
+import fencepost.main
+from tests.rigs.steady_loop import SteadyLoop
+
+settings.register_profile("repeatable", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("repeatable")
+fencepost.main.parser = cache(fencepost.main.parser)  # building it is most of the cost of a command run in-process
 
 SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server
 CALLER_VARIABLES = (
@@ -45,6 +51,12 @@ def isolated_logging(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(structlog, "configure", lambda **how: configure(**{**how, "cache_logger_on_first_use": False}))
     yield
     structlog.reset_defaults()
+
+
+def pytest_asyncio_loop_factories(item):
+    """Run async tests on a `SteadyLoop`, unless they share real time with other programs."""
+    is_shared = item.get_closest_marker("processes") or item.get_closest_marker("host")
+    return {"real": asyncio.SelectorEventLoop} if is_shared else {"steady": SteadyLoop}
 
 
 class DirectoryGroups(LoadScopeScheduling):

@@ -15,8 +15,13 @@ from tests.rigs.state_machine import Appends
 
 
 class HostClock:
-    def mono_s(self) -> float:
-        return time.monotonic()
+    """A fixed wall time, and the monotonic time of the event loop in which it is created, if any."""
+
+    def __init__(self) -> None:
+        try:
+            self.mono_s = asyncio.get_running_loop().time
+        except RuntimeError:
+            self.mono_s = time.monotonic
 
     def wall_ms(self) -> int:
         return 1_700_000_000_000
@@ -81,8 +86,8 @@ def open_node(
         members=[f"node{rank}" for rank in range(1, voters + 1)],
         machine=Appends(),
         clock=HostClock(),
-        randomness=Random(len(home.name) + voters),
-        timing=Timing(),
+        randomness=Random(name),  # voters with equal timeouts would split every vote
+        timing=Timing() if voters > 1 else Timing(raft_min_s=0.1, raft_max_s=0.12, heartbeat_s=0.03),
         free_bytes=free_bytes,
         tzdata=tzdata,
     )

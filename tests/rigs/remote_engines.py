@@ -1,5 +1,6 @@
 """Runs `examples/remote_engine.py` as a subprocess, recording job side effects on disk."""
 
+import asyncio
 import json
 import signal
 import socket
@@ -106,10 +107,21 @@ def job(url: str, body: str = "{}", *, attempt: int = 1, timeout_ms: int | None 
     return claim(("r1", attempt), incarnation="i", ledger="l", target=target, endpoint=endpoint)
 
 
+class LoopClock(commands.HostClock):
+    """The host's clock, except that monotonic time advances with the running event loop."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._offset_s = super().mono_s() - self._loop.time()
+
+    def mono_s(self) -> float:
+        return self._offset_s + self._loop.time()
+
+
 @asynccontextmanager
 async def remote(folder: Path, pace: PollSettings = QUICK) -> AsyncIterator[RemoteEngine]:
     """Yield the remote engine of one worker incarnation."""
     keep_secret(folder, "engine", f"Bearer {TOKEN}")
     secrets = SecretFiles(folder / "secrets")
-    async with RemoteEngine(secrets, networks=LOOPBACK, clock=commands.HostClock(), pace=pace) as engine:
+    async with RemoteEngine(secrets, networks=LOOPBACK, clock=LoopClock(), pace=pace) as engine:
         yield engine

@@ -21,11 +21,14 @@ from tests.rigs.runner import URLS, FakeWorker, operation, tick
 
 
 class RealClock:
-    def mono_s(self) -> float:
-        return time.monotonic()
+    """The host's wall time at creation, advanced by the running event loop's clock."""
+
+    def __init__(self) -> None:
+        self.mono_s = asyncio.get_running_loop().time
+        self._offset_s = time.time() - self.mono_s()
 
     def wall_ms(self) -> int:
-        return time.time_ns() // 1_000_000
+        return int((self._offset_s + self.mono_s()) * 1_000)
 
 
 @dataclass(frozen=True)
