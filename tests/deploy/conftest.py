@@ -1,5 +1,6 @@
 """Shared fixtures for deployment tests."""
 
+import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,7 +14,8 @@ from tests.rigs.debian_hosts import ROOT
 @pytest.fixture(scope="session")
 def package() -> Path:
     """Build the Debian package."""
-    done = subprocess.run(["make", "deb"], cwd=ROOT, capture_output=True, text=True, check=False)
+    env = {**os.environ, "DPKG_DEB_COMPRESSOR_LEVEL": "0"}  # the fastest xz preset
+    done = subprocess.run(["make", "deb"], cwd=ROOT, env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     (made,) = (ROOT / "dist").glob("fencepost_*.deb")
     return made

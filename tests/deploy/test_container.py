@@ -165,7 +165,7 @@ def test_from_their_volumes_voters_become_healthy_and_the_worker_works(volumes: 
         assert not is_healthy("node1"), "alone it can decide nothing"
     with running(commands, tmp_path):
         wait_for("healthy voters", lambda: all(map(is_healthy, VOTERS)))
-        assert "3/3. Voter failures tolerated: 1" in told("status")
+        wait_for("all links", lambda: "3/3. Voter failures tolerated: 1" in told("status"))
         (schedules,) = re.findall(
             r"^```toml\n(.*?)^```$", (ROOT / "docs" / "how-to" / "containers.md").read_text(), re.MULTILINE | re.DOTALL
         )

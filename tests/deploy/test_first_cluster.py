@@ -49,6 +49,9 @@ def test_the_page_leads_to_a_cluster_that_survives_a_host(package: Path, network
                     "the first election", lambda: "3/3. Voter failures tolerated: 1" in first.says("fencepost status")
                 )
             first.run(line)
+        # A run that the backup or the power cut interrupts becomes Unknown, and must not block later ones.
+        first.put("schedules.toml", f'{schedules}overlap = "allow"\n'.encode())
+        first.run("fencepost apply -f schedules.toml")
         first.run("fencepost backup --into /var/backups/fencepost")
         known = succeeded(first)
         wait_for("runs that the backup does not know", lambda: succeeded(first) > known)
@@ -57,7 +60,7 @@ def test_the_page_leads_to_a_cluster_that_survives_a_host(package: Path, network
         assert json.loads(first.says("fencepost status --json"))["generation"] == 2
         owner = json.loads(first.says("fencepost status --json"))["owner"]
         before = succeeded(first)
-        wait_for("a planned run", lambda: succeeded(first) > before)  # so that none is in the midst of it
+        wait_for("a planned run", lambda: succeeded(first) > before)
         hosts["node2" if owner == "node1" else owner].cut_power()
         before = succeeded(first)
         wait_for("runs without it", lambda: succeeded(first) > before + 2, within_s=180)

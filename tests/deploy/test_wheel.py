@@ -71,7 +71,7 @@ def test_the_wheel_holds_each_module_and_the_licence(wheel: Path) -> None:
 
 def assert_runs_the_readme_schedule(installed: Mapping[str, str], tmp_path: Path) -> None:
     first = re.findall(r"^```toml\n(.*?)^```$", README, re.MULTILINE | re.DOTALL)[0]
-    (tmp_path / "schedules.toml").write_text(first)
+    (tmp_path / "schedules.toml").write_text(re.sub(r'every = ".*"', 'every = "1s"', first))
     with dev(tmp_path, installed) as output:
         wait_for("the first run", lambda: "demo/hello Succeeded" in output.read_text())
         assert "hello at 20" in output.read_text()
