@@ -58,7 +58,9 @@ def test_every_state_is_documented(heading, states):
 def test_the_quickstart_works(tmp_path):
     page = (DOCS / "tutorial" / "quickstart.md").read_text()
     (schedule,) = re.findall(r"(?s)```toml\n(.*?)```", page)
-    (tmp_path / "schedules.toml").write_text(schedule)
+    (tmp_path / "schedules.toml").write_text(
+        re.sub(r'every = ".*"', 'every = "1h"', schedule)
+    )  # so that `logs` finds the triggered run
     start, *steps = commands(page)
     assert start == ["dev", "schedules.toml"]
     with dev(tmp_path) as (_, log):

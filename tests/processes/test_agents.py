@@ -157,6 +157,7 @@ def test_an_agent_can_explain_an_unknown_run(tmp_path: Path) -> None:
         )
         command = host.read_process(int(attempt["execution_id"].split("/")[1]))
         assert command is not None
+        wait_for("its output", lambda: BAIT in cluster.cli("logs", "test/close").stdout)
         cluster.kill("worker")
         os.kill(command.parent, signal.SIGKILL)  # the keeper: nobody saw how the command ended
         cluster.start("worker")

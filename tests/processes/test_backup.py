@@ -29,6 +29,7 @@ def here(cluster: Cluster, schedule: str) -> str:
     words = [sys.executable, "-m", "fencepost", "backup", "--config", str(cluster.dir / "operator.toml")]
     argv = '"sudo", "-u", "fencepost", "/usr/bin/fencepost", "backup"'
     assert argv in schedule
+    schedule = re.sub(r"(?m)^cron = .*", 'every = "1d"', schedule)  # never due during the test
     told = schedule.replace(argv, ", ".join(f'"{word}"' for word in words))
     return told.replace("/var/backups/fencepost", str(cluster.folder / "backups")) + (
         f'env.PYTHONPATH = "{ROOT}"\nenv.NOTE = "s3cret"\n'
@@ -40,10 +41,10 @@ def is_alone(status: dict[str, Any]) -> bool:
     return status["owner"] is None and status["role"] != "leader"
 
 
-def has_tables(data_dir: Path) -> bool:
-    """Whether a voter has anything on record that its log alone does not hold."""
+def has_schedule(data_dir: Path) -> bool:
+    """Whether a voter has saved a schedule in its tables, and not only in its log."""
     with closing(sqlite3.connect(data_dir / "checkpoint.db")) as db:
-        return bool(db.execute("SELECT now_ms FROM head").fetchone()[0])
+        return bool(db.execute("SELECT count(*) FROM schedules").fetchone()[0])
 
 
 def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_alone_gives_one(tmp_path: Path) -> None:
@@ -63,7 +64,7 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
         (line,) = [each for each in cluster.json("events") if each["op"] == "backup"]
         assert re.fullmatch(r"from node\d, up to log entry \d+", line["why"])
 
-        wait_for("what a follower applies later", lambda: has_tables(cluster.dir / "data" / "node2"))
+        wait_for("what a follower applies later", lambda: has_schedule(cluster.dir / "data" / "node2"))
         cluster.kill(*cluster.voters[1:])
         wait_for("the last voter to know", lambda: is_alone(cluster.json("status")))
         alone = cluster.cli("backup", "--into", str(tmp_path / "alone"))
@@ -91,7 +92,7 @@ def test_a_new_disk_that_nobody_has_accepted_gives_no_empty_backup_and_no_empty_
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.apply(block("toml"))
         for name in ("node1", "node2"):
-            wait_for("what a follower applies later", lambda name=name: has_tables(cluster.dir / "data" / name))
+            wait_for("what a follower applies later", lambda name=name: has_schedule(cluster.dir / "data" / name))
         cluster.kill("node1", "node3")
         shutil.rmtree(cluster.dir / "data" / "node1")
         prepared = cluster.cli("voter", "prepare", "--config", str(cluster.dir / "node1.toml"))

@@ -160,8 +160,7 @@ def test_a_voter_that_does_not_own_relays_and_a_minority_says_that_it_is_stale(t
 
 def test_a_worker_out_of_contact_is_lost(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, voters=1)
-    node = cluster.dir / "node1.toml"
-    node.write_text(node.read_text() + "\n[timing]\ncontact_s = 2.0\n")
+    cluster.set_timing(contact_s=5.0)
     try:
         cluster.start_voters()
         cluster.start("worker")

@@ -23,9 +23,10 @@ def test_a_copied_folder_takes_no_link_from_its_original_and_says_why_it_is_not_
         (cluster.dir / "copy.toml").write_text(config)
         operator = re.sub(r"127\.0\.0\.1:\d+", f"127.0.0.1:{base + 201}", (cluster.dir / "operator.toml").read_text())
         (cluster.dir / "ask-copy.toml").write_text(operator)
-        before = len(events(cluster, "node3", "ready"))
+        before = len(events(cluster, "node1", "link up"))
         cluster.start("node3")
-        wait_for("the original", lambda: len(events(cluster, "node3", "ready")) > before)
+        wait_for("the original", lambda: cluster.is_ready("node3") and cluster.has_linked("node3"))
+        wait_for("its link in the log of node1", lambda: len(events(cluster, "node1", "link up")) > before)
         linked = len(events(cluster, "node1", "link up"))
         cluster.start("copy")
 

@@ -5,15 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import Cluster, events, wait_for
+from tests.rigs.processes import STABLE_OWNER, Cluster, events, wait_for
 from tests.rigs.side_effects import command_schedule, let_go
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
-TIMING = """
-[timing]
-contact_s = 3.0
-poll_s = 0.5
-"""
 WORKERS = ("worker", "worker2")
 MOVED = "transferred leadership after losing contact with most workers"
 
@@ -25,9 +20,7 @@ def states(cluster: Cluster) -> list[str]:
 @pytest.mark.host
 def test_leadership_moves_once_before_work_is_lost(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, workers=2)
-    for name in cluster.voters:
-        config = cluster.dir / f"{name}.toml"
-        config.write_text(config.read_text() + TIMING)
+    cluster.set_timing(**STABLE_OWNER, contact_s=6.0, poll_s=0.5)
     try:
         cluster.start_voters()
         cluster.start(*WORKERS)

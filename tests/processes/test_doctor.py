@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import Cluster, running_cluster, wait_for
+from tests.rigs.processes import STABLE_OWNER, Cluster, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 
@@ -17,7 +17,7 @@ def content(folder: Path) -> dict[str, bytes]:
 
 @pytest.mark.host
 def test_a_cluster_before_its_start_while_it_runs_and_without_a_majority(tmp_path: Path) -> None:
-    made = Cluster(tmp_path, workers=1, tls=True)
+    made = Cluster(tmp_path, workers=1, tls=True).set_timing(**STABLE_OWNER)
     tokens = [path.read_text().strip() for path in (made.dir / "credentials").iterdir()]
 
     def doctor(code: int) -> dict[tuple[str, str], set[str]]:

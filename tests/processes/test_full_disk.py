@@ -76,7 +76,8 @@ def ask(cluster: Cluster, name: str, path: str) -> tuple[int, Any]:
         with urllib.request.urlopen(request, timeout=10) as answer:
             return answer.status, json.load(answer)
     except urllib.error.HTTPError as error:
-        return error.code, json.load(error)
+        with error:
+            return error.code, json.load(error)
     except OSError:
         return 0, None
 
@@ -102,7 +103,7 @@ def test_the_owner_on_a_full_disk_steps_aside_and_comes_back_by_itself(tmp_path:
         full = cluster.wait_for_owner()
         folder = cluster.dir / "data" / full
         with filled(folder):
-            wait_for(f"{full} to be not ready", lambda: not is_ready(cluster, full))
+            wait_for(f"{full} to notice", lambda: "disk full: " in str(ask(cluster, full, "/readyz")))
             status, words = ask(cluster, full, "/readyz")
             assert status == 503
             assert words["why"].startswith("disk full: ")

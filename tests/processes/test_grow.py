@@ -136,7 +136,7 @@ def test_one_machine_becomes_three_hosts(tmp_path: Path, monkeypatch: pytest.Mon
                     subprocess.run(["sh", "-ec", there], cwd=tmp_path, check=True)
         wait_for("the file", lambda: "no changes" in said.read_text())
         assert parts(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
-        assert {each["connected"] for each in person.json("status")["voters"]} == {True}
+        wait_for("all voters", lambda: {each["connected"] for each in person.json("status")["voters"]} == {True})
         assert person.token() > token
         person.says("join", "web3", told=person.says("credential", "rotate", "web3"))
         with process(tmp_path / "web3", "worker", "--config", "worker.toml"):

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.engine import host
+from tests.rigs.attestations import is_attested
 from tests.rigs.processes import Cluster, running_cluster, wait_for
 from tests.rigs.side_effects import (
     LINE,
@@ -130,8 +131,14 @@ def test_a_killed_keeper_leaves_unknown_and_nothing_is_retried(tmp_path: Path) -
         assert len(launches(tmp_path, "slow")) == 1
         assert cluster.json("show", run_id)["unknown_because"]
         wait_for("what was left of it to end", lambda: not living(tmp_path / "pids"))
-        read = str(cluster.json("show", run_id)["attempts"][0]["row_revision"])
-        attest = cluster.call("attest", run_id, "1", "--row-revision", read, *SAID, config="recovery.toml")
-        assert attest.returncode == 0, attest.stderr
+
+        def attest() -> bool:
+            read = str(cluster.json("show", run_id)["attempts"][0]["row_revision"])
+            return is_attested(
+                cluster.cli("attest", run_id, "1", "--row-revision", read, *SAID, config="recovery.toml")
+            )
+
+        wait_for("the attestation", attest)
+        let_go(tmp_path)
         assert cluster.json("show", run_id)["state"] == "Quiesced"
         wait_for("the next occurrence once the slot is free", lambda: len(launches(tmp_path, "slow")) > 1 or None)

@@ -13,8 +13,8 @@ import pytest
 from fencepost.client import sync
 from fencepost.main import main
 from fencepost.process import one_machine
-from tests.rigs.one_machine import HOLDS, SCHEDULE, dev, parts
-from tests.rigs.processes import ENVIRON, FENCEPOST, wait_for
+from tests.rigs.one_machine import HOLDS, SCHEDULE, dev, fencepost_on_reserved_ports, parts
+from tests.rigs.processes import ENVIRON, FENCEPOST, free_base_port, wait_for
 
 pytestmark = pytest.mark.processes
 
@@ -27,6 +27,13 @@ def waited_for(folder: Path, schedule: str) -> tuple[int, str, str]:
     return done.returncode, done.stdout, done.stderr
 
 
+def save(file: Path, text: str) -> None:
+    """Replace a file atomically, so that `dev` never reads it empty."""
+    draft = file.with_suffix(".draft")
+    draft.write_text(text)
+    draft.replace(file)
+
+
 def test_a_file_is_run_followed_and_picked_up_again(tmp_path: Path) -> None:
     file = tmp_path / "schedules.toml"
     file.write_text(SCHEDULE.format(name="hello", code=0))
@@ -34,9 +41,9 @@ def test_a_file_is_run_followed_and_picked_up_again(tmp_path: Path) -> None:
         wait_for("a run and what it wrote", lambda: "demo/hello Succeeded" in said.read_text())
         assert "          this is hello\n" in said.read_text()
         assert waited_for(tmp_path, "demo/hello")[:2] == (0, "this is hello\n")
-        file.write_text("[[schedule]\n")
+        save(file, "[[schedule]\n")
         wait_for("the mistake", lambda: "the schedules are unchanged" in said.read_text())
-        file.write_text(SCHEDULE.format(name="breaks", code=3))
+        save(file, SCHEDULE.format(name="breaks", code=3))
         wait_for("the other one", lambda: "exit code 3" in said.read_text())
         assert "demo/breaks created, demo/hello disabled: removed from the file" in said.read_text()
         assert waited_for(tmp_path, "demo/breaks")[:2] == (1, "this is breaks\n")
@@ -78,7 +85,9 @@ def test_killed_it_leaves_commands_alone_and_the_next_start_takes_them_up(tmp_pa
     os.mkfifo(go)
     (tmp_path / "schedules.toml").write_text(HOLDS.format(pipe=go))
     with (tmp_path / "first").open("wb") as out:
-        first = subprocess.Popen([*FENCEPOST, "dev", "schedules.toml"], cwd=tmp_path, env=ENVIRON, stdout=out)
+        first = subprocess.Popen(
+            [*fencepost_on_reserved_ports(), "dev", "schedules.toml"], cwd=tmp_path, env=ENVIRON, stdout=out
+        )
     try:
         wait_for("the schedule", lambda: "demo/long created" in (tmp_path / "first").read_text())
         assert parts(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
@@ -104,6 +113,7 @@ def test_a_dead_worker_is_started_again_while_the_voter_says_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYTHONPATH", ENVIRON["PYTHONPATH"])
+    monkeypatch.setattr(one_machine, "BASE_PORTS", [free_base_port(1)])
     monkeypatch.setattr(sync, "READ_TIMEOUT_S", 3_600.0)
     (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0))
     began, said = dict[str, int](), list[str]()
@@ -127,11 +137,14 @@ def test_a_dead_worker_is_started_again_while_the_voter_says_nothing(
 @pytest.mark.host
 def test_a_command_that_cannot_be_started_says_why_wherever_one_looks(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(
-        SCHEDULE.format(name="disk", code=0).replace('"sh", "-c", "echo this is disk; exit 0"', '"df -h / | tail -1"')
+        SCHEDULE.format(name="disk", code=0)
+        .replace('"sh", "-c", "echo this is disk; exit 0"', '"df -h / | tail -1"')
+        .replace('"1s"', '"1d"')  # `logs` must not find a newer, unfinished run
     )
     with dev(tmp_path) as (_, said):
-        wait_for("the reason", lambda: "No such file or directory" in said.read_text())
+        wait_for("the schedule", lambda: "demo/disk created" in said.read_text())
         code, _, wrong = waited_for(tmp_path, "demo/disk")
+        wait_for("the reason", lambda: "No such file or directory" in said.read_text())
         assert (code, "No such file or directory" in wrong) == (1, True)
         env = {**ENVIRON, "FENCEPOST_CONFIG": ".fencepost/operator.toml"}
         words = [*FENCEPOST, "logs", "demo/disk"]

@@ -20,10 +20,11 @@ from tests.rigs.hooks import SECRET, Hooks
 from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
 from tests.rigs.raw_http import request_bytes, send_raw
 from tests.rigs.receiver import keep_secret
+from tests.rigs.side_effects import UNTIL_LET_GO, let_go
 
 pytestmark = pytest.mark.processes
 
-MARK = "m4rk"
+MARK = "m4rk3r9z"  # too long to occur by chance in a key
 PLACES = ("dns", "tls", "refuses", "hangs", "cuts")
 ENDPOINT = """
 [[endpoint]]
@@ -32,7 +33,7 @@ name = "{name}"
 url = {{ secret = "{name}" }}
 headers = {{ Authorization = {{ secret = "header" }} }}
 sign_with = ["key"]
-timeout = "1s"
+timeout = "6s"
 [[schedule]]
 namespace = "ops"
 name = "{name}"
@@ -66,14 +67,16 @@ def planted(cluster: Cluster, port: int) -> list[str]:
     (cluster.dir / "secrets" / "ops" / "open").chmod(0o644)
     commands = [COMMAND.format(name=name, argv=argv, secret="env") for name, argv in COMMANDS.items()]
     commands.append(COMMAND.format(name="unread", argv=["true"], secret="open"))
+    waits = COMMAND.format(name="waits", argv=["sh", "-c", f"touch waiting; {UNTIL_LET_GO}; exit 3"], secret="env")
+    commands.append(waits.replace('"3s"', '"1h"'))
     cluster.apply("".join([*commands, *(ENDPOINT.format(name=name) for name in PLACES)]))
-    return [*COMMANDS, "unread", *PLACES]
+    return [*COMMANDS, "unread", "waits", *PLACES]
 
 
 def answer(path: str, _: object) -> int | None:
     """Refuse a delivery, hang up on it, or let it wait for longer than it does."""
     if path.startswith("/hangs/"):
-        time.sleep(2)
+        time.sleep(12)
     return 500 if path.startswith("/refuses/") else None
 
 
@@ -169,8 +172,9 @@ def test_c84_a_planted_secret_is_nowhere_else(tmp_path: Path, monkeypatch: pytes
             names = planted(cluster, hooks.server.server_port)
             for name in names:
                 said.append(cluster.cli("trigger", f"ops/{name}").stdout)
-            wait_for("the one that stays", lambda: "sleep 60" in processes())
+            wait_for("a running command", (tmp_path / "waiting").exists)
             said.append(processes())
+            let_go(tmp_path)
             invitation, *of_join = invited(cluster)
             said += [*of_join, *misled(cluster)]
             said += asked_wrongly(cluster.base + 201)

@@ -17,7 +17,7 @@ from string import Template
 import pytest
 
 from fencepost.worker.engine import host
-from tests.rigs.processes import ROOT, Cluster, wait_for
+from tests.rigs.processes import ROOT, STABLE_OWNER, Cluster, wait_for
 from tests.rigs.side_effects import LINE, UNTIL_LET_GO, instants_between, launches, let_go
 from tests.rigs.stdin import StdinRunner
 
@@ -187,9 +187,7 @@ class Page:
 def test_the_page_is_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     cluster = Cluster(tmp_path)
-    for name in cluster.voters:
-        path = cluster.dir / f"{name}.toml"
-        path.write_text(path.read_text() + "\n[timing]\ncontact_s = 1.5\n")
+    cluster.set_timing(**STABLE_OWNER, contact_s=5.0)
     desk = StdinRunner(cluster, "node1")
     try:
         cluster.start(*[name for name in cluster.voters if name != "node1"])
@@ -224,7 +222,7 @@ def test_the_page_is_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
 @pytest.mark.host
 def test_every_occurrence_skipped_during_an_incident_runs_once(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path).set_timing(**STABLE_OWNER)
     keys = "echo $FENCEPOST_SCHEDULED_FOR $FENCEPOST_IDEMPOTENCY_KEY >> keys.log"
     script = f"{keys}; {LINE}; if mkdir first; then {UNTIL_LET_GO}; fi"
     try:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, Cluster, running_cluster
+from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, Cluster, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 
@@ -77,6 +77,7 @@ def test_a_port_in_use(tmp_path: Path) -> None:
 @pytest.mark.host
 def test_a_second_process_on_the_same_folders(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1) as cluster:
+        wait_for("the worker to hold its lock", lambda: cluster.json("status")["workers"])
         assert "in use" in refuses(cluster, "runner", "node1")
         # The same folder behind other ports: only its lock is in the way.
         config = cluster.dir / "node1.toml"

@@ -9,6 +9,7 @@ import pytest
 
 from tests.explore.storms.network import ip
 from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, ROOT, Cluster, wait_for
+from tests.rigs.system_calls import skip_unless_ci
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(240)]
 
@@ -28,7 +29,7 @@ def hosts():
     """Yield the command prefixes of two new network namespaces that are linked only to each other."""
     names = [f"remote-{secrets.token_hex(4)}" for _ in range(2)]
     if os.geteuid() or subprocess.run(["ip", "netns", "add", names[0]], check=False).returncode:
-        pytest.skip("cannot create network namespaces")
+        skip_unless_ci("cannot create network namespaces")
     try:
         ip("netns", "add", names[1])
         ip("-n", names[0], "link", "add", "eth0", "type", "veth", "peer", "name", "eth0", "netns", names[1])

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.rigs.attestations import is_attested
 from tests.rigs.processes import ENVIRON, ROOT, Cluster, fresh_key, running_cluster, wait_for
 from tests.rigs.side_effects import LINE, UNTIL_LET_GO, command_schedule, launches, let_go
 
@@ -49,27 +50,19 @@ def follow(cluster: Cluster, line: str, backup: Path) -> str:
     raise AssertionError(f"the page says something that this test does not know: {line}")
 
 
-def answer_for_all(cluster: Cluster) -> None:
-    """Attest all that the restore left, with the lines of the page as one script."""
+def attest_in_bulk(cluster: Cluster) -> bool:
+    """Run the page's bulk attestation as one script; return False if the page says to repeat it."""
     program = cluster.folder / "bin" / "fencepost"
-    program.parent.mkdir()
+    program.parent.mkdir(exist_ok=True)
     program.write_text(f'#!/bin/sh\nexec {sys.executable} -m fencepost "$@"\n')
     program.chmod(0o755)
     lines = [f"set +e; {line}; set -e" if "test $? = 1" in line else line for line in lines_of("Attest in bulk")]
     script = "\n".join(["set -e", *lines]).replace("/etc/fencepost", str(cluster.dir))  # to find nothing is no failure
     path = {"PATH": f"{program.parent}:{os.environ['PATH']}", "FENCEPOST_CONFIG": str(cluster.dir / "operator.toml")}
-    assert cluster.json("unknown"), "something waits for a human"
-
-    def is_taken() -> bool:
-        """Follow the page once more: an owner takes no word for what a worker listed as alive a moment ago."""
-        done = subprocess.run(
-            ["bash", "-c", script], cwd=cluster.folder, env=ENVIRON | path, capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 0 or "it may be alive" in done.stderr, done.stdout + done.stderr
-        return done.returncode == 0
-
-    wait_for("the word to be taken", is_taken)
-    assert not cluster.json("unknown")
+    done = subprocess.run(
+        ["bash", "-c", script], cwd=cluster.folder, env=ENVIRON | path, capture_output=True, text=True, check=False
+    )
+    return is_attested(done) and cluster.json("unknown") == []
 
 
 def launched(folder: Path) -> Counter[tuple[str, str]]:
@@ -92,7 +85,7 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
     with running_cluster(tmp_path, workers=2) as cluster:
         cluster.apply(SCHEDULES.replace("{folder}", str(tmp_path)))
         long = triggered(cluster, "long")
-        wait_for("work on both workers", lambda: len(launched(tmp_path)) > 8)
+        wait_for("work on both workers", lambda: launches(tmp_path, "long") and len(launched(tmp_path)) > 8)
         taken = cluster.cli("backup", "--into", str(tmp_path / "backups"))
         assert taken.returncode == 0, taken.stderr
         (backup,) = (tmp_path / "backups").iterdir()
@@ -121,8 +114,9 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
         shown = cluster.json("show", long)
         assert (shown["state"], shown["reason"]) == ("Unknown", "restored")
         assert cluster.json("status")["generation"] == 2
+        assert not attest_in_bulk(cluster), "the long job is still running"
         let_go(tmp_path)
-        answer_for_all(cluster)
+        wait_for("the attestations", lambda: attest_in_bulk(cluster))
         twice = {which: count for which, count in launched(tmp_path).items() if count > 1}
         assert not twice
         restored = [row for row in cluster.runs("--state", "Skipped") if row["reason"] == "restored"]

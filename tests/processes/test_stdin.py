@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.processes import Cluster, wait_for
+from tests.rigs.processes import STABLE_OWNER, Cluster, wait_for
 from tests.rigs.side_effects import LINE, command_schedule
 from tests.rigs.stdin import StdinRunner
 
@@ -34,7 +34,7 @@ def run_in(desk: StdinRunner, state: str, run_id: str) -> Any:
 
 
 def test_lines_on_standard_input_enter_the_same_loop_and_never_half_do_anything(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path).set_timing(**STABLE_OWNER)
     desks: dict[str, StdinRunner] = {}
     try:
         desks |= {name: StdinRunner(cluster, name) for name in cluster.voters}

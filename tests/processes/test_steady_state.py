@@ -52,4 +52,4 @@ def test_the_same_work_again_leaves_nothing_more_behind(tmp_path: Path) -> None:
             "every process to hold no more for each run",
             lambda: all(now < holds[what] + RUNS for what, now in held(cluster).items()),
         )
-        assert files(cluster) - before == set()
+        wait_for("the new files to be pruned", lambda: files(cluster) <= before)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import Cluster, fresh_key, running_cluster, wait_for
+from tests.rigs.processes import STABLE_OWNER, Cluster, fresh_key, running_cluster, wait_for
 from tests.rigs.side_effects import LINE, command_schedule
 from tests.rigs.system_calls import STRACE, SYNCS, Call, judge, read_calls, skip_unless_ci
 
@@ -34,7 +34,7 @@ def traced(cluster: Cluster) -> Iterator[dict[str, Path]]:
                     tracers[name] = subprocess.Popen(command, stderr=stderr)
                 except FileNotFoundError:
                     skip_unless_ci("strace is not installed")
-            wait_for("strace to attach", lambda said=said: said.read_text())
+            wait_for("strace to attach", lambda said=said: "\n" in said.read_text())
             if "attached" not in said.read_text():
                 skip_unless_ci(f"strace may not attach: {said.read_text().strip()}")
         yield traces
@@ -59,8 +59,9 @@ def change(cluster: Cluster, name: str, what: str) -> None:
             with urllib.request.urlopen(request, timeout=30) as answer:
                 return answer.status == 200
         except urllib.error.HTTPError as refused:
-            if json.load(refused)["certainty"] != "not_done":
-                raise
+            with refused:
+                if json.load(refused)["certainty"] != "not_done":
+                    raise
             return False
 
     wait_for(f"{name} to {what}", is_done)
@@ -85,7 +86,7 @@ def without_syncs(calls: list[Call]) -> list[Call]:
 
 
 def test_everything_that_voters_say_has_been_synced_before(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, workers=0) as cluster:
+    with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path).set_timing(**STABLE_OWNER)) as cluster:
         cluster.apply(command_schedule("tick", LINE))
         owner = cluster.wait_for_owner()
         with traced(cluster) as files:

@@ -2,11 +2,12 @@
 
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, wait_for
+from tests.rigs.processes import ENVIRON, free_base_port, wait_for
 
 SCHEDULE = """
 [[schedule]]
@@ -26,6 +27,12 @@ command = {{ argv = ["sh", "-c", "echo begun; read word < {pipe}; echo ended"] }
 """
 
 
+def fencepost_on_reserved_ports() -> list[str]:
+    """Reserve ports and return a `fencepost` command whose `dev` and `up` use them for a new cluster."""
+    ports = f"from fencepost.process import one_machine; one_machine.BASE_PORTS = [{free_base_port(3)}]"
+    return [sys.executable, "-c", f"{ports}; import fencepost.__main__"]
+
+
 @contextmanager
 def dev(
     folder: Path, *words: str, command: str = "dev", killed: bool = False
@@ -34,7 +41,11 @@ def dev(
     said = folder / "said"
     with said.open("ab") as out:
         process = subprocess.Popen(
-            [*FENCEPOST, command, "schedules.toml", *words], cwd=folder, env=ENVIRON, stdout=out, stderr=out
+            [*fencepost_on_reserved_ports(), command, "schedules.toml", *words],
+            cwd=folder,
+            env=ENVIRON,
+            stdout=out,
+            stderr=out,
         )
     try:
         yield process, said

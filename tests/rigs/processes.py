@@ -34,8 +34,16 @@ HANG_S = 60.0
 LOOK_MOST_S = 0.2
 
 
-BASE_PORTS = [first + rank for first in range(10_000, 32_000, 500) for rank in range(0, 100, 10)]
-"""Below the ephemeral port range."""
+STABLE_OWNER = {"raft_min_s": 4.0, "raft_max_s": 5.0, "stalled_s": HANG_S, "acquire_s": HANG_S}
+"""Voter timing under which a stall of a few seconds does not change the owner."""
+
+BASE_PORTS = [
+    first + rank
+    for start, stop in ((10_000, 20_000), (30_500, 32_500), (61_000, 65_500))
+    for first in range(start, stop, 500)
+    for rank in range(0, 100, 10)
+]
+"""Outside the ephemeral range and the range of `fencepost dev`, neither of which respects reservations."""
 
 
 def free_base_port(voters: int) -> int:
@@ -99,6 +107,14 @@ class Cluster:
         run = self.cli if init_with is None else partial(self.call, program=init_with)
         done = run("init", str(self.dir), *numbers, *hosts)
         assert done.returncode == 0, done.stderr
+
+    def set_timing(self, *names: str, **seconds: float) -> "Cluster":
+        """Replace the `[timing]` table that ends the named files, by default the voters', and return this cluster."""
+        table = "".join(f"{key} = {value}\n" for key, value in seconds.items())
+        for name in names or self.voters:
+            path = self.dir / f"{name}.toml"
+            path.write_text(path.read_text().partition("\n[timing]\n")[0] + f"\n[timing]\n{table}")
+        return self
 
     def issue_expiring_certificate(self, worker: str) -> None:
         """Replace a worker's certificate with one that expires in a minute."""
@@ -164,6 +180,13 @@ class Cluster:
     def start_voters(self) -> None:
         self.start(*self.voters)
         wait_for("every voter to be ready", lambda: {self.is_ready(name) for name in self.voters} == {True})
+        wait_for("the links between the voters", lambda: all(map(self.has_linked, self.voters)))
+
+    def has_linked(self, name: str) -> bool:
+        """Return whether a voter has connected to every peer since its last start. Readiness needs only the leader."""
+        lines = self.log(name).read_bytes()[self._earlier_lives.get(name, 0) :].split(b"\n")[:-1]
+        peers = {json.loads(line)["peer"] for line in lines if b'"event": "link up"' in line}
+        return len(peers) == len(self.voters) - 1
 
     def is_ready(self, name: str) -> bool:
         assert self.processes[name].poll() is None, f"{name} ended: {self.log(name).read_text()[-3000:]}"
@@ -221,5 +244,6 @@ def running_cluster(folder: Path, voters: int = 3, workers: int = 1, made: Clust
 
 def events(cluster: Cluster, name: str, event: str) -> list[dict[str, object]]:
     """Return a process's log entries for `event`, including those from before a restart."""
-    lines = [json.loads(line) for line in cluster.log(name).read_text().splitlines() if line.startswith("{")]
+    *complete, _ = cluster.log(name).read_bytes().split(b"\n")  # the last line may be partly written
+    lines = [json.loads(line) for line in complete if line.startswith(b"{")]
     return [line for line in lines if line.get("event") == event]

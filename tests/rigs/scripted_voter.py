@@ -55,9 +55,12 @@ class ScriptedVoter:
 
 
 def closed_url() -> str:
-    """Return the URL of a closed port."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return f"http://127.0.0.1:{free.getsockname()[1]}"
+    """Return a URL that refuses connections. Its port stays bound until this process exits, so no test can take it."""
+    unused = socket.socket()
+    unused.bind(("127.0.0.1", 0))
+    port = unused.getsockname()[1]
+    unused.detach()
+    return f"http://127.0.0.1:{port}"
 
 
 def answers(status: int, content: Any, **headers: str) -> Act:

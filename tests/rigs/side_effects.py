@@ -1,13 +1,14 @@
 """Counts launches from their side effects on disk, independently of the scheduler's records."""
 
 from collections import Counter
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 LINE = "echo $FENCEPOST_SCHEDULE $FENCEPOST_SCHEDULED_FOR $FENCEPOST_RUN_ID $FENCEPOST_ATTEMPT >> effects.log"
 
-UNTIL_LET_GO = "for i in $(seq 1000); do test -e let_go && break; sleep 0.05; done"
-"""Runs until `let_go`, or for a minute where a test never comes to that."""
+UNTIL_LET_GO = "for i in $(seq 1800); do test -e let_go && break; sleep 0.1; done"
+"""Runs until `let_go`, or for three minutes where a test never comes to that."""
 
 
 def let_go(folder: Path) -> None:
@@ -40,8 +41,12 @@ def launches(folder: Path, name: str) -> Counter[tuple[str, str, int]]:
 
 def living(path: Path) -> list[str]:
     """Return which of the pids in a file are alive."""
-    pids = path.read_text().split() if path.exists() else []
-    return [pid for pid in pids if Path(f"/proc/{pid}/cmdline").exists() and Path(f"/proc/{pid}/cmdline").read_bytes()]
+    alive = []
+    for pid in path.read_text().split() if path.exists() else []:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if Path(f"/proc/{pid}/cmdline").read_bytes():
+                alive.append(pid)
+    return alive
 
 
 def instants_between(first: str, last: str, every_s: int = 1) -> list[str]:

@@ -273,5 +273,5 @@ def _judge_answers(disk: Disk, calls: list[Call], told: list[Told], port: int, f
 def skip_unless_ci(why: str) -> None:
     """Skip the test, or fail it in CI."""
     if os.environ.get("CI") == "true":
-        pytest.fail(f"CI must be able to trace: {why}")
+        pytest.fail(f"CI must be able to run this test: {why}")
     pytest.skip(why)

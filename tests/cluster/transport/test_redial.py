@@ -7,12 +7,11 @@ import pytest
 
 from fencepost.cluster.transport import websocket
 from tests.rigs.peer_links import FakeVoter, serving
+from tests.rigs.processes import free_base_port
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    return free_base_port(1) + 1
 
 
 async def test_an_address_where_nobody_listens_refuses() -> None:

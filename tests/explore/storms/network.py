@@ -4,7 +4,6 @@ import asyncio
 import os
 import secrets
 import shutil
-import socket
 import subprocess
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -12,6 +11,7 @@ from itertools import permutations
 from typing import Protocol
 
 from tests.explore.storms.plan import NAMES
+from tests.rigs.processes import free_base_port
 from tests.rigs.tcp_proxy import Proxy
 
 PORT = 7400
@@ -170,16 +170,9 @@ def ip(*words: str) -> None:
 
 
 def free_ports(count: int) -> list[int]:
-    """Return free ports below the ephemeral range, so that a killed voter's port stays free."""
-    while True:
-        ports = [10_000 + secrets.randbelow(20_000) for _ in range(count)]
-        try:
-            for port in {*ports}:
-                socket.create_server(("127.0.0.1", port)).close()
-        except OSError:
-            continue
-        if len({*ports}) == count:
-            return ports
+    """Reserve up to nine ports until this process exits, so that a killed voter's port stays free."""
+    base = free_base_port(count)
+    return list(range(base + 1, base + 1 + count))
 
 
 @asynccontextmanager

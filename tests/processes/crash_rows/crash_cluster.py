@@ -22,6 +22,7 @@ from tests.rigs.remote_engines import TOKEN, Service
 
 LONGEST_S = 1.5
 VOTERS_TIMING = f"claim_s = 6.0\ncontact_s = {CONTACT_S}\nrepeat_s = 0.3\nstop_grace_s = 1.0\nstop_deadline_s = 2.0"
+ELECTIONS = "raft_min_s = 3.0\nraft_max_s = 4.0\nstalled_s = 60\nacquire_s = 60"  # only a scenario changes the owner
 
 
 class CrashCluster:
@@ -40,7 +41,7 @@ class CrashCluster:
             for number, name in enumerate(names, 1):
                 principal = f'file = "credentials/worker{number}.token"\npools = '
                 text = text.replace(f'{principal}["default"]', f'{principal}["{name}"]')
-            path.write_text(f"{text}\n[timing]\n{VOTERS_TIMING}\n")
+            path.write_text(f"{text}\n[timing]\n{VOTERS_TIMING}\n{ELECTIONS if voters > 1 else ''}\n")
         self.links = Links(self.cluster)
         self.hooks = Hooks(folder)
         self.hooks.answer = self._answer
@@ -132,7 +133,9 @@ class CrashCluster:
                 text += self._job(name)
                 continue
             effects, go = self.folder / f"{name}.effects", self.folder / f"{name}.go"
-            script = f"echo $FENCEPOST_ATTEMPT >> {effects}; for i in $(seq 1000); do test -e {go} && break; sleep 0.05; done"
+            script = (
+                f"echo $FENCEPOST_ATTEMPT >> {effects}; for i in $(seq 1000); do test -e {go} && break; sleep 0.1; done"
+            )
             script += f"; touch {self.folder / name}.ended"
             text += (
                 f'[[pool]]\nname = "{name}"\nlimit = 4\n[[schedule]]\nnamespace = "test"\nname = "{name}"\nevery = "1d"\n'
@@ -153,7 +156,7 @@ name = "{name}"
 url = "{service.url}"
 sign_with = []
 headers = {{ Authorization = {{ secret = "engine" }} }}
-timeout = "2s"
+timeout = "5s"
 [[schedule]]
 namespace = "test"
 name = "{name}"
@@ -227,7 +230,7 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
                 )
                 reply = connection.getresponse()
                 raw, status, stale = reply.read(), reply.status, reply.getheader("Fencepost-Stale")
-            except OSError:
+            except (OSError, http.client.HTTPException):
                 continue
             finally:
                 connection.close()

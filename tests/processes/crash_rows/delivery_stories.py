@@ -16,7 +16,7 @@ def arrives(worker: CrashWorker, run_id: str, *tries: int) -> None:
     assert worker.effects() == list(tries), attempts(shown)
     requests = worker.requests()
     assert len({(each.key, each.headers["x-run-id"], each.body) for each in requests}) == 1
-    assert len({each.headers["webhook-signature"] for each in requests}) >= 1
+    assert all(each.headers["webhook-signature"] for each in requests)
     assert worker.tenant_effects() == 1
     assert "Unknown" not in {event["to"] for event in shown["events"]}
 

@@ -3,6 +3,7 @@
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 from tests.processes.crash_rows.admission_proxy import Gate, grants
 from tests.processes.crash_rows.crash_cluster import CrashCluster
@@ -22,7 +23,7 @@ def ends_once(worker: CrashWorker, run_id: str) -> None:
 def owner_dies_before_commit_1(harness: CrashCluster, worker: CrashWorker) -> None:
     """The owner plans an occurrence while its followers are suspended, then dies before committing it."""
     owner = harness.owner()
-    at_ms = (int(time.time()) + 2) * 1000
+    at_ms = (int(time.time()) + 5) * 1000
     harness.one_shot(worker, at_ms)
     harness.signal(signal.SIGSTOP, *harness.others(owner))
     wait_for("the instant to pass", lambda: time.time() * 1000 > at_ms + 200)
@@ -34,7 +35,7 @@ def owner_dies_before_commit_1(harness: CrashCluster, worker: CrashWorker) -> No
     worker.launched()
     (run,) = wait_for("its row", lambda: harness.get(f"/v1/runs?schedule=test/{worker.name}"))
     ends_once(worker, run["run_id"])
-    assert len(harness.get(f"/v1/runs?schedule=test/{worker.name}")) == 1
+    assert len(wait_for("its rows", lambda: harness.get(f"/v1/runs?schedule=test/{worker.name}"))) == 1
 
 
 def owner_dies_with_a_permit_s_reply(harness: CrashCluster, worker: CrashWorker) -> None:
@@ -146,7 +147,7 @@ def trigger_s_reply_dies_with_the_owner(harness: CrashCluster, worker: CrashWork
     wait_for("a repetition to be answered", lambda: harness.ask(*asked, only=deaf)[0] == 200)
     _, again = harness.ask(*asked, only=deaf)
     assert (again["again"], again["run_id"]) == (True, run["run_id"])
-    assert [each["run_id"] for each in harness.get(runs, only=other)] == [run["run_id"]]
+    assert [each["run_id"] for each in wait_for("its rows", lambda: harness.get(runs, only=other))] == [run["run_id"]]
     worker.start()
     ends_once(worker, run["run_id"])
     harness.start(owner)
@@ -190,7 +191,8 @@ def last_owner_is_told_to_end(harness: CrashCluster, worker: CrashWorker) -> Non
 def last_owner_is_told_twice_to_end(harness: CrashCluster, worker: CrashWorker) -> None:
     run_id = worker.running()
     while harness.voters["node1"].is_alive():
-        harness.signal(signal.SIGTERM, "node1")
+        with suppress(ProcessLookupError):  # it may have just exited
+            harness.signal(signal.SIGTERM, "node1")
         harness.voters["node1"].join(0.1)
     assert harness.ended("node1") == 1, "the first signal alone would have waited for the work"
     harness.start("node1")

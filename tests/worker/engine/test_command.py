@@ -185,11 +185,13 @@ async def test_nothing_is_left_of_many_commands_in_a_row(folder: Path) -> None:
     one = engine(folder)
     await ended(one, "first", "true")
     (keeper,) = keepers(folder)
-    before = handles(), handles(keeper[0]), threading.active_count()
+    before = handles(), handles(keeper[0])
+    threads = set(threading.enumerate())
     for number in range(200):
         assert (await ended(one, f"r{number}", "echo", "hi")).succeeded
     assert keepers(folder) == [keeper], "one was enough"
-    assert (handles(), handles(keeper[0]), threading.active_count()) == before
+    assert (handles(), handles(keeper[0])) == before
+    assert set(threading.enumerate()) <= threads  # those of earlier tests may exit
     assert not host.descendants(keeper), "not even a zombie"
 
 

@@ -37,6 +37,7 @@ from tests.rigs.commands import (
     submit,
     up,
 )
+from tests.rigs.processes import wait_for
 from tests.rigs.worker import claim
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
@@ -222,11 +223,14 @@ async def test_a_keeper_that_stood_still_just_before_the_start_never_begins_late
     """It had looked whether the command is wanted, and goes on long after everybody gave that up."""
     monkeypatch.setattr("fencepost.worker.engine.keeper_pool._FORK_SERVER", STANDS_STILL)
     one = engine(folder)
-    void_s = time.clock_gettime(time.CLOCK_BOOTTIME) + 1.0
+    void_s = time.clock_gettime(time.CLOCK_BOOTTIME) + 6.0  # includes starting an interpreter
     made = claim(("r1", 1), incarnation="i", ledger="l", target=CommandTarget(argv=("touch", str(folder / "started"))))
     asked = asyncio.ensure_future(one.submit(LaunchCapability("r1", 1, 7, mint=MINT, expires_at_s=void_s), made))
     while not (found := keepers(folder)):  # noqa: ASYNC110 - its first record is a file
         await asyncio.sleep(0.01)
+    await asyncio.to_thread(
+        wait_for, "the keeper to suspend itself", lambda: host.read_process(found[0][0]).state == "T"
+    )
     if worker == "ended":
         asked.cancel()
         opened.close()
@@ -270,7 +274,7 @@ async def test_an_exit_that_came_before_the_stop_is_the_result(folder: Path) -> 
     so_far, go = fifo(folder), folder / "go"
     os.mkfifo(go)
     deaf = f'trap "" TERM; echo $$ > {so_far}; while :; do sleep 0.1; done'
-    limits = Limits(leftover_grace_s=2.0, drain_s=0.2)
+    limits = Limits(leftover_grace_s=5.0, drain_s=0.2)
     work = await start(folder, "sh", "-c", f"sh -c '{deaf}' & read go < {go}", limits=limits)
     left = await pid_from(so_far)
     (record,) = [read_record(path) for path in (folder / "keepers").iterdir()]

@@ -16,7 +16,8 @@ from fencepost.worker.engine.base import OutcomeUnknown, WorkRef
 from fencepost.worker.engine.command import CommandWork
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.outcome import Outcome
-from tests.rigs.commands import beside, engine, fifo, is_alive, living, output, pid_from, shell, start, up
+from tests.rigs.commands import beside, engine, fifo, is_alive, keepers, living, output, pid_from, shell, start, up
+from tests.rigs.processes import wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
@@ -37,6 +38,11 @@ async def end_of(work: CommandWork) -> Outcome:
         return await work.observe()
 
 
+async def until_orphaned(folder: Path) -> None:
+    """Wait until the parents of a started `DAEMON` have exited, leaving only it and the command."""
+    await asyncio.to_thread(wait_for, "the daemon's parents to exit", lambda: len(living(folder)) == 2)
+
+
 @ESCAPES
 async def test_c50_an_escapee_ends_with_a_stop(folder: Path, escape: str) -> None:
     so_far = fifo(folder)
@@ -52,9 +58,12 @@ async def test_c50_an_escapee_ends_with_a_stop(folder: Path, escape: str) -> Non
 @ESCAPES
 async def test_c50_an_escapee_ends_with_a_timeout(folder: Path, escape: str) -> None:
     so_far = fifo(folder)
-    script = f"{escape.format(so_far=so_far)} sleep 600"
-    work = await start(folder, "sh", "-c", script, limits=SHORT, timeout_ms=1_000)
-    escaped, outcome = await asyncio.gather(pid_from(so_far), end_of(work))
+    script = f"kill -STOP $PPID; {escape.format(so_far=so_far)} sleep 600"  # no timeout before the escape
+    starting = asyncio.ensure_future(start(folder, "sh", "-c", script, limits=SHORT, timeout_ms=1_500))
+    escaped = await pid_from(so_far)
+    (keeper,) = keepers(folder)
+    host.send_signal(keeper, signal.SIGCONT)
+    outcome = await end_of(await starting)
     assert (outcome.succeeded, outcome.reason) == (False, "timeout")
     assert not is_alive(escaped)
     assert living(folder) == []
@@ -80,8 +89,9 @@ async def test_two_attempts_at_once_never_end_each_others_processes(folder: Path
     for each in folders:
         each.mkdir()
         so_far = fifo(each)
-        works.append(await start(each, "sh", "-c", f"{DAEMON.format(so_far=so_far)} sleep 600"))
+        works.append(await start(each, "sh", "-c", f"{DAEMON.format(so_far=so_far)} exec sleep 600"))
         escaped.append(await pid_from(so_far))
+        await until_orphaned(each)
     trees = [{each.pid for each in living(one)} for one in folders]
     assert escaped[0].pid in trees[0]
     assert trees[0].isdisjoint(trees[1])
@@ -264,6 +274,7 @@ async def test_after_kill_9_of_the_worker_the_next_life_sees_the_whole_tree(fold
     gone = beside(*arguments)
     escaped = await pid_from(so_far)
     assert await asyncio.to_thread(gone.wait) == -signal.SIGKILL
+    await until_orphaned(folder)
     (command,) = (each for each in living(folder) if each.pid != escaped.pid)
     execution_id = f"{host.boot_id()}/{command.pid}/{command.started_ticks}" if receipt else None
     proof = engine(folder).check_liveness(WorkRef(folder.name, 1, execution_id)).description
