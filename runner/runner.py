@@ -54,7 +54,10 @@ class Runner:
             group.create_task(self._ticker.run(self._loop.request_turn))
 
     async def stand_down(self, why: str) -> None:
-        """Give up ownership for shutdown (see `Ownership.stand_down`). Afterwards, only `owner` is meaningful."""
+        """Give up ownership for shutdown: transfer it, or first wait for running attempts if no voter can take over.
+
+        Afterwards, only `owner` is meaningful.
+        """
         await self._ownership.stand_down(why)
 
     @property
@@ -99,7 +102,7 @@ class Runner:
         return await self._loop.submit(batch)
 
     def request_turn(self) -> None:
-        """Ask the loop for a turn."""
+        """Wake the scheduling loop for another iteration, without waiting for it."""
         self._loop.request_turn()
 
     async def read_output(
@@ -139,7 +142,7 @@ class Runner:
         ]
 
     def lineage_errors(self) -> Mapping[str, str]:
-        """Return lineage errors by worker credential; empty on a non-owner."""
+        """Return, by credential, why workers of another cluster or generation are refused; empty on a non-owner."""
         owned = self._loop.owned
         return {} if owned is None else owned.workers.lineage_errors
 
@@ -191,6 +194,6 @@ class Runner:
         )
 
     def clock_state(self) -> str:
-        """Return the current `ClockState` value; always OK on a non-owner."""
+        """Return `ok`, `clock_stepped` or `clock_behind`; always `ok` on a non-owner."""
         owned = self._loop.owned
         return clock_state_of(owned.time_estimate if owned is not None else None, self._timing).value

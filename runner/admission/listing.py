@@ -53,7 +53,7 @@ class Listing:
 
     @property
     def keys(self) -> frozenset[PollItem]:
-        """Return every claim and every stop that the answer lists."""
+        """The kind ("claim" or "stop"), run ID and attempt number of each listed item."""
         claimed = (("claim", claim.binding.run_id, claim.binding.attempt) for claim in self.claims)
         return frozenset((*claimed, *(("stop", stop.run_id, stop.attempt) for stop in self.stops)))
 
@@ -158,7 +158,7 @@ def _held_but_not_open(
 def _build_claim(
     db: sqlite3.Connection, memory: CheckpointCache, head: Head, attempt: Attempt, target: Target | None
 ) -> Claim | None:
-    """Build an attempt's claim; None if `target` is None, which means that the stored one is corrupt."""
+    """Build the message that assigns an attempt to its worker, with its target; None if that is corrupt."""
     run = memory.run(db, attempt.run_id)
     assert run is not None, "an attempt without its run"
     at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms

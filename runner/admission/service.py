@@ -201,7 +201,10 @@ class Admission:
                 del self._queued_by_credential[credential]
 
     async def _hold_poll(self, context: _PollContext) -> Listing:
-        """Hold a poll until it must respond and return its listing; also resume attempts and flag corrupt targets."""
+        """Wait until a long poll has new items or times out, and return its claims and stop requests.
+
+        This also resumes lost attempts that the worker monitors again, and reports corrupt targets.
+        """
         contact, owned, held_poll = context.contact, context.owned, context.held_poll
         resumed = False
         while True:
@@ -241,7 +244,7 @@ class Admission:
         check_lineage(await self._node.read(queries.head) if owned is None else owned.first_head, message)
 
     async def _read_listing(self, worker: str, sender: Contact | Poll, held: Mapping[AttemptKey, Held]) -> Listing:
-        """Read the listing for a worker's poll. Large polls are read one at a time per credential."""
+        """Read a worker's pending claims and stop requests. Large polls are read one at a time per credential."""
         identity = (worker, sender.incarnation, sender.ledger)
         if len(held) <= HELD_CHECK_THRESHOLD:
             return await self._node.read(lambda db: read_listing(db, self._memory, *identity, held))

@@ -59,7 +59,7 @@ def parse_days_of_week(text: str) -> DateField:
 
 
 def matching_days(days: DateField, weekdays: DateField) -> tuple[tuple[int, ...], ...]:
-    """Return the sorted matching days for each of `MONTH_KINDS`.
+    """Return the sorted matching days for each of `MONTH_KINDS`, the combinations of length and first weekday.
 
     A day must match both fields if either starts with `*`, and otherwise only one.
     """
@@ -91,7 +91,7 @@ def weekday_of(day: int, first_weekday: int) -> int:
 
 
 def _parse_field(text: str, name: str, parse_item: Callable[[str], Iterable[int] | DaySelector]) -> DateField:
-    """Parse a cron day-of-month or day-of-week field into fixed values and month-dependent picks."""
+    """Parse a cron day field into fixed values, and selectors for month-dependent items such as `L` or `1#2`."""
     plain: set[int] = set()
     selectors: list[DaySelector] = []
     for item in split_items(DAY if name == DAY.name else WEEKDAY, text):

@@ -14,7 +14,7 @@ from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec
 def timing_of(
     spec: ScheduleSpec, anchor_ms: int, defined_ms: int | None = None, *, offsets: str | None = None
 ) -> Timing:
-    """Return a schedule's timing.
+    """Collect what determines a schedule's occurrences: trigger, zone, DST policy, parsed exclusions and bounds.
 
     Args:
         anchor_ms: the time from which `every` counts.

@@ -125,7 +125,7 @@ def _translate_seven_fields(parts: list[str], dialect: str) -> dict[str, str]:
 
 
 def _name_quartz_weekdays(item: str) -> str:
-    """Rewrite a list item with day names, which mean the same in every dialect."""
+    """Rewrite a Quartz day-of-week item (Sunday is 1) with day names, which mean the same in every dialect."""
     if item == "l":
         return "sat"
     if "/" in item:
@@ -159,7 +159,10 @@ def _translate_hashed(parts: list[str], dialect: str) -> dict[str, str]:
 
 
 def _lowest_choice(field: Field, item: str) -> tuple[str, int]:
-    """Return the item with a hash of zero, and how far its values can shift without leaving their range."""
+    """Return a Jenkins `H` or cronie `~` item fixed at its lowest value, and how far that could shift upward.
+
+    Any other item is returned unchanged, with 0.
+    """
     match = _HASH.fullmatch(item) or _RANDOM.fullmatch(item)
     if match is None:
         return item, 0

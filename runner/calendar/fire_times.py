@@ -103,7 +103,10 @@ def offset_periods(zone: tzinfo, from_s: int) -> tuple[OffsetPeriod, ...]:
 def _fire_times_in(
     expression: Expression, policy: DstPolicy, period: OffsetPeriod, reached_s: int | None, since_s: int
 ) -> Iterator[FireTime]:
-    """Yield a period's fire times from `since_s`. `reached_s` is the highest earlier wall time, if relevant."""
+    """Yield the cron matches from `since_s` in a period of constant UTC offset, applying the DST policy.
+
+    `reached_s` is the highest local time before the period, which reveals a gap or fold at its start.
+    """
     start_s, end_s = period.from_s + period.offset_s, period.to_s + period.offset_s
     replacement: FireTime | None = None
     if not expression.wildcard and reached_s is not None:

@@ -32,7 +32,7 @@ class Pin(msgspec.Struct, frozen=True, array_like=True):
 
 @lru_cache(maxsize=1024)
 def decode_pin(zone: str, stored: str | None) -> Pin | None:
-    """Return a schedule's pin, or None if it has none for its current zone."""
+    """Decode a schedule's stored UTC offsets; None if there are none or they are for another zone."""
     pin = None if stored is None else msgspec.json.decode(stored, type=Pin)
     return pin if pin is not None and pin.zone == zone else None
 

@@ -44,7 +44,7 @@ class Plan:
 
 
 def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> Plan:
-    """Plan `(watermark_ms, now_ms]` under a catch-up policy.
+    """Decide which occurrences in `(watermark_ms, now_ms]` run and which are skipped, under a catch-up policy.
 
     Occurrences at most 60 s late all run. Older ones within the window follow the policy, and the rest are missed.
     Exclusions and DST gaps keep their own skip reasons.

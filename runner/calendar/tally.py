@@ -24,7 +24,7 @@ class Tally:
 
 
 def tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
-    """Yield the occurrences in `(after_ms, until_ms]` as maximal ranges, ascending.
+    """Count the occurrences in `(after_ms, until_ms]`, yielding one range per stretch with the same skip reason.
 
     Raises:
         BadExpression: see `occurrences`.
@@ -42,7 +42,7 @@ def tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
 
 
 def unmerged_tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
-    """Like `tallies`, but unmerged, so that a caller can bound the work by the number of ranges that it takes.
+    """Count the occurrences in `(after_ms, until_ms]` in short ascending ranges, so that a caller can stop early.
 
     A range covers at most a day, except for `every` without exclusions. Occurrences of multiple triggers, and of
     fixed-time jobs near a clock change, are yielded one by one.

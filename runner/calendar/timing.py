@@ -103,12 +103,12 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
 
 
 def next_occurrence(timing: Timing, after_ms: int) -> Occurrence | None:
-    """Return the first of `occurrences`, even if it is skipped."""
+    """Return the first occurrence after `after_ms`, even a skipped one; None if there is none."""
     return next(occurrences(timing, after_ms), None)
 
 
 def next_run(timing: Timing, after_ms: int) -> Occurrence | None:
-    """Return the first of `occurrences` that runs, giving up after `MAX_SKIPS` skips."""
+    """Return the first occurrence after `after_ms` that is not skipped; None if none is within `MAX_SKIPS` skips."""
     tz, skips_left, excluded_ms = timing.zone, MAX_SKIPS, after_ms
     while skips_left > 0:
         for found in occurrences(timing, max(after_ms, excluded_ms)):

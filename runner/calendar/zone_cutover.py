@@ -28,7 +28,9 @@ _Periods = tuple[Period, ...]
 def updated_offsets(
     spec: ScheduleSpec, stored: str | None, now_ms: int, lost_ms: tuple[int, int] | None = None
 ) -> str | None:
-    """Return the offsets to store for a schedule, or None if the stored ones need no change.
+    """Return a cron schedule's UTC offsets as JSON, extended or switched to the installed tzdata; None if unchanged.
+
+    The switch is timed so that it neither repeats nor skips an occurrence.
 
     Args:
         lost_ms: after a restore, the schedule's watermark and the restore time. Either set of rules may have been used
@@ -58,7 +60,7 @@ def updated_offsets(
 
 
 def _past_only_under(one: _Periods, other: _Periods, expressions: Sequence[Expression], at_s: int) -> bool:
-    """Return whether an occurrence precedes `at_s` under one set of rules but not under the other."""
+    """Return whether some cron match precedes `at_s` under the UTC offsets `one`, but not under `other`."""
     from_s, to_s = at_s + offset_at(other, at_s), at_s + offset_at(one, at_s)
     return from_s < to_s and any(count_wall_times(expression, from_s, to_s) for expression in expressions)
 

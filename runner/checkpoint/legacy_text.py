@@ -200,7 +200,7 @@ def _to_fact(fields: Mapping[str, object]) -> Fact | None:
 
 
 def still_alive_text(owner_evidence: str | None, alive: Sequence[Attempt], *, of_incarnation: bool) -> str:
-    """Return the `still_alive_text` field of a `still_alive` refusal.
+    """Return the `heard` field of a `still_alive` refusal: the evidence that a job may be running.
 
     For one attempt, that is `owner_evidence` or else its last sign of life. For an incarnation, all of these are joined.
     """

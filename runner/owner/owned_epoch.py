@@ -126,9 +126,9 @@ class OwnedEpoch:
         return self.retention.due_cursor(self.served.served_s) if self.may_prune else None
 
     def next_turn_in_s(self, *, could_commit: bool) -> float | None:
-        """Return the seconds until the next occurrence or pruning, or None to wait for the next pulse.
+        """Return the seconds until the next occurrence or pruning, or None to wait for the periodic turn.
 
-        Overdue occurrences and pruning that cannot commit wait for the pulse too.
+        Overdue occurrences and pruning that cannot commit wait for that too.
         """
         waits_s = [self.retention.wait_s(self.served.served_s) if self.may_prune and could_commit else None]
         for next_ms in (self.fire_times.earliest_ms, self.next_job_ms):

@@ -93,7 +93,7 @@ class Ownership:
             await asyncio.sleep(DRAIN_POLL_S)  # poll, because there is no event for a voter connecting
 
     async def _watch_leadership(self) -> NoReturn:
-        """On each leadership change, give up the epoch and start or stop acquiring. Only the epoch fences.
+        """On each Raft leadership change, end the current epoch and start or stop acquiring ownership.
 
         Raises `NotApplied` when the node closes.
         """
@@ -110,12 +110,12 @@ class Ownership:
         raise NotApplied(Why.CLOSED, "the node was closed while the runner was working")
 
     async def _own_while_leading(self) -> NoReturn:
-        """Loop forever: wait to be elected, acquire the checkpoint, and drive it until ownership is lost."""
+        """Loop forever: wait to be elected, acquire the checkpoint, and run the scheduling loop until it is lost."""
         while True:
             await self._elected.wait()
             term = self._term
             owned = await self._acquire(term)
-            # No await between this check and `drive`, or a leadership change could be missed.
+            # No await between this check and `run_epoch`, or a leadership change could be missed.
             if owned is None or self._term != term or not self._eligible:
                 continue
             self._idle.clear()
@@ -191,7 +191,7 @@ class Ownership:
             self._node.resign(why)
 
     async def _watchdog(self) -> NoReturn:
-        """Watch the loop forever, and resign leadership if a turn hangs or none starts after a pulse."""
+        """Watch the loop forever, and resign leadership if a turn hangs or the periodic one fails to start."""
         seen, checks = 0, 0
         every_s = self._timing.stalled_s / WATCHDOG_CHECKS
         idle_checks = WATCHDOG_CHECKS + math.ceil(self._timing.pulse_s / every_s)

@@ -62,7 +62,7 @@ class RetentionScan:
         self.at_s = self.sweep_interval_s / 2
 
     def due_cursor(self, served_s: float) -> str | None:
-        """Return the scan cursor, or None if no scan is due."""
+        """Return the schedule ID after which the retention sweep continues, or None if no scan is due."""
         return self.after if served_s >= self.at_s else None
 
     def record_scan(self, scan: ScanResult, served_s: float) -> None:
@@ -87,7 +87,7 @@ class RetentionScan:
         return max(self.prune_at_s - served_s, 0.0) if self.queue else None
 
     def due_prunes(self, served_s: float, before_ms: int, is_quarantined: Callable[[str], bool]) -> tuple[Prune, ...]:
-        """Return the `Prune` operations that are due.
+        """Return `Prune` operations for the first few queued schedules, if pruning is due. They stay queued.
 
         Args:
             before_ms: runs that finished later are kept.

@@ -27,12 +27,15 @@ class Ticker:
         self._rescheduled = asyncio.Event()
 
     def wake_in(self, in_s: float | None) -> None:
-        """Replace the wake-up time. None waits for the next pulse."""
+        """Set the next tick to `in_s` seconds from now, replacing any request. None leaves the periodic tick."""
         self._until_mono_s = None if in_s is None else self._clock.mono_s() + in_s + _ROUND_UP_S
         self._rescheduled.set()
 
     async def run(self, on_tick: Callable[[], None]) -> NoReturn:
-        """Call `on_tick` at each wake-up time, or after an idle pulse, until cancelled. `wake_in` restarts the wait."""
+        """Call `on_tick` at each requested time, or after `pulse_s` without one, until cancelled.
+
+        `wake_in` restarts the wait.
+        """
         while True:
             self._rescheduled.clear()
             wait = wait_s(self._until_mono_s, self._clock.mono_s(), self._pulse_s)

@@ -53,7 +53,7 @@ class TimeEstimate:
 
 
 def clock_state_of(estimate: TimeEstimate | None, timing: Timing) -> ClockState:
-    """Classify the clocks for operators; OK before the first sample."""
+    """Return STEPPED after an untrusted clock jump, BEHIND if the clocks lag the committed time, else OK."""
     if estimate is None:
         return ClockState.OK
     if estimate.stepped:

@@ -102,7 +102,7 @@ def edit_cutoffs(head: Head, now_ms: int) -> tuple[Cutoff, ...]:
 def next_fire_time_of(row: Schedule) -> NextFireTime:
     """Compute an enabled schedule's next fire time.
 
-    `next_ms` is None if no occurrence remains or the expression is invalid; the error is then in `fault`.
+    `next_ms` is None if no occurrence remains or the expression is invalid; the error is then in `error`.
     """
     if row.reached_max_runs:
         return _fire_time(row, row.watermark_ms, None)

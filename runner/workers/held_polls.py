@@ -29,7 +29,7 @@ class HeldPolls:
         self._polls: dict[str, HeldPoll] = {}
 
     def hold(self, worker: str) -> HeldPoll:
-        """Register a worker's long poll, and make any earlier one respond."""
+        """Register and return the wake-up signal of a worker's long poll, and make its earlier poll respond."""
         self.wake(worker, answer=True)
         poll = self._polls[worker] = HeldPoll()
         return poll

@@ -35,7 +35,7 @@ def _why_may_be_running(workers: WorkerRegistry, attempt: Attempt, served_s: flo
 
 
 def awaits_report(workers: WorkerRegistry, attempt: Attempt) -> bool:
-    """Whether this owner is still waiting for an attempt's status or final report."""
+    """Whether the worker has yet to poll, list the attempt, or report a result or status that it has."""
     contact = workers.get(attempt.worker)
     if contact is None:
         return True

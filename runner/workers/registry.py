@@ -112,7 +112,7 @@ class Contact:
         return Occupancy(self.places, self.taken)
 
     def slot_group(self, kind: Kind, pool: str) -> Group:
-        """Return the slot group that an attempt of this kind and pool uses."""
+        """Return the kind and pool whose slot limits apply; each is None if it has no separate limit."""
         return (None, None) if self.places is None else self.places.group_of(kind, pool)
 
     def can_launch(self, kind: Kind) -> bool:
@@ -198,7 +198,7 @@ class WorkerRegistry:
         return iter(sorted(self._contacts.values(), key=lambda contact: contact.worker))
 
     def get(self, worker: str) -> Contact | None:
-        """Return the contact of a worker, if it polled in this epoch."""
+        """Return a worker's state as of its latest poll; None if it has not polled this owner."""
         return self._contacts.get(worker)
 
     def record_poll(
@@ -311,11 +311,11 @@ class WorkerRegistry:
         self._last_sent.pop(worker, None)
 
     def last_answer(self, worker: str) -> frozenset[PollItem]:
-        """Return which claims and stops the last answer to this worker listed."""
+        """Return the claims and stop requests in the last poll response to this worker."""
         return self._last_sent.get(worker, frozenset())
 
     def record_answer(self, contact: Contact, listed: Iterable[PollItem]) -> None:
-        """Remember a response's items, unless a newer poll means that the worker will not read it."""
+        """Remember the claims and stop requests in a poll response, unless the worker has sent a newer poll."""
         previous = self._contacts.get(contact.worker)
         if previous is not None and (previous.incarnation, previous.number) == (contact.incarnation, contact.number):
             self._last_sent[contact.worker] = frozenset(listed)

@@ -19,7 +19,7 @@ SlotScope = tuple[frozenset[str] | None, frozenset[str] | None, frozenset[str] |
 
 
 def slot_scope(contact: Contact, kind: Kind, pool: str) -> SlotScope:
-    """Return the scope of a worker's slots for a kind and pool."""
+    """Return the key that workers share if their slots for this kind and pool are interchangeable."""
     tasks = frozenset(contact.tasks.values())
     return contact.pools, contact.namespaces, contact.serves, tasks, contact.slot_group(kind, pool)
 

@@ -106,7 +106,7 @@ def diagnose_unserved_pool(
 
 @lru_cache(maxsize=1_024)  # called in each turn for every run and worker instance
 def accepts_arguments(task: TaskForm, call: bytes) -> bool:
-    """Whether a task's signature accepts the arguments in `call`, a stored `TaskTarget`."""
+    """Whether a task's signature accepts the arguments in `call`, a JSON-encoded `TaskTarget`."""
     return first_argument_error(_decoder.decode(call), task) is None
 
 

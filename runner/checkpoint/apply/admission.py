@@ -26,7 +26,7 @@ NO_SUCH_RUN = "no_such_run"
 
 
 def binding_of(head: Head, run: Run, attempt: Attempt) -> Binding:
-    """Return an attempt's binding, built from stored rows.
+    """Return the identity that a permit is bound to: the cluster, run, attempt, worker, ledger and target digest.
 
     Owner and epoch are those at the time of the claim, even after a failover.
     """

@@ -93,7 +93,7 @@ def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object
 
 
 def _incarnation_refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return the reason to refuse the attestation of an incarnation, or None."""
+    """Return the refusal of an attestation that is malformed, stale, premature or contradicted; None if it is valid."""
     if _is_too_long(op):
         return OpResult("refused", "attestation_too_long")
     if not all(text.strip() for text in (op.attester, op.statement, op.evidence)):
@@ -123,7 +123,7 @@ def _check_rows_match(commit: Commit, op: AttestIncarnationOp) -> OpResult | Non
 
 
 def _check_permits_expired(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Refuse while a stalled worker could still use one of the permits."""
+    """Return a refusal while a stalled worker could still use one of the permits, else None."""
     rows = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
     until_ms = max(map(permit_expiry_ms, rows))
     if commit.now_ms > until_ms:
@@ -132,7 +132,7 @@ def _check_permits_expired(commit: Commit, op: AttestIncarnationOp) -> OpResult 
 
 
 def _check_not_alive(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Refuse if a job or its worker was last seen alive, unless the attester overrides that."""
+    """Return a refusal if a job or its worker was last seen alive and the attester gave no override, else None."""
     if op.despite is not None:
         return None
     rows = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)

@@ -100,7 +100,10 @@ def start(commit: Commit, op: StartJobs) -> OpResult:
 
 
 def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
-    """Give a job its only run, if it is Scheduled and due; return whether it was. The owner expires late runs."""
+    """Insert a job's only run if the job is Scheduled and due, and return whether it did.
+
+    This also sets the job's retention check. The owner expires a run that is too late.
+    """
     schedule = commit.cache.schedule(schedule_id)
     if schedule is None:
         return False
@@ -211,7 +214,7 @@ def _audit(commit: Commit, job: Job, cause: Cause, state: str) -> None:
 
 
 def _job_result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
-    """Return a success with the fields of `JobChanged`."""
+    """Return a `done` result with the job's ID, due time, state and run ID."""
     run = None if job.is_scheduled else commit.cache.run(job.run_id(commit.head.cluster_id))
     identity = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": instant_text(job.at_ms)}
     progress = {"state": job.state(run), "run_id": None if run is None else run.run_id, "created": created}

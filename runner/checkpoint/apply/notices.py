@@ -95,7 +95,7 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> Non
 
 
 def expect_deadline(spec: ScheduleSpec, healthy_ms: int, *, enabled: bool) -> ExpectColumns:
-    """Return a schedule's `healthy_ms` and `overdue_ms` fields: the start and the deadline of its `expect` period.
+    """Return the columns `well_ms` and `overdue_ms`: the start and the deadline of a schedule's `expect` period.
 
     Both are None without `expect`. Disabled and shadow schedules have no deadline.
     """
@@ -231,7 +231,7 @@ def _update_schedule(commit: Commit, schedule: Schedule, **updates: Unpack[Sched
 
 
 def _event_kind(run: Run) -> NewsKind | None:
-    """Return the event kind of a run's state, if it has one."""
+    """Return the notification event that a run's state and reason cause, or None."""
     kind, required_reason = _KINDS.get(run.state, (None, None))
     return kind if required_reason in {None, run.reason} else None
 
@@ -269,7 +269,7 @@ def _emit_and_notify(commit: Commit, schedule: Schedule, event: NotificationEven
 
 
 def _notify(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:
-    """Pass a schedule's event to the matching rules, unless the schedule is itself a notification rule."""
+    """Queue notifications of a schedule's event for matching rules, unless the schedule is itself a rule."""
     if not isinstance(schedule.spec.trigger, OnNews):  # failed notifications cause no notifications
         _notify_rules(commit, schedule.spec.namespace, event)
 

@@ -47,7 +47,7 @@ class SlotState:
         waiting: the number of queued runs.
         beside: the number of concurrent runs without the slot.
         is_webhook: the runs are webhook deliveries, which are exempt from overlap.
-        backlog: how a run that joins the line is marked.
+        backlog: how a run that joins the queue is marked.
         delayed: how many runs wait because of a backfill, while that overrides the policy; otherwise None.
     """
 
@@ -68,7 +68,7 @@ class SlotState:
         return self.held and self.policy == CANCEL_PREVIOUS and self.delayed is None
 
     def after_displacing(self, displaced: "Displaced") -> "SlotState":
-        """Return the state once earlier runs were displaced: the batch waits for the run that still holds the slot."""
+        """Return a copy for after `cancel_previous`: new runs queue behind any run that is still stopping."""
         return replace(self, taken=displaced.slot_run_id is not None, held=False)
 
     def place_next(self, *, caught_up: bool) -> Placement:
@@ -98,7 +98,7 @@ class SlotState:
 
 
 def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bool = False) -> SlotState:
-    """Return the state of a schedule's overlap slot for a batch that starts at `at_ms`.
+    """Return the overlap policy, limits and run counts with which new runs from `at_ms` on are placed.
 
     Args:
         delayed: the batch follows a run of another schedule that a backfill delayed.
@@ -126,7 +126,7 @@ def _is_behind_backfill(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
     """Return whether an occurrence finds the slot taken only because of a backfill.
 
     That includes a holder which the backfill delayed, unless live runs take so long that the occurrence would have
-    overlapped its predecessor anyway. Without that exception the line of such a schedule would never drain.
+    overlapped its predecessor anyway. Without that exception the queue of such a schedule would never drain.
     """
     holder = None if schedule.slot_run_id is None else commit.cache.run(schedule.slot_run_id)
     if holder is None or holder.backlog is None:

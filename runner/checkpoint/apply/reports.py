@@ -58,12 +58,12 @@ def report(commit: Commit, op: ReportOp) -> OpResult:
 
 
 def mark_lost(commit: Commit, op: LoseOp) -> OpResult:
-    """Record that an attempt's outcome can no longer be confirmed."""
+    """Mark an attempt Unknown, or its stop unresolved, and update its run. A webhook attempt finishes instead."""
     return _apply_reports(commit, op.run_id, op.attempt, None, Lose(op.why, op.evidence, op.last_poll or None))
 
 
 def resume(commit: Commit, op: ResumeOp) -> OpResult:
-    """Record that a worker monitors a lost or handed-over attempt again."""
+    """Record that a worker monitors an attempt again after a restart or lost contact; Unknown becomes active again."""
     return _apply_reports(commit, op.run_id, op.attempt, op.worker, Resume(op.incarnation, op.ledger))
 
 
@@ -131,7 +131,7 @@ def _store_reported(
 
 
 def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> Cause:
-    """Return the audit event of a report. The details of a success are stored only on the attempt."""
+    """Build the actor, operation and details with which a report is audited. Nothing is written."""
     actor, op = worker or commit.voter, str(report.__struct_config__.tag)
     match report:
         case Finish(succeeded=False):

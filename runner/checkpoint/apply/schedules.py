@@ -114,7 +114,7 @@ class _Edit:
 
 
 def apply(commit: Commit, op: Apply) -> OpResult:
-    """Create or change the named schedules, pools and endpoints, all or none."""
+    """Validate, store and audit schedules, pools and endpoints. One invalid or over-quota item refuses them all."""
     if len(op.pools) > MAX_POOLS or len(op.schedules) > MAX_SCHEDULES or len(op.endpoints) > MAX_ENDPOINTS:
         return _refused("too_many")
     error = _check_pool_names(op.pools) or endpoints.check_names(op.endpoints)
@@ -142,7 +142,9 @@ def apply(commit: Commit, op: Apply) -> OpResult:
 
 
 def trigger(commit: Commit, op: Trigger) -> OpResult:
-    """Create a manual run now; its trigger id is the operation key. Overlap applies to it unless the operation says `beside`.
+    """Validate the parameters and create a manual run now, under the overlap policy unless `op.beside` is set.
+
+    Refused for a missing or deleted schedule and during a freeze. The trigger ID is the idempotency key.
 
     Triggering a notification rule sends a test notification.
     """

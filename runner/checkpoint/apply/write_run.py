@@ -52,6 +52,7 @@ def write_transition(
     """Store a run's attempts, row, audit events and slot holder, notify matching rules, and return its new status.
 
     This is atomic, so the slot is never free while a run is queued.
+    A retry gets its backoff, and a finished scheduled run is queued in `commit` to trigger its dependants.
 
     Args:
         min_retry_delay_ms: minimum delay before a retry.

@@ -41,7 +41,7 @@ def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) 
 
 
 def permit_expiry_ms(attempt: Attempt) -> int:
-    """Return when an unused permit expires; 0 if there is none or the worker has reported on it."""
+    """Return when an unused launch permit expires; 0 if there is none or the worker has reported the job's status."""
     launched = attempt.execution_id is not None and attempt.kind != "pod"  # a pod is accepted while still gated
     reported = launched or attempt.last_word is not None
     return 0 if reported or attempt.admitted_ms is None else attempt.admitted_ms + _GRANT_EXPIRY_MS

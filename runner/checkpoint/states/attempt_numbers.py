@@ -30,7 +30,7 @@ def next_attempt_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> in
 
 
 def forced_backfill_base_number(head: Head, forced_backfills: int) -> int:
-    """Return the number after which a pruned run that is created again numbers its attempts.
+    """Return the offset for the attempt numbers of a pruned run that a forced backfill creates again.
 
     It has the id of the pruned run, whose attempts a worker's ledger or a remote engine may still remember.
     """

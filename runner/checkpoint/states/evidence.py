@@ -115,7 +115,7 @@ def decode_report(line: str) -> Fact:
 def liveness_detail(
     version: int, owner_evidence: str | None, attempts: Sequence[Attempt], *, of_incarnation: bool = False
 ) -> dict[str, object]:
-    """Return the fields of a `still_alive` refusal: what the owner `owner_evidence`, and each attempt's last sign of life."""
+    """Return the fields of a `still_alive` refusal: the owner's evidence and each attempt's last "alive" report."""
     if version < STORED_FACTS:
         return {"heard": legacy_text.still_alive_text(owner_evidence, attempts, of_incarnation=of_incarnation)}
     alive = []
@@ -126,7 +126,7 @@ def liveness_detail(
 
 
 def with_reported_liveness(attempt: Attempt, report: Command) -> Attempt:
-    """Return the attempt with `last_word` updated from its worker's report."""
+    """Return the attempt with `last_word` set to alive, gone or succeeded; unchanged if the report implies none."""
     match report:
         case CannotTell(alive=alive):
             return replace(attempt, last_word=ALIVE if alive else GONE)

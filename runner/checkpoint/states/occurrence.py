@@ -128,7 +128,10 @@ def predates_restore(head: Head, run: Run) -> bool:
 
 
 def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | None:
-    """Return why the missing record of an occurrence does not permit an automatic launch, or None if it does."""
+    """Return `pruned` or `restored` if a run at this time may have left no record, else None.
+
+    A restore does not count for webhooks, which are safe to send again.
+    """
     if is_pruned(schedule, at_ms):
         return PRUNED
     return RESTORED if _is_restored(head, at_ms) and not isinstance(schedule.spec.target, WebhookTarget) else None
@@ -149,7 +152,10 @@ def counted_runs(spec: ScheduleSpec, planned_runs: int, possible_runs: int) -> i
 
 
 def coverage_of(schedule: Schedule) -> Coverage:
-    """Return a schedule's coverage. Cluster version 1 kept only the time of the last edit, so that counts as retiming."""
+    """Return when a schedule was created and last retimed, and until when earlier definitions planned it.
+
+    Cluster version 1 kept only the time of the last edit, so that counts as retiming.
+    """
     if schedule.created_ms is not None and schedule.retimed_ms is not None and schedule.served_until_ms is not None:
         return Coverage(schedule.created_ms, schedule.retimed_ms, schedule.served_until_ms)
     edited_ms = schedule.watermark_ms if schedule.defined_ms is None else schedule.defined_ms
@@ -157,7 +163,7 @@ def coverage_of(schedule: Schedule) -> Coverage:
 
 
 def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> Coverage:
-    """Return a schedule's coverage once a definition is applied."""
+    """Return the creation, last retiming and end of earlier definitions, as they are once `spec` is applied."""
     if stored is None:
         return Coverage(now_ms, now_ms, now_ms)
     before = coverage_of(stored)

@@ -269,7 +269,7 @@ def _release_or_expire(history: RunHistory, previous_state: RunState, now_ms: in
 
 
 def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
-    """Return the history with cancellation and giving up cleared, a new deadline and a fresh attempt count."""
+    """Return the history reset for a rerun: not cancelled or expired, with a new deadline and retry budget."""
     n = max(last_attempt_number(history.attempts), history.reopened_after)
     return replace(history, cancelled=False, given_up=None, closes_ms=command.closes_ms, reopened_after=n)
 
@@ -359,7 +359,7 @@ def _is_attested(history: RunHistory) -> bool:
 
 
 def _unconfirmed_status_or(history: RunHistory, otherwise: RunStatus) -> RunStatus:
-    """Return Unknown or Quiesced if any attempt requires it, else `otherwise`."""
+    """Return Unknown if an attempt is unconfirmed, Quiesced if one since the last rerun is, else `otherwise`."""
     uncertain = [attempt for attempt in history.attempts if attempt.state in UNCERTAIN]
     if uncertain:
         return RunStatus(_UNKNOWN, uncertain[-1].reason)
@@ -381,7 +381,7 @@ def _was_delivered(history: RunHistory) -> bool:
 
 
 def _has_attempts_left(history: RunHistory) -> bool:
-    """Return whether failures since the last reopening are below the limit; given-back attempts do not count."""
+    """Return whether failures since the last rerun are below the limit, not counting attempts that never started."""
     if history.attempts_allowed is None:
         return True
     failures = sum(

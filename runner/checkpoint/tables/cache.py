@@ -177,7 +177,10 @@ class Cache:
         return found
 
     def rules(self, namespace: str | None) -> tuple[Schedule, ...]:
-        """Return `queries.notification_rules`, cached. Only their definitions are current."""
+        """Return the enabled notification rules of a namespace, or the cluster's for None.
+
+        The rows are cached, so only their definitions are current.
+        """
         found = self._known.rules.get(namespace)
         if found is None:
             found = self._known.rules[namespace] = queries.notification_rules(self.db, namespace)

@@ -196,7 +196,10 @@ def _scan_segment(
     limit: int,
     is_runnable: Callable[[Claimable], bool],
 ) -> tuple[list[Claimable], RunPosition | None]:
-    """Return up to `limit` accepted runs later than `after`, and the position reached if `MAX_PASSED_OVER` were not."""
+    """Return up to `limit` runnable runs of `query` later than `after`, and where the scan gave up.
+
+    It gives up after `MAX_PASSED_OVER` runs that no worker accepts; otherwise the position is None.
+    """
     found: list[Claimable] = []
     with closing(db.execute(query, {**values, "after_ms": after[0], "after": after[1]})) as rows:
         for seen, (not_before_ms, is_supported, *fields) in enumerate(rows, 1):
@@ -217,7 +220,9 @@ def _queue_heads(
     max_scanned: int,
     is_runnable: Callable[[Claimable], bool],
 ) -> tuple[list[Claimable], str | None]:
-    """Scan the queue heads of one pool and namespace from `start`, wrapping around, until `values["limit"]` are ready.
+    """Scan each schedule's next queued run in one pool and namespace, until `values["limit"]` are ready.
+
+    The scan begins after the schedule ID `start` and wraps around.
 
     Returns:
         The ready runs, and the last schedule seen or None after a complete scan.

@@ -108,7 +108,7 @@ def schedule_that_ran_target(
 
 
 def skipped_since(db: sqlite3.Connection, head: Head, run: Run) -> tuple[int, int, int]:
-    """Return the first time, last time and count of the occurrences skipped since a run was created."""
+    """Return the first time, last time and count of the replayable skips since a run was created; zeros if none."""
     after_ms = max(run.scheduled_for_ms or run.created_ms, head.restored_ms or 0)
     values = {"id": run.schedule_id, "run": run.run_id, "after": after_ms, "since": run.created_ms}
     found: tuple[int, int, int] = db.execute(_SKIPPED, values).fetchone()

@@ -53,7 +53,7 @@ _REVOKED: Final = (
 
 
 def was_revoked(db: sqlite3.Connection, worker: str) -> bool:
-    """Return whether the audit log records the revocation of this worker credential."""
+    """Return whether the audit log records that a worker credential with this name was ever revoked."""
     values = (worker, legacy_text.REVOKED_WORKER.format(worker))
     return db.execute(_REVOKED, values).fetchone() is not None
 

@@ -50,7 +50,7 @@ class RunCursor:
 
     @property
     def first_run_id(self) -> str:
-        """Return an exclusive upper bound for earlier run ids, which begin with a 48-bit timestamp."""
+        """The bound below which the IDs of all earlier runs sort: the run's ID, or the ID prefix for this time."""
         if self.rank:
             return self.id
         digits = f"{max(self.at_ms, 0):012x}"

@@ -48,7 +48,7 @@ def encode_fact(fact: Fact) -> str:
 
 
 def fact_of(event: Event) -> Fact | None:
-    """Return the fact of an event of any cluster version; None if its columns already say everything."""
+    """Return an audit event's structured details, decoded or parsed from version 1 text; None if it has none."""
     if event.fact is None:
         return legacy_text.parse_event(event.op, event.why, event.evidence)
     return _decoder.decode(event.fact)

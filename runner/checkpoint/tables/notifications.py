@@ -116,7 +116,7 @@ def batch_of(db: sqlite3.Connection, schedule_id: str) -> Batch | None:
 
 
 def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
-    """Return a notification run's draft; None if its text is already fixed or its schedule is not a rule."""
+    """Return the events and format to render a notification from; None if it is rendered or its rule is gone."""
     rule, batch = queries.schedule(db, run.schedule_id), batch_of(db, run.schedule_id)
     if rule is None or not isinstance(rule.spec.trigger, OnNews):
         return None
@@ -140,7 +140,7 @@ def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
 
 
 def drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:
-    """Return the drafts among these runs, by run id."""
+    """Return, by run ID, the data to render those of these runs that are notifications without their text yet."""
     rows = (
         db.execute(_AMONG, (msgspec.json.encode(run_ids).decode(), NOTIFICATION_PREFIX)).fetchall() if run_ids else ()
     )

@@ -136,7 +136,7 @@ def cluster_problems(db: sqlite3.Connection) -> frozenset[tuple[str, str]]:
 
 
 def waiting_pools(db: sqlite3.Connection) -> frozenset[str]:
-    """Return the pools in which a run waits."""
+    """Return the pools that have a Pending run."""
     waiting = "SELECT name FROM pools WHERE EXISTS (SELECT 1 FROM runs WHERE state = 'Pending' AND pool = pools.name)"
     return frozenset(row[0] for row in db.execute(waiting))
 

@@ -30,7 +30,7 @@ class RunCounts:
         self._flushed.update(deltas)
 
     def committed(self) -> None:
-        """Publish the buffered changes."""
+        """Add the buffered deltas to the counters that `read` returns, and clear the buffer."""
         if self._flushed:
             self._committed.update(self._flushed)
             self._flushed.clear()

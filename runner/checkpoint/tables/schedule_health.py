@@ -69,7 +69,7 @@ def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit:
 
 
 def count_schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:
-    """Count schedules, excluding notification rules."""
+    """Count the live schedules in `namespaces` (None for all), excluding notification rules and one-off jobs."""
     namespace_filter, values = _namespace_filter(namespaces)
     stored = f"SELECT IFNULL(SUM(definitions), 0) FROM stored WHERE TRUE{namespace_filter}"
     rules = f"SELECT COUNT(*) FROM schedules WHERE listens > 0 AND deleted_ms IS NULL{namespace_filter}"

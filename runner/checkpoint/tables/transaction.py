@@ -94,7 +94,7 @@ class Commit:
         return changed
 
     def emit(self, event: NotificationEvent) -> None:
-        """Add an event to the current operation's `event`."""
+        """Add an event to the current operation's result, for the owner to log. This queues no notification."""
         self._events.append(event)
 
     def take_events(self) -> tuple[NotificationEvent, ...]:

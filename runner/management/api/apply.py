@@ -108,7 +108,9 @@ def check_request(body: ApplyBody, principal: Principal) -> None:
 def preview(
     _: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False, targets: Sequence[str] | None = None
 ) -> Steps[Read]:
-    """Compute the `PreviewForm` of a dry run, in steps. `targets` are the caller's target patterns, if any.
+    """Validate the definitions, yielding between them; return the read that lists what an apply would change.
+
+    `targets` are the caller's target patterns, if any.
 
     Raises:
         Problem: 422 for an invalid definition, an unknown pool or a schedule with no future run; 409 over quota. The
@@ -119,7 +121,7 @@ def preview(
 
 
 def prepare(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
-    """Validate each definition and build the `Change`, in steps.
+    """Validate the definitions, yielding between them; return the read that builds the apply's `Change`.
 
     Args:
         bounded: as in `Apply`.
@@ -137,7 +139,7 @@ def empty_op(operation: Operation, _: NewId) -> Apply:
 
 
 def _validate(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Definitions]:
-    """Validate and convert each definition, in steps; raise a 422 for the first invalid one."""
+    """Validate and convert each definition, yielding regularly; raise a 422 for the first invalid one."""
     calendars = Calendars()
     found: list[ScheduleSpec] = []
     for i, calendar in enumerate(body.calendars):
@@ -216,7 +218,7 @@ def _preview(
 
 
 def _prepare(db: sqlite3.Connection, definitions: Definitions, diagnose: DiagnoseTarget, now_ms: int) -> Steps[Change]:
-    """Read the stored schedules and return steps that build the apply change with its warnings.
+    """Read the stored schedules and return a generator to build the apply change with its warnings.
 
     If a past `at` would repeat a run, `force` is set to False so that the state machine refuses the change.
     """
@@ -388,6 +390,7 @@ def _require_not_empty(body: ApplyBody) -> None:
 
 
 def _require_unique(kind: str, names: Sequence[str]) -> None:
+    """Raise `InvalidItem` for the first duplicate name; `kind` labels it in the message."""
     seen: set[str] = set()
     for name in names:
         if name in seen:
@@ -396,7 +399,7 @@ def _require_unique(kind: str, names: Sequence[str]) -> None:
 
 
 def _require_at_most_max(item: str, key: str, value: int) -> None:
-    """Raise InvalidItem if `value` exceeds MOST. No lower bound is checked."""
+    """Raise `InvalidItem` if `value` exceeds `MAX_INTEGER`."""
     if value > MAX_INTEGER:
         raise InvalidItem(item, f"{key} {value} is too large; the maximum is {MAX_INTEGER}")
 

@@ -84,7 +84,7 @@ def parse(body: BackfillBody) -> ParsedRequest:
 
 
 def _read_recorded_times(db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange) -> Steps[Read]:
-    """Read the schedule and, for a replay, its recorded occurrences; return the steps that plan the backfill."""
+    """Read the schedule and, for a replay, its recorded occurrences; return a generator to plan the backfill."""
     schedule, now_ms = _backfillable_schedule(db, body), queries.head(db).now_ms
     if not (body.include_skipped or body.force):
         return _build_op(body, span, schedule, now_ms, (), set())
@@ -168,7 +168,7 @@ def _before_creation_warnings(report: Mapping[str, Any]) -> Mapping[str, object]
 
 
 def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, now_ms: int) -> Steps[Occurrences]:
-    """Enumerate the stored definition's occurrences in a range, in steps.
+    """Enumerate the stored definition's occurrences in a range, yielding regularly.
 
     Raises:
         Problem: 422 if there are too many, or some are not planned yet.

@@ -25,7 +25,10 @@ STEP: Final = 20
 def reproducible_slices(
     schedule: Schedule, skips: Iterable[SkipRange], first_ms: int, last_ms: int
 ) -> Steps[tuple[SkipSlice, ...]]:
-    """Return the part within a span of each skip range that the calendar reproduces; stops beyond `MAX_WAITING`."""
+    """List the times from `first_ms` to `last_ms` in each skip range that the current calendar reproduces.
+
+    Stops beyond `MAX_WAITING` times, and yields to the event loop regularly.
+    """
     timing, found, limit = _unbounded_timing(schedule), list[SkipSlice](), MAX_WAITING + 1
     for skip in skips:
         if is_reproducible(schedule, skip) and _next_ms(timing, skip.first_ms - 1) == skip.first_ms:
@@ -52,7 +55,7 @@ def _locate_slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> S
 
 
 def shifted_occurrences(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) -> frozenset[int]:
-    """Return those of consecutive occurrences that have no record but lie next to one at an unplanned time.
+    """Return the unrecorded times in `planned` that lie next to a run or skip at a time outside the calendar.
 
     Such a record is the same period under an earlier trigger or other time zone data.
     """

@@ -105,7 +105,7 @@ def list_deliveries(
 
 
 def preview(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[RedeliveryForm]:
-    """Compute the result of a redelivery's dry run, in steps.
+    """Return a generator whose result lists the webhooks that a redelivery would resend.
 
     Raises:
         Problem: 404 for an unknown or hidden endpoint, 409 for a disabled one.
@@ -114,7 +114,7 @@ def preview(db: sqlite3.Connection, request: RedeliveryRequest, principal: Princ
 
 
 def prepare(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Change]:
-    """Build the `Change` of a bulk redelivery, in steps.
+    """Return a generator whose result is the `Change` that resends an endpoint's oldest matching webhooks.
 
     Raises:
         Problem: 404 for an unknown or hidden endpoint; 409 if it is disabled or no delivery matches.
@@ -187,7 +187,7 @@ def _require_enabled(endpoint: Endpoint | None) -> None:
 
 
 def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Selection]:
-    """Return steps that select the oldest deliveries to resend; raise if the endpoint is not visible or is off."""
+    """Return a generator to select the oldest deliveries to resend; raise if the endpoint is not visible or is off."""
     _require_enabled(_visible_endpoint(db, principal, request.endpoint))
     states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if request.delivered else ()))
     since_ms = max(

@@ -110,7 +110,7 @@ def cursor_param(request: Request, parse: Callable[[str], M]) -> M | None:
 
 
 def state_param(request: Request) -> RunState | None:
-    """Parse the optional `state_param` filter, or raise a 400."""
+    """Parse the optional `state` query parameter, or raise a 400."""
     text = request.query.get("state")
     if text is None:
         return None

@@ -28,7 +28,7 @@ DAY_MS: Final = 86_400_000
 
 
 async def get_status(management: Management, request: Request) -> Reply:
-    """Respond with this voter's view of the cluster; raise a 400 for any query parameter."""
+    """Respond with this voter's own view of the cluster, without asking the owner; 400 for any query parameter."""
     if request.query:
         raise Problem(400, "Bad Request", "status takes no query parameters.", "not_done")
     return json_reply(await management.reader(request.principal).read(_status_query(management, request)))

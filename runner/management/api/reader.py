@@ -80,7 +80,10 @@ class Reader:
         return with_diagnosis if read.needs_diagnosis else query
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query in this credential's turn. The turn is checked after waiting for the tables, when many readers wake."""
+        """Wait for this credential's time budget, run a query and charge its duration.
+
+        The budget is checked after waiting for the tables, when many readers wake at once.
+        """
 
         def query_within_budget(db: sqlite3.Connection) -> tuple[T] | None:
             """Run the query, charge its time to the account and return `(result,)`; None if it must wait its turn."""
@@ -94,14 +97,14 @@ class Reader:
         return found[0]
 
     async def run_budgeted(self, step: Callable[[], T]) -> T:
-        """Wait for this credential's turn, call `step` and charge its time to the credential."""
+        """Wait for this credential's time budget, call `step` and charge its time to the credential."""
         await self.budget.wait(self.account)
         with self.budget.taken(self.account, self.clock.mono_s):
             return step()
 
 
 def _advance(steps: Steps[object]) -> tuple[object] | None:
-    """Advance a generator. Return its result in a tuple once it finishes, otherwise None."""
+    """Run a generator to its next yield and return None, or `(result,)` if it finishes instead."""
     try:
         next(steps)
     except StopIteration as end:

@@ -55,7 +55,7 @@ def parse(request: Request) -> OutputRequest:
 
 
 async def fetch_output(node: Member, owner: Owner, request: OutputRequest, principal: Principal) -> Reply:
-    """Fetch one chunk through the worker's poll.
+    """Fetch one chunk of an attempt's stdout or stderr from its worker, and reply with it as JSON.
 
     Raises:
         Problem: 404 or 409 for an unknown or unlaunched attempt, 410 if the output is lost, 503 if the worker is

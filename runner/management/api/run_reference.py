@@ -62,7 +62,7 @@ def _resolve(
 
 
 class _SuffixSearch:
-    """Scans all run ids for a suffix, in steps. A suffix index would slow down every run."""
+    """Scans all run ids for a suffix, yielding regularly. A suffix index would slow down every run."""
 
     def __init__(self, db: sqlite3.Connection, suffix: str, principal: Principal, answer: Query) -> None:
         """Scan the few unfinished runs first, so that none is missed by finishing during the search."""
@@ -87,7 +87,7 @@ class _SuffixSearch:
         self._matches.update(each for each in ids if each.endswith(self._suffix))
 
     def _continue_search(self) -> Steps[Read]:
-        """Pause for one step, then return the read that continues the search."""
+        """Yield to the event loop once, then return the read that scans the next batch."""
         yield  # to the event loop
         return Read(self.scan_next_batch)
 

@@ -56,7 +56,7 @@ def last_day(namespace: str, name: str, last: str) -> ScheduleRange:
 
 
 def explain_range(span: ScheduleRange, principal: Principal, *, newest: bool = False) -> Read:
-    """Return the read that explains a range.
+    """Return the read that explains why each of a schedule's occurrences in a time range ran or did not.
 
     Args:
         newest: truncate a range with too many occurrences to the latest ones, instead of refusing it.
@@ -67,7 +67,7 @@ def explain_range(span: ScheduleRange, principal: Principal, *, newest: bool = F
 def _read_schedule(
     db: sqlite3.Connection, span: ScheduleRange, principal: Principal, *, newest: bool, diagnose: DiagnoseTarget
 ) -> Steps[Read]:
-    """Read the schedule and its upstream chain, and return steps that enumerate its occurrences in the span."""
+    """Read the schedule and its upstream chain, and return a generator to enumerate its occurrences in the span."""
     row = visible_schedule(db, principal, (span.namespace, span.name))
     chains = DependencyChains(db, diagnose)
     chain = chains.chain_of(row)
@@ -85,7 +85,7 @@ def _read_schedule(
 def _enumerate_occurrences(
     span: ScheduleRange, chain: Chain, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]], *, newest: bool
 ) -> Steps[Read]:
-    """Enumerate the stored definition's occurrences in a range, in steps; return the read that explains them.
+    """Enumerate the stored definition's occurrences in a range, yielding regularly; return the read that explains them.
 
     Args:
         forms: yields the occurrences after a time.
@@ -192,7 +192,10 @@ def _explain_all(
 def _deciding_schedule(
     db: sqlite3.Connection, head: Head, chain: Chain, at_ms: int, *, shifted: bool, reproduced: bool
 ) -> tuple[Schedule, Verdict] | None:
-    """Return the schedule of an `after` chain at which an occurrence stopped, and its class; None if it is undecided."""
+    """Return the schedule in a dependency chain that ran or stopped an occurrence, and whether it launched.
+
+    Returns None if the occurrence is still undecided.
+    """
     for row, upstream in zip(chain, (*chain[1:], None), strict=True):
         verdict = coverage.classify(db, head, row, at_ms, shifted=shifted and upstream is None, reproduced=reproduced)
         if verdict.record is not None or verdict.launch is Launch.POSSIBLE:

@@ -148,7 +148,7 @@ def _check_body(kind: str, body: str) -> None:
 
 
 def _check_timeout(kind: str, timeout_ms: int | None) -> None:
-    """Raise BadPolicy if a target's timeout exceeds MOST."""
+    """Raise BadPolicy if a target's timeout exceeds `MAX_INTEGER`."""
     if timeout_ms is not None and timeout_ms > MAX_INTEGER:
         raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MAX_INTEGER}")
 

@@ -9,7 +9,7 @@ from fencepost.runner.ids import instant_text
 
 
 def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint) -> DeliveryForm:
-    """Return a delivery as `deliveries` lists it."""
+    """Build a webhook delivery's list entry, with its last response, next attempt and deadline."""
     at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms
     ended = [each for each in attempts if each.ended_ms is not None]
     return DeliveryForm(
@@ -37,7 +37,7 @@ def _next_attempt_at(run: Run, endpoint: Endpoint, *, was_tried: bool) -> str | 
 
 
 def missed_form(row: SkipRange) -> MissedRangeForm:
-    """Return a missed range as `deliveries` lists it."""
+    """Build the delivery list's entry for a range of missed occurrences."""
     return MissedRangeForm(
         namespace=row.namespace,
         schedule=row.schedule,

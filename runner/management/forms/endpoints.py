@@ -18,7 +18,10 @@ _MINUTE: Final = "minute" if PROBE_EVERY_MS == 60_000 else f"{PROBE_EVERY_MS / 1
 
 
 def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
-    """Return an endpoint as `endpoints` lists it."""
+    """Build an endpoint's list entry, with its health but without the URL's path or header values.
+
+    `waiting` counts its Pending deliveries, and `used` is whether any delivery is retained.
+    """
     return EndpointForm(
         namespace=row.namespace,
         name=row.name,

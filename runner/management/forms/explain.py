@@ -43,7 +43,10 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
 
 
 def unknown_because(run: Run, attempts: Sequence[Attempt]) -> str | None:
-    """Return `explain_uncertainty` as one text, followed by the attest commands. Released clients split it at their lead-in."""
+    """Explain unconfirmed or attested outcomes in one text, followed by any attest commands; None without any.
+
+    Released clients split the text at the commands' lead-in.
+    """
     text = " ".join(explain_uncertainty(run, attempts))
     commands = " and ".join(_attest_command(attempt) for attempt in attempts if _is_uncertain(attempt))
     return f"{text.removesuffix('.')}, then say so: {commands}" if commands else text or None
@@ -95,7 +98,7 @@ def waiting_reason(
 
 
 def waiting_text(waiting: WaitingForm) -> str:
-    """Return the `waiting_reason` field: the summary, followed by the command."""
+    """Return the `waits_for` field: why a run waits, followed by any command that helps."""
     fix = "see {}" if waiting.code == "no_worker" else "resume with {}"
     return str(Advice(waiting.summary, fix if waiting.command else "", waiting.command))
 

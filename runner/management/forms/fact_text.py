@@ -105,7 +105,7 @@ def loss_reason(reason: str | None) -> str:
 
 
 def evidence_lines(attempt: Attempt) -> str:
-    """Return the reports in the line format of the `evidence` field, which released clients parse."""
+    """Return an attempt's reports, one timestamped line each, in the version 1 wording that released clients parse."""
 
     def convert(line: str) -> str:
         """Render a stored evidence line as a timestamp and version 1 text."""

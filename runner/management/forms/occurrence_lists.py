@@ -86,7 +86,7 @@ def occurrence_forms(
 
 
 def next_form(row: Schedule, planned_ms: int) -> PlannedForm | None:
-    """Return the first of `occurrence_forms` after `planned_ms`, or None. Raises `BadExpression` like it.
+    """Describe a schedule's first run after `planned_ms`, or return None. Raises `BadExpression` for invalid timing.
 
     Plain cron schedules with the same expression and time zone share one calendar search per minute.
     """
@@ -220,6 +220,7 @@ def _applied_rule(occurrence: Occurrence, start_ms: StartMs | None) -> str | Non
 
 
 def _with_jitter_note(message: str | None, at_ms: int, starts: int | None) -> str | None:
+    """Append the jitter delay to `message` if the start time `starts` differs from `at_ms`."""
     if starts is None or starts == at_ms:
         return message
     delay = f"jitter delays the start by {(starts - at_ms) / 1000:g} s"

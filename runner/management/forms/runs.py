@@ -63,14 +63,14 @@ class _AttemptFields(TypedDict):
 
 
 def run_form(run: Run, attempts: Sequence[Attempt], timezone: str) -> RunForm:
-    """Return a run as `runs` lists it."""
+    """Build a run's entry in the run list, with a summary of each attempt."""
     return RunForm(
         **_run_fields(run, timezone), attempts=[AttemptForm(**_attempt_fields(attempt)) for attempt in attempts]
     )
 
 
 def range_form(row: SkipRange, timezone: str) -> RangeForm:
-    """Return a skipped range as `runs` lists it."""
+    """Build the run list's entry for a range of skipped occurrences."""
     return RangeForm(
         namespace=row.namespace,
         schedule=row.schedule,

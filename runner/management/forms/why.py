@@ -123,7 +123,7 @@ def explain_unplanned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm
 
 
 def with_verdict(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:
-    """Add to an explanation whether the occurrence launched. A doubt replaces any claim that it did not run.
+    """Add to an explanation whether the occurrence launched. "May have run" replaces any claim that it did not.
 
     Args:
         row: the schedule that the verdict is about; for an `after` schedule it may be one upstream.

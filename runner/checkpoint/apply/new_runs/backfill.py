@@ -171,7 +171,7 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
 
 
 def _exempt_queued_from_expiry(commit: Commit, schedule: Schedule) -> None:
-    """Keep the live runs in line from expiring: older, backfilled runs are about to overtake them."""
+    """Remove the start deadline of queued runs and mark them `delayed`, because backfilled runs will overtake them."""
     for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id):
         run = commit.cache.run(run_id)
         if run is not None and run.backlog is None and not run.holds_slot:

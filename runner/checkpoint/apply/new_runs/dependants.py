@@ -19,7 +19,7 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
     After a success the occurrence runs, subject to overlap. Any other result skips it, until a rerun succeeds. It gets
     at most one run, however often the upstream run is repeated. A backfilled
     run is followed by backfilled runs, also for times before the dependant existed.
-    This empties `commit.ended`.
+    This empties `commit.finished_runs`.
     """
     cancelled: list[str] = []
     while commit.finished_runs:

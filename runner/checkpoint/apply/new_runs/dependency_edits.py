@@ -9,7 +9,7 @@ from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 
 def skip_waiting_occurrences(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
-    """Skip the occurrences that wait for upstream runs, unless the new definition keeps waiting.
+    """Record skips for occurrences that wait for unfinished upstream runs, unless `spec` keeps that dependency.
 
     One command records a bounded number; the watermark prevents the rest from running.
     """

@@ -63,7 +63,7 @@ def new_past_times(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> l
 
 
 def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
-    """Return the watermark of a definition that takes effect now.
+    """Return the time after which occurrences are planned (the watermark) for a definition applied now.
 
     Only occurrences after the apply are planned. The exception is a new `at` time within the catch-up window: the
     watermark goes just before it, and `Schedule.defined_ms` holds back any recurring triggers. An `after` schedule
@@ -113,7 +113,7 @@ def _at_times(trigger: TriggerSpec) -> Iterator[int]:
 
 
 def _unplannable_until_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
-    """Return the time up to which a schedule can no longer plan."""
+    """Return the latest time that can get no run: too late, or already planned, pruned, restored or shadowed."""
     floors_ms = [head.now_ms - max_lateness_ms(spec) - 1, head.restored_ms or 0]
     if stored is not None:
         floors_ms += [stored.watermark_ms, stored.pruned_before_ms or 0]

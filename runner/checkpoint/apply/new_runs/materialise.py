@@ -65,7 +65,7 @@ class _Due(Struct, frozen=True, gc=False):
 
 
 def materialise(commit: Commit, op: Materialise) -> OpResult:
-    """Turn one batch into runs and skips, and move the watermark.
+    """Store a plan's occurrences as runs and skip ranges, and advance the schedule's watermark to the plan's end.
 
     If the overlap slot is free, the first run takes it and the rest queue. If an earlier batch holds it, the overlap
     policy decides, as it does for `op.deferred`. Occurrences beyond `max_runs` are dropped.
@@ -267,7 +267,7 @@ def _collect_blocked(commit: Commit, planning: _BatchState, at_ms: int, reason: 
 
 
 def _write_blocked(commit: Commit, planning: _BatchState) -> None:
-    """Record the occurrences in `planning.blocked` with one write, and clear the list."""
+    """Store the overlap skips collected in `planning.blocked` as one skip range, and clear the list."""
     if times := planning.blocked:
         blocked_by = blocking_run(commit, planning.schedule.schedule_id)
         _record_skip(commit, planning, (times[0], times[-1], len(times)), planning.blocked_reason, blocked_by)
