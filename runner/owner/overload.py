@@ -20,7 +20,8 @@ MIN_SHARE_OPS: Final = 8
 """The smallest budget for callers' operations, and for the owner's own."""
 LAUNCH_MS: Final = 250
 """How long turns stay short for a quiet namespace's claim whose worker has not requested the permit."""
-LOOKAHEAD_MS: Final = 150
+LOOKAHEAD_MS: Final = 200
+"""Turns shrink for this long before a quiet occurrence: one full turn, and the followers' time to apply it."""
 SHORTEST_TURNS_PER_S: Final = 15
 """Limit on turns under a third of the full size. Each pays for a commit, so a steady trickle of quiet runs would ruin throughput."""
 DUE_PAUSE_MS: Final = 20

@@ -55,6 +55,11 @@ class Quarantine:
 
     _until_s: dict[QuarantineKey, float] = field(default_factory=dict)
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no key is stored, not even an expired one."""
+        return not self._until_s
+
     def put(self, key: QuarantineKey, served_s: float, for_s: float = QUARANTINE_S) -> bool:
         """Quarantine a key for `for_s` seconds and drop expired keys; return False, unchanged, if it already is."""
         if self.contains(key, served_s):

@@ -263,6 +263,8 @@ def plan_turn(
 
 def _unquarantined(own: Iterable[Op], owned: OwnedEpoch) -> Iterator[BatchItem]:
     """Yield a batch item for each of the owner's operations that is not quarantined."""
+    if owned.quarantine.is_empty:
+        return map(BatchItem, own)
     return (BatchItem(op) for op in own if not owned.quarantine.contains(quarantine_key(op), owned.served.served_s))
 
 
