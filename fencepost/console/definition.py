@@ -15,14 +15,14 @@ from fencepost.models.schedules import ScheduleForm
 
 _OVERLAP: Final = MappingProxyType(
     {
-        "skip": "the later one is skipped",
-        "queue_one": "the newest one waits",
-        "queue_all": "all are queued",
-        "cancel_previous": "the earlier one is cancelled",
-        "allow": "both run",
+        "skip": "skip the new run",
+        "queue_one": "queue only the newest run",
+        "queue_all": "queue every run",
+        "cancel_previous": "cancel the previous run",
+        "allow": "run concurrently",
     }
 )
-_LATE: Final = MappingProxyType({"latest": "the latest runs", "all": "all run", "none": "none runs"})
+_LATE: Final = MappingProxyType({"latest": "latest only", "all": "all missed runs", "none": "none"})
 
 
 @dataclass(frozen=True, slots=True)
