@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from fencepost.models.common import DEFAULT_RETENTION_S, NewsKind, Overlap
+from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap
 from fencepost.models.params import Param
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.worker.protocol import CommandTarget, Endpoint, RemoteTarget, Target, TaskTarget, WebhookTarget
@@ -69,7 +69,7 @@ class Manual(Struct, frozen=True, tag="manual"):
     """No planned occurrences: the schedule runs only when it is triggered."""
 
 
-CLUSTER_EVENT_KINDS: Final = frozenset[NewsKind](("no_worker", "voter_away"))
+CLUSTER_EVENT_KINDS: Final = frozenset[EventType](("no_worker", "voter_away"))
 
 
 class OnNews(Struct, frozen=True, tag="news"):
@@ -83,7 +83,7 @@ class OnNews(Struct, frozen=True, tag="news"):
         all_namespaces: the rule covers every namespace, not only the one that stores it.
     """
 
-    kinds: Annotated[tuple[NewsKind, ...], Meta(min_length=1)]
+    kinds: Annotated[tuple[EventType, ...], Meta(min_length=1)]
     schedules: str = "*"
     body: Literal["text", "events"] = "text"
     service: Literal["discord", "teams", "pagerduty"] | UnsetType = UNSET

@@ -88,7 +88,7 @@ def _find_prunable(body: msgspec.Raw, shell: Shell) -> list[str]:
     """
     wanted = _decode_definitions(body)
     kept = {(each.namespace, each.name) for each in wanted.schedules}
-    kept |= {(rule.home, rule.name) for rule in wanted.notify}
+    kept |= {(rule.storage_namespace, rule.name) for rule in wanted.notify}
     namespaces = {each.namespace for each in wanted.schedules} | {rule.namespace for rule in wanted.notify}
     stored = {(each.namespace, each.name) for each in shell.client.read_all(api.schedules()).value}
     stored |= {(rule.namespace, rule.name) for rule in shell.client.read_all(api.notification_rules()).value}

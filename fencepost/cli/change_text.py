@@ -29,7 +29,7 @@ _SKIPPED: Final = {
 }
 
 
-def outcome(result: Result[Struct]) -> Page:
+def format_outcome(result: Result[Struct]) -> Page:
     """Format a committed change: a status line, then `field: value` lines, including fields from newer servers."""
     value = result.value_or_none
     status: str = Good("done")

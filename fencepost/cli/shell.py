@@ -134,7 +134,7 @@ class Shell:
         result = self.client.change(call, key, arguments.because)
         value = result.value_or_none
         try:
-            text = self.render(change_text.outcome(result), False)  # noqa: FBT003 -- signature of `Render`
+            text = self.render(change_text.format_outcome(result), False)  # noqa: FBT003 -- signature of `Render`
             self.write_error(text) if to_stderr else self.write(text, result.json)
         except (OutputError, KeyboardInterrupt) as error:
             status = "recorded" if change_text.is_skipped(value) else "done"

@@ -16,10 +16,10 @@ MAX_RULES: Final = 100
 MAX_ATTESTED: Final = 1_000
 
 DEFAULT_RETENTION_S: Final = 30 * 86_400
-ClusterNewsKind: TypeAlias = Literal["no_worker", "voter_away"]
+ClusterEventType: TypeAlias = Literal["no_worker", "voter_away"]
 """Cluster-wide events that a notification rule can subscribe to."""
-NewsKind: TypeAlias = (
-    Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded"] | ClusterNewsKind
+EventType: TypeAlias = (
+    Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded"] | ClusterEventType
 )
 """Event types that a notification rule can subscribe to."""
 Overlap: TypeAlias = Literal["skip", "queue_one", "queue_all", "cancel_previous", "allow"]

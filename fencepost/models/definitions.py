@@ -19,10 +19,10 @@ from fencepost.models.common import (
     MAX_RULES,
     MAX_SCHEDULES,
     Decided,
+    EventType,
     Fold,
     Gap,
     Name,
-    NewsKind,
     Overlap,
 )
 from fencepost.models.params import Param
@@ -191,7 +191,7 @@ class NotifyBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     namespace: Annotated[str, Meta(max_length=64, pattern=rf"^(\*|{NAME_PATTERN})\Z")] | None = None
     name: Name
-    on: Annotated[tuple[NewsKind, ...], Meta(min_length=1)]
+    on: Annotated[tuple[EventType, ...], Meta(min_length=1)]
     schedules: Annotated[str, Meta(pattern=r"^[a-z0-9._*?-]{1,64}\Z")] = "*"
     endpoint: Annotated[str, Meta(pattern=rf"^({NAME_PATTERN}/)?{NAME_PATTERN}\Z")] | None = None
     command: CommandTarget | None = None
@@ -201,7 +201,7 @@ class NotifyBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     pool: Name = "default"
 
     @property
-    def home(self) -> str:
+    def storage_namespace(self) -> str:
         """The namespace that the rule is stored in: its own, `run_in`, or that of its endpoint."""
         own = self.run_in if self.namespace == "*" else self.namespace
         return own if isinstance(own, str) else (self.endpoint or "").partition("/")[0]

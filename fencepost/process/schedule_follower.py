@@ -106,7 +106,7 @@ class ScheduleFollower:
         Records the applied names in the state file.
         """
         names = {f"{each.namespace}/{each.name}" for each in body.schedules}
-        names |= {f"{each.home}/{each.name}" for each in body.notify}
+        names |= {f"{each.storage_namespace}/{each.name}" for each in body.notify}
         before, pending = self._load_names()
         self._save_names(before, pending | names)  # first, so that removals are detected even after a crash
         try:

@@ -63,7 +63,7 @@ def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
     """Read and validate a schedule file. If `stream` is given, `path` only names it in errors.
 
     Raises:
-        Mistake: with one line per error, up to `MAX_ERRORS`.
+        InputError: with one line per error, up to `MAX_ERRORS`.
     """
     file = TomlFile.read(path, stream)
     sections = file.convert(_Sections)
@@ -73,7 +73,7 @@ def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
         if len(getattr(sections, kind)) > limit:
             plural = "rules" if kind == "notify" else f"{kind}s"
             raise file.error_at((kind, limit), f"more than {limit} {plural} in one file; split it")
-    calendar_bodies, calendars = load_calendars(file, partial(_label, file))
+    calendar_bodies, calendars = load_calendars(file, partial(_entry_label, file))
     loader = _Loader(file)
     body = ApplyBody(
         pools=loader.load("pool", PoolBody, _check_pool),
@@ -118,7 +118,7 @@ class _Loader:
                         self.errors.append(error)
                     removed.append(keys)
                     is_incomplete = kind == "schedule" and not keys
-                    remaining = _with_placeholders(remaining) if is_incomplete else _without(remaining, keys)
+                    remaining = _with_placeholders(remaining) if is_incomplete else _without_key(remaining, keys)
         return tuple(bodies)
 
     def _convert(self, entry: object, struct: type[B], check: Callable[[B], object], context: TypeContext) -> B:
@@ -130,7 +130,7 @@ class _Loader:
             value = self._normalizer.normalize(entry, struct, context.at)
         except BadPolicy as error:
             raise self._error(error.keys, str(error)) from error
-        body = self._file.convert(struct, partial(_label, self._file), value=value, context=context)
+        body = self._file.convert(struct, partial(_entry_label, self._file), value=value, context=context)
         try:
             check(body)
         except BadPolicy as error:
@@ -155,17 +155,19 @@ class _Loader:
                 table = table.get(step) if isinstance(table, dict) else None
             if not isinstance(table, dict):
                 continue
-            for key, home in context.enclosing_keys(path).items():
+            for key, location in context.enclosing_keys(path).items():
                 # A variable named `shell` was valid before `command.shell` existed.
                 if key in table and key != "shell" and self._file.lines.is_below_header((*context.at, *path), key):
-                    message = f"it belongs {home}; if it is meant for {path[-1]}, write {path[-1]} = {{ {key} = … }}"
+                    message = (
+                        f"it belongs {location}; if it is meant for {path[-1]}, write {path[-1]} = {{ {key} = … }}"
+                    )
                     raise self._error((*context.at, *path, key), message)
 
     def _error(self, keys: Keys, message: str) -> TomlError:
         """Return an error located at `keys`, prefixed with the entry's label and the key."""
         key = ".".join(each for each in keys[2:] if isinstance(each, str))
         prefix = f"{key if key.isprintable() else quoted(key)}: " if key and not message.startswith(f"{key} ") else ""
-        return self._file.error_at(keys, _label(self._file, keys) + prefix + message)
+        return self._file.error_at(keys, _entry_label(self._file, keys) + prefix + message)
 
 
 def _check_pool(body: PoolBody) -> None:
@@ -193,17 +195,17 @@ def _with_placeholders(schedule: object) -> object:
     return None if complete.keys() == schedule.keys() else complete
 
 
-def _without(value: object, keys: Keys) -> object:
+def _without_key(value: object, keys: Keys) -> object:
     """Return a copy of nested tables without one key path; None if the path is absent."""
     if not (keys and isinstance(value, dict) and keys[0] in value):
         return None
     if len(keys) == 1:
         return {name: each for name, each in value.items() if name != keys[0]}
-    inner = _without(value[keys[0]], keys[1:])
+    inner = _without_key(value[keys[0]], keys[1:])
     return None if inner is None else {**value, keys[0]: inner}
 
 
-def _label(file: TomlFile, keys: Keys) -> str:
+def _entry_label(file: TomlFile, keys: Keys) -> str:
     """Return the error prefix for the entry that contains a path, such as `schedule demo/close: `."""
     kind, index = str(keys[0]), int(keys[1])
     entry = file.table[kind][index]
@@ -219,9 +221,9 @@ def _duplicate_names(file: TomlFile) -> Iterator[TomlError]:
         for index, entry in enumerate(file.table.get(kind, ())):
             if isinstance(entry, dict) and isinstance(entry.get("name"), str):
                 own = entry.get("run_in" if entry.get("namespace") == "*" else "namespace")
-                scope = own or entry.get("endpoint")  # see `NotifyBody.home`
+                scope = own or entry.get("endpoint")  # see `NotifyBody.storage_namespace`
                 name = scope.partition("/")[0] if isinstance(scope, str) else "", entry["name"]
                 if name in seen:
                     keys = (kind, index, "name")
-                    yield file.error_at(keys, _label(file, keys) + "defined twice; remove or rename one")
+                    yield file.error_at(keys, _entry_label(file, keys) + "defined twice; remove or rename one")
                 seen.add(name)

@@ -45,6 +45,6 @@ def _named_definitions(body: ApplyBody) -> Iterator[tuple[str, object]]:
     """Yield each definition with the name that must be unique across files."""
     yield from ((f"pool {each.name}", each) for each in body.pools)
     yield from ((f"{each.namespace}/{each.name}", each) for each in body.schedules)
-    yield from ((f"{each.home}/{each.name}", each) for each in body.notify)
+    yield from ((f"{each.storage_namespace}/{each.name}", each) for each in body.notify)
     yield from ((f"endpoint {each.namespace}/{each.name}", each) for each in body.endpoints)
     yield from ((f"calendar {each.name}", each) for each in body.calendars)

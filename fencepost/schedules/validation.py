@@ -108,4 +108,4 @@ def _references(body: ApplyBody) -> Iterator[str]:
     for rule in body.notify:
         yield f"pool {rule.pool}"
         if rule.endpoint:
-            yield f"endpoint {rule.home}/{rule.endpoint.rpartition('/')[2]}"
+            yield f"endpoint {rule.storage_namespace}/{rule.endpoint.rpartition('/')[2]}"

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, cast
 
-from fencepost.models.common import ClusterNewsKind
+from fencepost.models.common import ClusterEventType
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.registry import Contact
@@ -73,4 +73,4 @@ def find_problems(
 def _problem_op(problem: HealthProblem, *, is_over: bool) -> ClusterTrouble:
     """Build the op that records the start or the end of a cluster health problem."""
     kind, subject = problem
-    return ClusterTrouble(cast("ClusterNewsKind", kind), subject, is_over)
+    return ClusterTrouble(cast("ClusterEventType", kind), subject, is_over)

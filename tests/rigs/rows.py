@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from fencepost.models.common import NewsKind
+from fencepost.models.common import EventType
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, OnNews, Retry, ScheduleSpec
@@ -166,7 +166,7 @@ def held(
     return {(run_id, n): Held(run_id, n, phase, observable)}
 
 
-def rule(name: str = "on-call", *kinds: NewsKind, **changes: Any) -> ScheduleSpec:
+def rule(name: str = "on-call", *kinds: EventType, **changes: Any) -> ScheduleSpec:
     """Return a notification rule that sends events of `kinds` to the endpoint `ledger`."""
     told = kinds or ("failed", "recovered", "unknown", "missed", "endpoint_off")
     about = {key: changes.pop(key) for key in ("schedules", "body") if key in changes}

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.models.common import NewsKind
+from fencepost.models.common import EventType
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
@@ -47,7 +47,7 @@ MAX_LISTED: Final = 20
 """How many events one notification lists; it only counts the rest."""
 FAILED: Final = "failed"
 
-_KINDS: Final[dict[RunState, tuple[NewsKind, str | None]]] = {
+_KINDS: Final[dict[RunState, tuple[EventType, str | None]]] = {
     RunState.SUCCEEDED: ("succeeded", None),
     RunState.FAILED: ("failed", None),
     RunState.UNKNOWN: ("unknown", None),
@@ -230,13 +230,13 @@ def _update_schedule(commit: Commit, schedule: Schedule, **updates: Unpack[Sched
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
-def _event_kind(run: Run) -> NewsKind | None:
+def _event_kind(run: Run) -> EventType | None:
     """Return the notification event that a run's state and reason cause, or None."""
     kind, required_reason = _KINDS.get(run.state, (None, None))
     return kind if required_reason in {None, run.reason} else None
 
 
-def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -> NotificationEvent:
+def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: EventType) -> NotificationEvent:
     """Build a notification event for the run; a failure includes the last attempt's status and output."""
     last = attempts[-1] if attempts else None
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms

@@ -22,7 +22,7 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
     """An event that notification rules can subscribe to.
 
     Attributes:
-        kind: a `NewsKind`, or `test`.
+        kind: an `EventType`, or `test`.
         namespace: where it happened; "" for the cluster itself.
         of: the schedule, endpoint, pool or voter, by its name.
         at_ms: the command's time.

@@ -4,7 +4,7 @@ from typing import ClassVar, Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from fencepost.models.common import ClusterNewsKind
+from fencepost.models.common import ClusterEventType
 from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
@@ -213,7 +213,7 @@ class ClusterTrouble(Struct, frozen=True, tag="cluster_trouble"):
         of: the pool or the voter.
     """
 
-    kind: ClusterNewsKind
+    kind: ClusterEventType
     of: str
     is_over: bool
 

@@ -86,7 +86,7 @@ def check_request(body: ApplyBody, principal: Principal) -> None:
     schedules, endpoints = (
         [(each.namespace, each.name) for each in group] for group in (body.schedules, body.endpoints)
     )
-    rules = [(each.home, each.name) for each in body.notify]
+    rules = [(each.storage_namespace, each.name) for each in body.notify]
     if principal.namespaces is not None and (body.pools or any(each.namespace in {None, "*"} for each in body.notify)):
         detail = 'Pools, cluster rules and rules with namespace = "*" require a credential for all namespaces.'
         raise Problem(403, "Forbidden", detail, "not_done")
@@ -180,7 +180,7 @@ def _rule_spec(body: NotifyBody) -> ScheduleSpec:
         return rule_spec(body)
     except BadPolicy as error:
         raise _as_problem(
-            InvalidItem(f"notify {body.home}/{body.name}", _with_key_path(error.keys, str(error)))
+            InvalidItem(f"notify {body.storage_namespace}/{body.name}", _with_key_path(error.keys, str(error)))
         ) from error
 
 

@@ -17,7 +17,7 @@ def rule_spec(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
     secret_fields = UNSET if body.routing_key is UNSET else {"routing_key": body.routing_key}
     endpoint = (body.endpoint or "").rpartition("/")[2]
     return ScheduleSpec(
-        namespace=body.home,
+        namespace=body.storage_namespace,
         name=body.name,
         schedule_id=schedule_id,
         trigger=_rule_trigger(body),

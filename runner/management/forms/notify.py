@@ -35,7 +35,7 @@ def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: i
     """Return a rule's list entry; `tried` counts the waiting notifications that were already attempted."""
     body = notify_body(row.spec)
     return NotifyForm(
-        namespace=body.home,
+        namespace=body.storage_namespace,
         name=body.name,
         on=body.on,
         all_namespaces=body.namespace == "*",

@@ -69,7 +69,7 @@ def test_nothing_is_changed_before_somebody_said_yes(
         assert main(words) == 2
         assert "this would delete ops/old; add --yes" in capsys.readouterr().err
         monkeypatch.setattr(remote, "is_terminal", lambda: True)
-        monkeypatch.setattr(remote, "ask", lambda question: asked.append(question) or False)
+        monkeypatch.setattr(remote, "ask_yes_no", lambda question: asked.append(question) or False)
         assert main(words) == 1
         assert posted(voter) == []
         assert main(words) == 0, "where nothing would delete nobody is asked"

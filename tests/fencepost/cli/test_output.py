@@ -180,7 +180,7 @@ def test_status_says_that_an_upgrade_is_under_way_until_all_voters_run_the_new_p
 
 def test_what_a_change_and_its_rehearsal_say() -> None:
     def outcome(answer, model=Triggered):
-        return plain(change_text.outcome(Result(answer, model)))
+        return plain(change_text.format_outcome(Result(answer, model)))
 
     assert outcome({"run_id": "r1", "open": ["a", "b"], "again": False}) == "done\nrun_id: r1\nopen: a\nopen: b"
     named = {"namespace": "demo", "name": "close", "schedule_id": "s", "outcome": "created"}

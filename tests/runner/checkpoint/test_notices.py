@@ -27,7 +27,7 @@ from tests.rigs.management import TENANT
 RULE_ID = "0190a0a0-0000-7000-8000-0000000000cc"
 
 
-def told(*kinds: schedule_spec.NewsKind, **changes: object) -> Book:
+def told(*kinds: schedule_spec.EventType, **changes: object) -> Book:
     """Return a book with one command's schedule and a rule."""
     return delivering(spec(), rows.rule("on-call", *kinds, **changes))
 

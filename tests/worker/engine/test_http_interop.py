@@ -7,7 +7,7 @@ from base64 import b64encode
 import pytest
 from msgspec.structs import replace
 
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.models.definitions import EndpointBody
 from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
@@ -73,7 +73,7 @@ def test_only_a_method_other_than_post_needs_upgraded_voters_and_workers(tmp_pat
 
 @pytest.mark.parametrize(("keys", "error"), [('method = "GET", body = "x"', "no body"), ('method = "get"', "GET")])
 def test_an_invalid_method_or_a_get_with_a_body_is_rejected(tmp_path, keys, error):
-    with pytest.raises(Mistake, match=error):
+    with pytest.raises(InputError, match=error):
         webhook_spec(tmp_path, keys)
 
 
