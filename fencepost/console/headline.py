@@ -26,7 +26,10 @@ class Finding:
 
 
 def findings(status: StatusForm, unknown_runs: int, problems: Sequence[str]) -> Iterator[Finding]:
-    """Yield findings, most severe first. `problems` are the messages of the cluster's health problems."""
+    """Yield the overview's alerts: no owner, no ready worker, freeze, items needing attention, unhealthy schedules.
+
+    `problems` are the messages of the cluster's health problems.
+    """
     workers = worker_rows(status)
     if status.owner is None:
         yield Finding("human", "The cluster has no owner", "No new runs start. Running jobs continue.")
