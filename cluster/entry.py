@@ -33,18 +33,18 @@ class Change(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     before: Annotated[dict[ShortText, ShortText], Meta(max_length=MAX_VOTERS)]
 
 
-_packed: Final = msgspec.msgpack.Encoder(order="deterministic")
-_change_of: Final = msgspec.msgpack.Decoder(Change)
+_encoder: Final = msgspec.msgpack.Encoder(order="deterministic")
+_change_decoder: Final = msgspec.msgpack.Decoder(Change)
 
 
 def encode_change(change: Change) -> bytes:
     """Encode a disk assignment deterministically."""
-    return _packed.encode(change)
+    return _encoder.encode(change)
 
 
 def decode_change(content: bytes) -> Change:
     """Decode a disk assignment; raise `msgspec.MsgspecError` or `UnicodeDecodeError` if it is invalid."""
-    return _change_of.decode(content)
+    return _change_decoder.decode(content)
 
 
 def is_change(content: bytes) -> bool:
@@ -56,12 +56,12 @@ def is_change(content: bytes) -> bool:
     return True
 
 
-def raise_to(version: int) -> bytes:
+def encode_version_raise(version: int) -> bytes:
     """Return the entry that raises the cluster version."""
     return RAISE + version.to_bytes(RAISE_BYTES - len(RAISE), "big")
 
 
-def raised_to(entry: bytes) -> int:
+def decode_version_raise(entry: bytes) -> int:
     """Return the cluster version in a `RAISE` entry."""
     return int.from_bytes(entry[len(RAISE) :], "big")
 

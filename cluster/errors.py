@@ -1,6 +1,6 @@
 """The three outcomes of a proposal (see docs/reference/run-states.md), and fatal errors.
 
-A write either succeeds or terminates the process (`must_succeed`), so a voter never continues with memory ahead of its
+A write either succeeds or terminates the process (`fail_stop_on_error`), so a voter never continues with memory ahead of its
 disk and never retries a failed fsync.
 """
 
@@ -77,16 +77,16 @@ def advising_restore(*, alone: bool) -> Iterator[None]:
     """For a single voter, make `Unfit` errors advise a restore instead of a disk replacement."""
     try:
         yield
-    except Unfit as unfit:
+    except Unfit as error:
         if not alone:
             raise
-        raise Unfit(str(unfit).replace(REPLACE_DISK, RESTORE)) from unfit
+        raise Unfit(str(error).replace(REPLACE_DISK, RESTORE)) from error
 
 
 @contextmanager
-def must_succeed(doing: str) -> Iterator[None]:
+def fail_stop_on_error(action: str) -> Iterator[None]:
     """Convert any exception in the block to `FailStop`, keeping the cause."""
     try:
         yield
     except Exception as error:
-        raise FailStop(f"{doing}: {type(error).__name__}: {error}") from error
+        raise FailStop(f"{action}: {type(error).__name__}: {error}") from error

@@ -208,14 +208,14 @@ class Frame(Struct, frozen=True, array_like=True):
     message: Message
 
 
-_packed: Final = msgspec.msgpack.Encoder()
-_hello_of: Final = msgspec.msgpack.Decoder(Hello)
-_frame_of: Final = msgspec.msgpack.Decoder(Frame)
+_encoder: Final = msgspec.msgpack.Encoder()
+_hello_decoder: Final = msgspec.msgpack.Decoder(Hello)
+_frame_decoder: Final = msgspec.msgpack.Decoder(Frame)
 
 
 def encode_hello(hello: Hello) -> bytes:
     """Encode a link's first frame as msgpack."""
-    return _packed.encode(hello)
+    return _encoder.encode(hello)
 
 
 def decode_hello(frame: bytes) -> Hello:
@@ -227,7 +227,7 @@ def decode_hello(frame: bytes) -> Hello:
     if len(frame) > HELLO_MAX_BYTES:
         raise Malformed(f"hello too large: {len(frame)} bytes, limit {HELLO_MAX_BYTES}")
     try:
-        return _hello_of.decode(frame)
+        return _hello_decoder.decode(frame)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise Malformed("invalid hello") from error
 
@@ -235,7 +235,7 @@ def decode_hello(frame: bytes) -> Hello:
 def check_hello(identity: Identity, hello: Hello) -> str | None:
     """Return why the sender is rejected, for both voters' logs, or None.
 
-    `VotingRights.refusal` checks the sender's disk separately.
+    `VotingRights.retired_disk_error` checks the sender's disk separately.
     """
     faults = (
         (
@@ -256,19 +256,19 @@ def check_hello(identity: Identity, hello: Hello) -> str | None:
     return next((reason for wrong, reason in faults if wrong), None)
 
 
-def session_of(dialer_nonce: bytes, listener_nonce: bytes) -> str:
+def derive_session_id(dialer_nonce: bytes, listener_nonce: bytes) -> str:
     """Derive a link's unique session ID from both nonces: 32 hex digits, the same at both ends."""
     return hashlib.sha256(dialer_nonce + listener_nonce).hexdigest()[:32]
 
 
-def goodbye(session: str, why: str) -> bytes:
+def encode_goodbye(session: str, why: str) -> bytes:
     """Encode a link's closing frame, with term 0. `session` is empty before the handshake completes."""
     return encode_frame(Frame(session=session, term=0, wall_ms=0, applied_index=1, message=Goodbye(why[:200])))
 
 
 def encode_frame(frame: Frame) -> bytes:
     """Encode a frame as msgpack, without validating it."""
-    return _packed.encode(frame)
+    return _encoder.encode(frame)
 
 
 def decode_frame(frame: bytes) -> Frame:
@@ -280,7 +280,7 @@ def decode_frame(frame: bytes) -> Frame:
     if len(frame) > MAX_FRAME_BYTES:
         raise Malformed(f"frame too large: {len(frame)} bytes, limit {MAX_FRAME_BYTES}")
     try:
-        decoded = _frame_of.decode(frame)
+        decoded = _frame_decoder.decode(frame)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise Malformed("invalid frame") from error
     if isinstance(decoded.message, Append):
@@ -288,7 +288,7 @@ def decode_frame(frame: bytes) -> Frame:
     return decoded
 
 
-def decode_frame_of(session: str, frame: bytes) -> Frame:
+def decode_session_frame(session: str, frame: bytes) -> Frame:
     """Like `decode_frame`, but also raise `Malformed` if the frame belongs to another session."""
     decoded = decode_frame(frame)
     if decoded.session != session:
@@ -296,7 +296,7 @@ def decode_frame_of(session: str, frame: bytes) -> Frame:
     return decoded
 
 
-def is_command(entry: bytes) -> bool:
+def is_valid_entry(entry: bytes) -> bool:
     """Whether a log entry is well formed and of a known type."""
     kind = entry[:1]
     raises = kind == RAISE and len(entry) == RAISE_BYTES
@@ -316,7 +316,7 @@ def _check_entries(term: int, append: Append) -> None:
     for entry_term, command in append.entries:
         if not previous <= entry_term <= term:
             raise Malformed("entry terms decrease or exceed the leader's")
-        if not is_command(command):
+        if not is_valid_entry(command):
             raise Malformed("unknown entry type")
         if len(command) > MAX_COMMAND_BYTES + len(REGULAR):
             raise Malformed("entry exceeds the command size limit")

@@ -129,7 +129,7 @@ class Identity:
     members: Mapping[str, str]
 
     @property
-    def at_genesis(self) -> bool:
+    def is_original_disk(self) -> bool:
         """Whether this is one of the cluster's original disks, not a replacement."""
         return all(self.members.values())
 

@@ -27,7 +27,7 @@ def load_tokens(path: Path) -> tuple[bytes, ...]:
     Raises:
         Unfit: the file is unreadable, invalid or accessible to other users. The message never quotes a token.
     """
-    what = f"credential file {path}"
+    source = f"credential file {path}"
     # Non-blocking: a named pipe without a writer must not block the start.
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0)), "rb") as file:
@@ -41,15 +41,15 @@ def load_tokens(path: Path) -> tuple[bytes, ...]:
                 "in a file, and the file's path in the configuration"
             ) from None
         raise Unfit(
-            f"{what} cannot be read ({error.strerror}); create it with mode 0600 or correct its path in the configuration"
+            f"{source} cannot be read ({error.strerror}); create it with mode 0600 or correct its path in the configuration"
         ) from None
     if mode & _OTHERS and os.name == "posix":
-        raise Unfit(f"{what} is accessible to other users (mode {mode:04o}); run: chmod 600 {path}")
+        raise Unfit(f"{source} is accessible to other users (mode {mode:04o}); run: chmod 600 {path}")
     tokens = tuple(line.removesuffix(b"\r") for line in content.removesuffix(b"\n").split(b"\n"))
     for token in tokens:
-        check_token(token, what)
+        check_token(token, source)
     if len(tokens) > MAX_TOKENS:
-        raise Unfit(f"{what} has more than {MAX_TOKENS} lines; keep only the new token, followed by the previous one")
+        raise Unfit(f"{source} has more than {MAX_TOKENS} lines; keep only the new token, followed by the previous one")
     return tuple(dict.fromkeys(tokens))
 
 
@@ -60,11 +60,11 @@ def _may_be_token(path: Path) -> bool:
     )
 
 
-def check_token(token: bytes, what: str) -> None:
-    """Raise `Unfit`, naming the source `what`, if a token has an invalid length or characters."""
+def check_token(token: bytes, source: str) -> None:
+    """Raise `Unfit`, naming the source `source`, if a token has an invalid length or characters."""
     if not token:
-        raise Unfit(f"{what} is empty; write a random token of at least {MIN_TOKEN_BYTES} characters into it")
+        raise Unfit(f"{source} is empty; write a random token of at least {MIN_TOKEN_BYTES} characters into it")
     if not _PRINTABLE.issuperset(token):
-        raise Unfit(f"{what} must contain only printable ASCII without spaces; write a new random token into it")
+        raise Unfit(f"{source} must contain only printable ASCII without spaces; write a new random token into it")
     if not MIN_TOKEN_BYTES <= len(token) <= MAX_TOKEN_BYTES:
-        raise Unfit(f"{what} has a length outside {MIN_TOKEN_BYTES} to {MAX_TOKEN_BYTES}; write a new random token")
+        raise Unfit(f"{source} has a length outside {MIN_TOKEN_BYTES} to {MAX_TOKEN_BYTES}; write a new random token")

@@ -15,10 +15,10 @@ from fencepost.tls.faults import describe_tls_error
 PATH: Final = "/cluster/relay"
 REFUSALS_PATH: Final = "/cluster/refusals"
 MAX_REPLY_BYTES: Final = 8 << 20
-CALLER: Final = "Fencepost-Caller"
-TARGET: Final = "Fencepost-Path"
-RELAYED: Final = "Fencepost-Relayed"
-KEY: Final = "Idempotency-Key"
+CALLER_HEADER: Final = "Fencepost-Caller"
+PATH_HEADER: Final = "Fencepost-Path"
+RELAYED_HEADER: Final = "Fencepost-Relayed"
+IDEMPOTENCY_HEADER: Final = "Idempotency-Key"
 _KEPT_HEADERS: Final = ("Allow", "Fencepost-Next", "Fencepost-Stale", "Retry-After", "WWW-Authenticate")
 _BUSY: Final = frozenset({429, 503})  # sent by the listener before any handler runs
 _REFUSED_BY_LISTENER: Final = frozenset({401, 403, 404, 405, 413, 431})  # likewise
@@ -97,13 +97,13 @@ class RelayClient:
                 allow_redirects=False,
                 server_hostname=None if self._tls is None else voter,
             ) as response:
-                body = await _bounded_body(response, voter)
+                body = await _read_bounded_body(response, voter)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             why = describe_tls_error(error) or type(error).__name__
             raise Unreachable(f"cannot connect to {voter} ({why})") from None
         except (aiohttp.ClientError, TimeoutError, ConnectionError) as error:
             raise ReplyLost(f"the response from {voter} was lost ({type(error).__name__})") from None
-        if RELAYED not in response.headers:
+        if RELAYED_HEADER not in response.headers:
             raise _listener_error(voter, response.status)
         kept = {name: response.headers[name] for name in _KEPT_HEADERS if name in response.headers}
         return Reply(response.status, body, response.content_type, kept)
@@ -145,16 +145,16 @@ class RelayClient:
         """Return the relay headers: this voter's token, and the caller's credential, path and idempotency key."""
         headers = {
             "Authorization": f"Bearer {self.token.decode('ascii')}",
-            CALLER: request.caller.decode("ascii"),
-            TARGET: request.path,
+            CALLER_HEADER: request.caller.decode("ascii"),
+            PATH_HEADER: request.path,
             "Content-Type": request.content_type,
         }
         if request.idempotency_key is not None:
-            headers[KEY] = request.idempotency_key
+            headers[IDEMPOTENCY_HEADER] = request.idempotency_key
         return headers
 
 
-def relay_handler_of(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Callable[[Request], Awaitable[Reply]]:
+def make_relay_handler(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Callable[[Request], Awaitable[Reply]]:
     """Return the handler that unwraps a forwarded request, passes it to `relay` and marks the response as relayed.
 
     Args:
@@ -166,28 +166,28 @@ def relay_handler_of(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Calla
 
         A missing or invalid target path raises a 400 `Problem`, which is not marked.
         """
-        path = request.headers.get(TARGET.lower(), "")
+        path = request.headers.get(PATH_HEADER.lower(), "")
         if not path.startswith("/") or not path.isascii():
-            raise Problem(400, "Bad Request", f"{TARGET} must be a path, such as /v1/runs.", "not_done")
+            raise Problem(400, "Bad Request", f"{PATH_HEADER} must be a path, such as /v1/runs.", "not_done")
         try:
             reply = await relay(
                 RelayRequest(
                     method=request.method,
                     path=path,
-                    caller=request.headers.get(CALLER.lower(), "").encode("utf-8", "surrogateescape"),
+                    caller=request.headers.get(CALLER_HEADER.lower(), "").encode("utf-8", "surrogateescape"),
                     body=request.body,
-                    idempotency_key=request.headers.get(KEY.lower()),
+                    idempotency_key=request.headers.get(IDEMPOTENCY_HEADER.lower()),
                     content_type=request.content_type,
                 )
             )
         except Problem as problem:
             reply = Reply(problem.status, problem.body(), CONTENT_TYPE, problem.headers)
-        return Reply(reply.status, reply.body, reply.content_type, {**reply.headers, RELAYED: "1"})
+        return Reply(reply.status, reply.body, reply.content_type, {**reply.headers, RELAYED_HEADER: "1"})
 
     return handle
 
 
-async def _bounded_body(response: aiohttp.ClientResponse, voter: str) -> bytes:
+async def _read_bounded_body(response: aiohttp.ClientResponse, voter: str) -> bytes:
     """Read the response body; raise `ReplyLost` if it exceeds `MAX_REPLY_BYTES`."""
     body = bytearray()
     async for chunk in response.content.iter_any():

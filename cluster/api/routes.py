@@ -7,7 +7,7 @@ from typing import Final, Protocol, TypeVar
 import msgspec
 
 from fencepost.cluster.api.relay import PATH as RELAY_PATH
-from fencepost.cluster.api.relay import REFUSALS_PATH, RelayRequest, relay_handler_of
+from fencepost.cluster.api.relay import REFUSALS_PATH, RelayRequest, make_relay_handler
 from fencepost.cluster.api.table_page import MAX_ROWS, BadCursor, Page, Value, read_page
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.listener import Reply, Request, Route, SocketRoute
@@ -21,7 +21,7 @@ DEFAULT_ROWS: Final = 100
 T = TypeVar("T")
 
 
-class Readable(Protocol):
+class ReadableNode(Protocol):
     """The voter behind these routes, such as `fencepost.cluster.node.Node`."""
 
     def status(self) -> Status:
@@ -35,7 +35,7 @@ class Readable(Protocol):
 
 def cluster_routes(
     *,
-    node: Readable,
+    node: ReadableNode,
     peers: websocket.PeerLinks,
     table_names: Collection[str],
     relay: Callable[[RelayRequest], Awaitable[Reply]],
@@ -52,29 +52,29 @@ def cluster_routes(
         refusals: on the owner, accepts another voter's summary of rejected requests.
     """
 
-    async def status(_request: Request) -> Reply:
+    async def serve_status(_request: Request) -> Reply:
         """Return this voter's Raft status and `program` as JSON."""
         return Reply(body=msgspec.json.encode({**msgspec.to_builtins(node.status()), "program": program}))
 
-    async def table(request: Request) -> Reply:
+    async def serve_table(request: Request) -> Reply:
         """Return one page of the checkpoint table named in the path."""
         return await _serve_table_page(node, table_names, request)
 
-    async def refused(request: Request) -> Reply:
+    async def accept_refusals(request: Request) -> Reply:
         """Pass the posted report of refused requests to `refusals`, and return an empty reply."""
         await refusals(request.body)
         return Reply()
 
     return [
         SocketRoute(websocket.PATH, peers.accept, max_message_bytes=websocket.MAX_MESSAGE_BYTES),
-        Route("GET", "/cluster/status", status),
-        Route("GET", "/cluster/data/{table}", table),
-        Route("POST", REFUSALS_PATH, refused),
-        Route(ANY_METHOD, RELAY_PATH, relay_handler_of(relay)),
+        Route("GET", "/cluster/status", serve_status),
+        Route("GET", "/cluster/data/{table}", serve_table),
+        Route("POST", REFUSALS_PATH, accept_refusals),
+        Route(ANY_METHOD, RELAY_PATH, make_relay_handler(relay)),
     ]
 
 
-async def _serve_table_page(node: Readable, table_names: Collection[str], request: Request) -> Reply:
+async def _serve_table_page(node: ReadableNode, table_names: Collection[str], request: Request) -> Reply:
     """Return a JSON page of this voter's copy of a table; raise Problem for a bad request or during shutdown."""
     name = request.params["table"]
     if name not in table_names:

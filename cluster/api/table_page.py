@@ -57,7 +57,7 @@ def read_page(db: sqlite3.Connection, table: str, *, after: str | None, limit: i
         values = _decode_cursor(after, len(key))
         where = f"WHERE ({', '.join(key)}) > ({', '.join('?' * len(key))})"
     # Only names of existing tables and columns are put into the text; values are bound.
-    sql = f"SELECT {', '.join(key)}, * FROM {_quoted(table)} {where} ORDER BY {', '.join(key)} LIMIT ?"  # noqa: S608 - see above
+    sql = f"SELECT {', '.join(key)}, * FROM {_quote_identifier(table)} {where} ORDER BY {', '.join(key)} LIMIT ?"  # noqa: S608 - see above
     cursor = db.execute(sql, (*values, limit + 1))
     columns = tuple(name for name, *_ in cursor.description[len(key) :])
     rows: list[tuple[Value, ...]] = []
@@ -66,9 +66,9 @@ def read_page(db: sqlite3.Connection, table: str, *, after: str | None, limit: i
     for row in cursor:
         if len(rows) == limit or (rows and size > MAX_PAGE_BYTES):
             return Page(columns, tuple(rows), _encode_cursor(last))
-        last, shown = row[: len(key)], row[len(key) :]
-        rows.append(shown)
-        size += sum(len(value) if isinstance(value, str | bytes) else 8 for value in shown)
+        last, row_values = row[: len(key)], row[len(key) :]
+        rows.append(row_values)
+        size += sum(len(value) if isinstance(value, str | bytes) else 8 for value in row_values)
     return Page(columns, tuple(rows), None)
 
 
@@ -80,7 +80,7 @@ def _key_columns(db: sqlite3.Connection, table: str) -> tuple[str, ...]:
     if not without_rowid:
         return ("rowid",)
     found = db.execute("SELECT name FROM pragma_table_info(?) WHERE pk > 0 ORDER BY pk", (table,))
-    return tuple(_quoted(name) for (name,) in found)
+    return tuple(_quote_identifier(name) for (name,) in found)
 
 
 def _encode_cursor(key: Sequence[Value]) -> str:
@@ -107,6 +107,6 @@ def _fits_int64(value: int) -> bool:
     return -(1 << 63) <= value < 1 << 63
 
 
-def _quoted(name: str) -> str:
+def _quote_identifier(name: str) -> str:
     """Quote an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'

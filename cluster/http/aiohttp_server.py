@@ -21,25 +21,25 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError, LineTooLong
 
 from fencepost.cluster.errors import FailStop
-from fencepost.cluster.http.load_limits import too_busy
-from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, headers_too_large, unauthorized, unreadable
+from fencepost.cluster.http.load_limits import overloaded_problem
+from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, headers_too_large, malformed_request, unauthorized
 from fencepost.cluster.http.protocol_errors import ProtocolErrorLog
 
 LINGER_S: Final = 2.0
 LINGER_MAX_BYTES: Final = 16 << 20
 MAX_HEADERS: Final = 128
-HEAD_S: Final = 10.0
+HEADER_TIMEOUT_S: Final = 10.0
 """Timeout for a request's headers, from their first byte or from the connection."""
 IDLE_S: Final = 75.0
 """Keep-alive timeout. It exceeds that of reverse proxies, which would otherwise reuse closed connections."""
-LOG_PAUSE_S: Final = 60.0
+LOG_INTERVAL_S: Final = 60.0
 MAX_HANDSHAKES: Final = 256
 """Concurrent TLS handshakes. This many cannot starve the loop, even if all reach their costliest step at once."""
 
 _AUTHORIZATION: Final = re.compile(rb"^authorization:[ \t]*([^\r\n]*)", re.IGNORECASE | re.MULTILINE)
 
 _CLIENT_HELLO: Final = b"\x16\x03"
-SPEAKS_TLS: Final = (
+UNEXPECTED_TLS: Final = (
     "the client uses TLS, but this listener uses plain HTTP: configure [tls] here, or use http:// on the client"
 )
 TOO_LARGE: Final = "request headers too large: send fewer or shorter headers"
@@ -62,43 +62,43 @@ class GuardedServer(web.Server):
 
     def __init__(
         self,
-        answer: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
+        handler: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
         *,
-        is_known: Callable[[Sequence[bytes]], bool],
+        has_valid_token: Callable[[Sequence[bytes]], bool],
         fail_stop: Callable[[FailStop], None],
         max_header_bytes: int,
         max_connections: int,
-        max_slow_of_one: int,
+        max_slow_per_caller: int,
     ) -> None:
         """Configure the server and redact aiohttp's logs.
 
         Args:
-            answer: handles one request; must not raise.
-            is_known: whether the Authorization headers contain a valid token.
-            fail_stop: receives a `FailStop` raised by `answer`. That request gets no response.
+            handler: handles one request; must not raise.
+            has_valid_token: whether the Authorization headers contain a valid token.
+            fail_stop: receives a `FailStop` raised by `handler`. That request gets no response.
             max_header_bytes: limit for the request line and for each header.
             max_connections: if this many are held, a new one gets 503 and is closed.
-            max_slow_of_one: slow connections per credential.
+            max_slow_per_caller: slow connections per credential.
         """
-        super().__init__(answer)
+        super().__init__(handler)
         redact_aiohttp_logs()
         self._fail_stop = fail_stop
         self._max_header_bytes = max_header_bytes
         self._max_connections = max_connections
-        self._max_slow_of_one = max_slow_of_one
+        self._max_slow_per_caller = max_slow_per_caller
         self._slow: dict[str, dict[GuardedConnection, None]] = {}  # by caller, oldest first
         self._held: set[GuardedConnection] = set()
         self._handshakes: dict[GuardedConnection, None] = {}  # oldest first
         self._waiting: dict[GuardedConnection, None] = {}  # longest-waiting first
-        self._logged_at = -LOG_PAUSE_S
-        self.is_known = is_known
+        self._logged_at = -LOG_INTERVAL_S
+        self.has_valid_token = has_valid_token
         self.protocol_errors = ProtocolErrorLog(self._loop.time)
 
-    def admits(self, connection: "GuardedConnection") -> bool:
+    def try_admit(self, connection: "GuardedConnection") -> bool:
         """Admit a connection, evicting the longest-waiting one if needed. Return False if all are held."""
         if len(self._held) + len(self._waiting) >= self._max_connections:
             oldest = next(iter(self._waiting), None)
-            self._log_full(turned_away=oldest is None)
+            self._log_full(rejected=oldest is None)
             if oldest is None:
                 return False
             del self._waiting[oldest]
@@ -112,14 +112,14 @@ class GuardedServer(web.Server):
         if len(self._handshakes) > MAX_HANDSHAKES:
             oldest = next(iter(self._handshakes))
             self.end_handshake(oldest)
-            self._log_full(turned_away=False)
+            self._log_full(rejected=False)
             oldest.drop()
 
     def end_handshake(self, connection: "GuardedConnection") -> None:
         """Stop tracking a connection's handshake. Idempotent."""
         self._handshakes.pop(connection, None)
 
-    def hold(self, connection: "GuardedConnection") -> None:
+    def protect_from_eviction(self, connection: "GuardedConnection") -> None:
         """Protect an open connection from eviction."""
         if connection in self._waiting:
             del self._waiting[connection]
@@ -132,14 +132,14 @@ class GuardedServer(web.Server):
             self._waiting[connection] = None
 
     @contextmanager
-    def slowed(self, connection: "GuardedConnection", caller: str) -> Iterator[None]:
+    def counting_as_slow(self, connection: "GuardedConnection", caller: str) -> Iterator[None]:
         """Count a connection as slow and evictable in the block; abort the caller's oldest if it has too many."""
         self.release(connection)
         if connection in self._waiting:  # it made progress, so move it to the back
             self._waiting[connection] = self._waiting.pop(connection)
         slow = self._slow.setdefault(caller, {})
         slow[connection] = None
-        if len(slow) > self._max_slow_of_one:
+        if len(slow) > self._max_slow_per_caller:
             oldest = next(iter(slow))
             del slow[oldest]
             oldest.drop()
@@ -150,18 +150,18 @@ class GuardedServer(web.Server):
             if not slow and self._slow.get(caller) is slow:
                 del self._slow[caller]
 
-    def forget(self, connection: "GuardedConnection") -> None:
+    def untrack(self, connection: "GuardedConnection") -> None:
         """Stop tracking a closed connection. Idempotent."""
         self.end_handshake(connection)
         self._held.discard(connection)
         self._waiting.pop(connection, None)
 
-    def _log_full(self, *, turned_away: bool) -> None:
+    def _log_full(self, *, rejected: bool) -> None:
         """Log that the server is full, once a minute."""
         now = self._loop.time()
-        if now - self._logged_at >= LOG_PAUSE_S:
+        if now - self._logged_at >= LOG_INTERVAL_S:
             self._logged_at = now
-            event = "connections rejected" if turned_away else "waiting connections dropped for new ones"
+            event = "connections rejected" if rejected else "waiting connections dropped for new ones"
             _log.warning(event, open=self._max_connections, answering=len(self._held))
 
     def __call__(self) -> "GuardedConnection":
@@ -190,54 +190,54 @@ class GuardedConnection(web.RequestHandler):
         self._refused = False
         self._caller: str | None = None
         self._discarded_bytes = 0
-        self._gone = asyncio.Event()
-        self._wire: asyncio.Transport | None = (
+        self._disconnected = asyncio.Event()
+        self._raw_transport: asyncio.Transport | None = (
             None  # aiohttp clears its own reference before the client has read the whole response
         )
         self._head = b""
-        self._head_deadline: asyncio.TimerHandle | None = None
+        self._header_deadline: asyncio.TimerHandle | None = None
 
-    def reserve_slot(self, wire: asyncio.Transport, *, shakes: bool = False) -> bool:
+    def reserve_slot(self, transport: asyncio.Transport, *, is_tls: bool = False) -> bool:
         """Reserve a slot and start the header deadline, before any TLS handshake; False if the server is full.
 
-        This may evict a waiting connection. With `shakes`, it also counts toward the limit on TLS handshakes.
+        This may evict a waiting connection. With `is_tls`, it also counts toward the limit on TLS handshakes.
         """
-        if not self._server.admits(self):
+        if not self._server.try_admit(self):
             return False
-        if shakes:
+        if is_tls:
             self._server.begin_handshake(self)
-        self._wire = wire
-        self._head_deadline = self._loop.call_later(HEAD_S, self.drop)
+        self._raw_transport = transport
+        self._header_deadline = self._loop.call_later(HEADER_TIMEOUT_S, self.drop)
         return True
 
     def release_slot(self) -> None:
         """Release the connection slot and cancel the header deadline. Idempotent."""
-        self._server.forget(self)
-        self._end_head_deadline()
+        self._server.untrack(self)
+        self._cancel_header_deadline()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Serve, or answer 503 if the server is full: the links to other voters need descriptors too."""
         assert isinstance(transport, asyncio.Transport)
         self._server.end_handshake(self)
-        if self._wire is not None or self.reserve_slot(transport):
+        if self._raw_transport is not None or self.reserve_slot(transport):
             super().connection_made(transport)
             return
         self._refused = True
-        transport.write(_raw_response(too_busy()))
+        transport.write(_raw_response(overloaded_problem()))
         transport.close()
 
     @contextmanager
-    def waiting_for(self, caller: str) -> Iterator[None]:
+    def reading_body(self, caller: str) -> Iterator[None]:
         """Treat the connection as slow while the block reads the body, then protect it until the response is ready."""
         self._caller = caller
-        with self._server.slowed(self, caller):
+        with self._server.counting_as_slow(self, caller):
             yield
-        self._server.hold(self)
+        self._server.protect_from_eviction(self)
 
     def drop(self) -> None:
         """Abort the connection, discarding unsent and unread data."""
-        if self._wire is not None:
-            self._wire.abort()
+        if self._raw_transport is not None:
+            self._raw_transport.abort()
 
     async def start(self) -> None:
         """Serve requests until the connection closes, and pass any `FailStop` to the `fail_stop` callback."""
@@ -254,7 +254,7 @@ class GuardedConnection(web.RequestHandler):
         if not self._refused:
             self._head = data[: self.max_field_size]
             super().data_received(data)
-            self._watch_head()
+            self._update_header_deadline()
             return
         self._discarded_bytes += len(data)
         if self._discarded_bytes > LINGER_MAX_BYTES:
@@ -262,7 +262,7 @@ class GuardedConnection(web.RequestHandler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Wake the tasks that wait for the disconnect, and release the connection's slot."""
-        self._gone.set()
+        self._disconnected.set()
         self.release_slot()
         super().connection_lost(exc)
 
@@ -274,7 +274,7 @@ class GuardedConnection(web.RequestHandler):
         if caller is None:
             self._server.release(self)
             return await super().finish_response(request, resp, start_time)
-        with self._server.slowed(self, caller):
+        with self._server.counting_as_slow(self, caller):
             return await super().finish_response(request, resp, start_time)
 
     def handle_error(
@@ -295,28 +295,32 @@ class GuardedConnection(web.RequestHandler):
         self._refused = True
         too_large = isinstance(exc, LineTooLong) or "Too many headers" in exc.message
         is_tls = self._head.startswith(_CLIENT_HELLO)
-        self._server.protocol_errors.note(
-            request.remote or "?", SPEAKS_TLS if is_tls else TOO_LARGE if too_large else UNREADABLE
+        self._server.protocol_errors.log_once(
+            request.remote or "?", UNEXPECTED_TLS if is_tls else TOO_LARGE if too_large else UNREADABLE
         )
         if too_large:
             problem = headers_too_large(self.max_field_size)
         else:
-            problem = unreadable() if self._server.is_known(_AUTHORIZATION.findall(self._head)) else unauthorized()
+            problem = (
+                malformed_request()
+                if self._server.has_valid_token(_AUTHORIZATION.findall(self._head))
+                else unauthorized()
+            )
         return _LingeringResponse(problem, self._linger)
 
-    def _watch_head(self) -> None:
+    def _update_header_deadline(self) -> None:
         """Run the header deadline while headers are incomplete. Other limits apply afterwards."""
         is_partial = self._waiter is not None and not self._waiter.done()
         if not is_partial:
-            self._end_head_deadline()
-        elif self._head_deadline is None:
-            self._head_deadline = self._loop.call_later(HEAD_S, self.drop)
+            self._cancel_header_deadline()
+        elif self._header_deadline is None:
+            self._header_deadline = self._loop.call_later(HEADER_TIMEOUT_S, self.drop)
 
-    def _end_head_deadline(self) -> None:
+    def _cancel_header_deadline(self) -> None:
         """Cancel the timer that drops a connection with incomplete headers."""
-        if self._head_deadline is not None:
-            self._head_deadline.cancel()
-            self._head_deadline = None
+        if self._header_deadline is not None:
+            self._header_deadline.cancel()
+            self._header_deadline = None
 
     async def _linger(self) -> None:
         """Half-close, then wait up to `LINGER_S` for the client to close, so a reset cannot discard the response."""
@@ -327,7 +331,7 @@ class GuardedConnection(web.RequestHandler):
             transport.write_eof()
         try:
             async with asyncio.timeout(LINGER_S):
-                await self._gone.wait()
+                await self._disconnected.wait()
         except TimeoutError:
             self.force_close()
 

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 from fencepost.cluster.http.problem import Problem
 
-MAX_SHOWN: Final = 80
-ALWAYS: Final = "localhost"
+MAX_QUOTED_CHARS: Final = 80
+LOCALHOST: Final = "localhost"
 
 
 def check_host_and_origin(hosts: Sequence[str], origins: Sequence[str], names: Collection[str] | None) -> None:
@@ -32,18 +32,18 @@ def check_host_and_origin(hosts: Sequence[str], origins: Sequence[str], names: C
         return
     host = ", ".join(hosts)
     if len(hosts) > 1 or (hosts and not is_allowed_host(host_of(f"//{host}"), names)):  # a browser sends exactly one
-        detail = f"Host {host[:MAX_SHOWN]!r} is not allowed. To allow it, add it to `hosts` under [listen] in each nodeN.toml, or have your proxy send `Host: localhost`."
+        detail = f"Host {host[:MAX_QUOTED_CHARS]!r} is not allowed. To allow it, add it to `hosts` under [listen] in each nodeN.toml, or have your proxy send `Host: localhost`."
         raise Problem(421, "Misdirected Request", detail, "not_done")
     for origin in origins:
         is_same = origin.lower().partition("://")[1:] == ("://", host.lower())
         if not is_same and host_of(origin) not in names:
-            detail = f"Origin {origin[:MAX_SHOWN]!r} is not allowed. If that page is yours, add its host to `hosts` under [listen] in each nodeN.toml."
+            detail = f"Origin {origin[:MAX_QUOTED_CHARS]!r} is not allowed. If that page is yours, add its host to `hosts` under [listen] in each nodeN.toml."
             raise Problem(403, "Forbidden", detail, "not_done")
 
 
 def is_allowed_host(host: str, names: Collection[str]) -> bool:
     """Whether a host is `localhost`, an IP address or one of `names`."""
-    if host == ALWAYS or host in names:
+    if host == LOCALHOST or host in names:
         return True
     try:
         ipaddress.ip_address(host)

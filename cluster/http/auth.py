@@ -55,7 +55,7 @@ class Bearers:
     def __init__(self, entries: Iterable[tuple[Principal, bytes]]) -> None:
         """Load the local credentials; raises like `keep`."""
         self._local: dict[bytes, Principal] = {}
-        self._shared: dict[bytes, Principal] = {}
+        self._replicated: dict[bytes, Principal] = {}
         self.catch_up: Callable[[], Awaitable[None]] | None = None
         self.keep(entries)
 
@@ -66,28 +66,28 @@ class Bearers:
             Unfit: a token is weak or shared by two principals. The old credentials remain, and the message never quotes
                 a token.
         """
-        holders: dict[bytes, Principal] = {}
+        principals: dict[bytes, Principal] = {}
         for principal, token in entries:
             check_token(token, f"the credential of principal {principal.name!r}")
             digest = _digest(token)
-            if digest in holders:
+            if digest in principals:
                 raise Unfit(
-                    f"principals {holders[digest].name!r} and {principal.name!r} hold the same token; "
+                    f"principals {principals[digest].name!r} and {principal.name!r} hold the same token; "
                     "give each a credential file of its own"
                 )
-            holders[digest] = principal
-        self._local = holders
-        self.share(self._shared)
+            principals[digest] = principal
+        self._local = principals
+        self.share(self._replicated)
 
-    def share(self, holders: Mapping[bytes, Principal]) -> None:
+    def share(self, principals: Mapping[bytes, Principal]) -> None:
         """Replace the replicated credentials, keyed by token SHA-256.
 
         Local principals override those of the same name.
         """
-        own = {principal.name for principal in self._local.values()}
-        self._shared = dict(holders)
-        others = {digest: principal for digest, principal in holders.items() if principal.name not in own}
-        self._holders = others | self._local
+        local_names = {principal.name for principal in self._local.values()}
+        self._replicated = dict(principals)
+        others = {digest: principal for digest, principal in principals.items() if principal.name not in local_names}
+        self._principals = others | self._local
 
     @property
     def own(self) -> tuple[Principal, ...]:
@@ -104,7 +104,7 @@ class Bearers:
 
     def names(self, role: str) -> frozenset[str]:
         """Return the names of the principals that have a role."""
-        return frozenset(each.name for each in self._holders.values() if each.role == role)
+        return frozenset(each.name for each in self._principals.values() if each.role == role)
 
     def authenticate(self, authorization: Sequence[bytes]) -> Principal | None:
         """Return the principal for a request's raw Authorization headers, or None.
@@ -112,15 +112,15 @@ class Bearers:
         The lookup is by digest. It takes the same time for any number of credentials, and its timing does not help an
         attacker, who cannot choose the digest.
         """
-        return self._holders.get(_digest(_token_of(authorization)))
+        return self._principals.get(_digest(_parse_bearer_token(authorization)))
 
 
 def digest_of(authorization: bytes) -> bytes:
     """Return the sha256 digest of the token in the value of an Authorization header."""
-    return _digest(_token_of([authorization]))
+    return _digest(_parse_bearer_token([authorization]))
 
 
-def _token_of(authorization: Sequence[bytes]) -> bytes:
+def _parse_bearer_token(authorization: Sequence[bytes]) -> bytes:
     """Return the token of a single `Bearer` header; otherwise an empty token, which never authenticates."""
     if len(authorization) != 1:
         return b""

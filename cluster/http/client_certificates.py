@@ -11,24 +11,22 @@ _ROLES: Final[Mapping[str, str]] = MappingProxyType({"cluster": "voter", "worker
 """The certificate role required for each token role. Other roles need no certificate."""
 
 
-def certificate_subject(shown: Mapping[str, Any] | None) -> tuple[str, str]:
+def certificate_subject(peer_cert: Mapping[str, Any] | None) -> tuple[str, str]:
     """Return the role and name in a `getpeercert()` result; empty strings if there is no certificate."""
-    parts = {key: value for part in (shown or {}).get("subject", ()) for key, value in part}
+    parts = {key: value for part in (peer_cert or {}).get("subject", ()) for key, value in part}
     return parts.get("organizationalUnitName", ""), parts.get("commonName", "")
 
 
-def require_certificate(shown: Mapping[str, Any] | None, principal: Principal) -> None:
+def require_certificate(peer_cert: Mapping[str, Any] | None, principal: Principal) -> None:
     """Raise a 403 `Problem` if the principal needs a matching certificate and did not present it.
 
     Voters share one token, so their names are checked against the hello instead.
     """
-    wanted = _ROLES.get(principal.role)
-    role, name = certificate_subject(shown)
-    if wanted is None or (role == wanted and (wanted == "voter" or name == principal.name)):
+    required_role = _ROLES.get(principal.role)
+    role, name = certificate_subject(peer_cert)
+    if required_role is None or (role == required_role and (required_role == "voter" or name == principal.name)):
         return
-    whose = "a voter" if wanted == "voter" else principal.name
-    came = f"that of the {role} {name}" if name else "none"
-    detail = (
-        f"This token requires the certificate of {whose}, but the client presented {came}; correct its [tls] section."
-    )
+    expected_holder = "a voter" if required_role == "voter" else principal.name
+    presented = f"that of the {role} {name}" if name else "none"
+    detail = f"This token requires the certificate of {expected_holder}, but the client presented {presented}; correct its [tls] section."
     raise Problem(403, "Forbidden", detail, "not_done")

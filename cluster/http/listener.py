@@ -32,9 +32,9 @@ from fencepost.cluster.http.tls_protocol import TlsProtocolFactory
 
 BODY_S: Final = 15.0
 
-QUEUE: Final = 1024
+ACCEPT_BACKLOG: Final = 1024
 """The kernel's accept backlog. Beyond it, clients retry after 1 s."""
-ACCEPTED_AT_ONCE: Final = 16
+ACCEPTS_PER_ITERATION: Final = 16
 """Connections accepted per loop iteration. asyncio also uses this as the backlog, so `start` overrides that."""
 
 CLOSE_GRACE_S: Final = 0.5
@@ -42,7 +42,7 @@ CLOSE_GRACE_S: Final = 0.5
 _log = structlog.get_logger("cluster.listener")
 
 
-async def body_of(request: web.BaseRequest, max_bytes: int) -> bytes:
+async def read_body(request: web.BaseRequest, max_bytes: int) -> bytes:
     """Read a size-limited request body.
 
     Raises:
@@ -65,7 +65,7 @@ async def body_of(request: web.BaseRequest, max_bytes: int) -> bytes:
     return bytes(body)
 
 
-def query_of(request: web.BaseRequest) -> Mapping[str, str]:
+def parse_query(request: web.BaseRequest) -> Mapping[str, str]:
     """Return the query parameters, decoded.
 
     Raises:
@@ -79,7 +79,7 @@ def query_of(request: web.BaseRequest) -> Mapping[str, str]:
     return query
 
 
-def headers_of(request: web.BaseRequest) -> Mapping[str, str]:
+def normalize_headers(request: web.BaseRequest) -> Mapping[str, str]:
     """Return the headers by lower-case name; repeated ones are joined by a comma, as RFC 9110 has it."""
     headers: dict[str, str] = {}
     for name, value in request.headers.items():
@@ -201,40 +201,42 @@ class Listener:
             tls: None for plain HTTP. If it verifies client certificates, voters and workers must present one.
         """
         self._name = name
-        self._names = names
-        self._refused = refused
+        self._allowed_hosts = names
+        self._on_refusal = refused
         self._tls = tls
         self._socket = socket
-        self._bearers = bearers
+        self._authenticator = bearers
         self._max_body_bytes = max_body_bytes
         self._max_header_bytes = max_header_bytes
         self._limits = limits
         self._limiter = RequestLimiter(limits)
         assert access.keys() == {(each.method, each.path) for each in routes}, f"{name}: routes and access rules differ"
         self._table = RouteTable((each.method, each.path, (access[each.method, each.path], each)) for each in routes)
-        self._open = {
+        self._public_routes = {
             (each.method, each.path): each
             for each in routes
             if isinstance(each, Route) and access[each.method, each.path].anyone
         }
         self._http: GuardedServer | None = None
         self._server: asyncio.Server | None = None
-        self._stop: FailStop | None = None
+        self._fatal_error: FailStop | None = None
         self._stopped = asyncio.Event()
 
     async def start(self) -> int:
         """Start serving, including connections queued since `bound`, and return the port."""
         http = GuardedServer(
-            self._answer,
-            is_known=lambda authorization: self._bearers.authenticate(authorization) is not None,
-            fail_stop=self._fail_stop,
+            self._handle_request,
+            has_valid_token=lambda authorization: self._authenticator.authenticate(authorization) is not None,
+            fail_stop=self._record_fatal_error,
             max_header_bytes=self._max_header_bytes,
             max_connections=self._limits.connections,
-            max_slow_of_one=self._limits.requests_of_one,
+            max_slow_per_caller=self._limits.requests_of_one,
         )
-        ends = http if self._tls is None else TlsProtocolFactory(http, self._tls)
-        server = await asyncio.get_running_loop().create_server(ends, sock=self._socket, backlog=ACCEPTED_AT_ONCE)
-        self._socket.listen(QUEUE)
+        protocol_factory = http if self._tls is None else TlsProtocolFactory(http, self._tls)
+        server = await asyncio.get_running_loop().create_server(
+            protocol_factory, sock=self._socket, backlog=ACCEPTS_PER_ITERATION
+        )
+        self._socket.listen(ACCEPT_BACKLOG)
         self._http, self._server = http, server
         port: int = self._socket.getsockname()[1]
         return port
@@ -242,8 +244,8 @@ class Listener:
     async def watch(self) -> NoReturn:
         """Wait until a handler raises `FailStop`, and re-raise it here so that the process exits."""
         await self._stopped.wait()
-        assert self._stop is not None
-        raise self._stop
+        assert self._fatal_error is not None
+        raise self._fatal_error
 
     async def close(self) -> None:
         """Stop accepting connections, and close the open ones; active requests get a grace period. Idempotent.
@@ -258,12 +260,12 @@ class Listener:
         http.pre_shutdown()
         await http.shutdown(CLOSE_GRACE_S)
 
-    def _fail_stop(self, stop: FailStop) -> None:
+    def _record_fatal_error(self, stop: FailStop) -> None:
         """Pass the first fatal error to `watch`."""
-        self._stop = self._stop or stop
+        self._fatal_error = self._fatal_error or stop
         self._stopped.set()
 
-    async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def _handle_request(self, request: web.BaseRequest) -> web.StreamResponse:
         """Handle a request and convert exceptions to problem responses.
 
         Unexpected ones are logged and become 500. Raises `ConnectionAbortedError` if output was already sent.
@@ -288,23 +290,23 @@ class Listener:
 
         Public routes skip authentication.
         """
-        is_open = self._open.get((_routed_method(request), request.rel_url.raw_path))
-        if is_open is not None:  # skip the body, so that a slow anonymous sender cannot hold a slot
-            return _response(await is_open.handler(_request(request, {}, ANYONE, b"")))
-        principal = await self._bearers.recognise(
+        public_route = self._public_routes.get((_routed_method(request), request.rel_url.raw_path))
+        if public_route is not None:  # skip the body, so that a slow anonymous sender cannot hold a slot
+            return _to_response(await public_route.handler(_to_request(request, {}, ANYONE, b"")))
+        principal = await self._authenticator.recognise(
             [v for name, v in request.raw_headers if name.lower() == b"authorization"]
         )
         if principal is None:
-            self._refused(Refusal(None, request.remote, self._name))
+            self._on_refusal(Refusal(None, request.remote, self._name))
             raise unauthorized()
         try:
             return await self._serve_authenticated(request, principal)
         except Problem as problem:
             if problem.status == HTTPStatus.FORBIDDEN:
-                self._refused(Refusal(principal.account, request.remote, self._route_of(request)))
+                self._on_refusal(Refusal(principal.account, request.remote, self._route_label(request)))
             raise
 
-    def _route_of(self, request: web.BaseRequest) -> str:
+    def _route_label(self, request: web.BaseRequest) -> str:
         """Return the matched route pattern or the listener's name, never caller-supplied text."""
         try:
             (_, route), _ = self._table.find(_routed_method(request), request.rel_url.raw_path)
@@ -314,19 +316,19 @@ class Listener:
 
     async def _serve_authenticated(self, request: web.BaseRequest, principal: Principal) -> web.StreamResponse:
         """Check host, origin, certificate and role, then serve a WebSocket or run the handler under the limiter."""
-        check_host_and_origin(_header_values(request, b"host"), _header_values(request, b"origin"), self._names)
+        check_host_and_origin(_header_values(request, b"host"), _header_values(request, b"origin"), self._allowed_hosts)
         if self._tls is not None and self._tls.verify_mode is not ssl.CERT_NONE:
             require_certificate(request.get_extra_info("peercert"), principal)
         (access, route), params = self._table.find(_routed_method(request), request.rel_url.raw_path)
         access.demand(principal)
         connection = request.protocol
         assert isinstance(connection, GuardedConnection)
-        with connection.waiting_for(principal.account):
-            body = b"" if isinstance(route, SocketRoute) else await body_of(request, self._max_body_bytes)
+        with connection.reading_body(principal.account):
+            body = b"" if isinstance(route, SocketRoute) else await read_body(request, self._max_body_bytes)
         if isinstance(route, SocketRoute):
             return await _serve_socket(request, route, principal)
         with self._limiter.admitted(principal.account):
-            return _response(await route.handler(_request(request, params, principal, body)))
+            return _to_response(await route.handler(_to_request(request, params, principal, body)))
 
 
 def _routed_method(request: web.BaseRequest) -> str:
@@ -334,14 +336,14 @@ def _routed_method(request: web.BaseRequest) -> str:
     return "GET" if request.method == "HEAD" else request.method
 
 
-def _request(request: web.BaseRequest, params: Mapping[str, str], principal: Principal, body: bytes) -> Request:
+def _to_request(request: web.BaseRequest, params: Mapping[str, str], principal: Principal, body: bytes) -> Request:
     """Convert an aiohttp request for a route handler; raise a 400 `Problem` for a repeated query parameter."""
     return Request(
         method=_routed_method(request),
         path=request.path,
         params=params,
-        query=query_of(request),
-        headers=headers_of(request),
+        query=parse_query(request),
+        headers=normalize_headers(request),
         body=body,
         content_type=request.headers.get("Content-Type", "").partition(";")[0].strip().lower(),
         principal=principal,
@@ -349,7 +351,7 @@ def _request(request: web.BaseRequest, params: Mapping[str, str], principal: Pri
     )
 
 
-def _response(reply: Reply) -> web.Response:
+def _to_response(reply: Reply) -> web.Response:
     """Convert a reply to an aiohttp response, whose body is the reply's file if it has one."""
     body = reply.body if reply.file is None else reply.file
     return web.Response(status=reply.status, body=body, headers={**reply.headers, "Content-Type": reply.content_type})

@@ -38,8 +38,8 @@ class RequestLimiter:
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
-        self._all = 0
-        self._of: dict[str, int] = {}
+        self._total = 0
+        self._per_caller: dict[str, int] = {}
 
     @contextmanager
     def admitted(self, name: str) -> Iterator[None]:
@@ -48,38 +48,38 @@ class RequestLimiter:
         Raises:
             Problem: 429 if that credential has too many open requests, 503 if the listener has; the request did nothing.
         """
-        mine = self._of.get(name, 0)
-        if mine >= self._limits.requests_of_one:
-            detail = f"{name!r} has {mine} requests in progress; wait for some to finish."
+        in_progress = self._per_caller.get(name, 0)
+        if in_progress >= self._limits.requests_of_one:
+            detail = f"{name!r} has {in_progress} requests in progress; wait for some to finish."
             raise Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_S)
-        if self._all >= self._limits.requests:
-            raise too_busy()
-        self._all, self._of[name] = self._all + 1, mine + 1
+        if self._total >= self._limits.requests:
+            raise overloaded_problem()
+        self._total, self._per_caller[name] = self._total + 1, in_progress + 1
         try:
             yield
         finally:
-            self._all -= 1
-            self._of[name] -= 1
-            if not self._of[name]:
-                del self._of[name]
+            self._total -= 1
+            self._per_caller[name] -= 1
+            if not self._per_caller[name]:
+                del self._per_caller[name]
 
 
 class RateLimiter:
     """A token bucket per credential."""
 
-    def __init__(self, at_once: int) -> None:
-        """`at_once` is the burst size, unless one second's refill is larger. Buckets start full."""
-        self._at_once = at_once
-        self._left: dict[str, tuple[float, float]] = {}
+    def __init__(self, burst: int) -> None:
+        """`burst` is the burst size, unless one second's refill is larger. Buckets start full."""
+        self._burst = burst
+        self._buckets: dict[str, tuple[float, float]] = {}
 
     def take(self, name: str, per_s: float, mono_s: float) -> None:
         """Consume one token from a credential's bucket, which refills at `per_s`; raise a 429 `Problem` if it is empty."""
-        burst = max(self._at_once, per_s)
-        left, since_s = self._left.get(name, (burst, mono_s))
-        left = min(burst, left + (mono_s - since_s) * per_s)
-        self._left[name] = (left - 1 if left >= 1 else left), mono_s
-        if left < 1:
-            wait_s = ceil((1 - left) / per_s)
+        burst = max(self._burst, per_s)
+        tokens, since_s = self._buckets.get(name, (burst, mono_s))
+        tokens = min(burst, tokens + (mono_s - since_s) * per_s)
+        self._buckets[name] = (tokens - 1 if tokens >= 1 else tokens), mono_s
+        if tokens < 1:
+            wait_s = ceil((1 - tokens) / per_s)
             detail = (
                 f"Rate limit: {name!r} requested more than {burst:.0f} changes in a short time; retry in {wait_s} s."
             )
@@ -90,12 +90,12 @@ class LoopBudget:
     """Limits each credential's share of an event loop iteration, so that it cannot starve other work."""
 
     def __init__(self) -> None:
-        self._worked_s: dict[str, float] = {}  # in this round of the event loop
+        self._used_s: dict[str, float] = {}  # in this round of the event loop
         self._next_round = asyncio.Event()
 
     def has_one(self, name: str) -> bool:
         """Whether a credential has time left in this loop iteration."""
-        return self._worked_s.get(name, 0.0) < ROUND_S
+        return self._used_s.get(name, 0.0) < ROUND_S
 
     async def wait(self, name: str) -> None:
         """Wait, in FIFO order, until a credential has time left."""
@@ -105,22 +105,22 @@ class LoopBudget:
     @contextmanager
     def taken(self, name: str, mono_s: Callable[[], float]) -> Iterator[None]:
         """Charge the block's duration to a credential; the first charge schedules a reset for the next iteration."""
-        if not self._worked_s:
-            asyncio.get_running_loop().call_soon(self._begin_round)
+        if not self._used_s:
+            asyncio.get_running_loop().call_soon(self._reset_budgets)
         began_s = mono_s()
         try:
             yield
         finally:
-            self._worked_s[name] = self._worked_s.get(name, 0.0) + mono_s() - began_s
+            self._used_s[name] = self._used_s.get(name, 0.0) + mono_s() - began_s
 
-    def _begin_round(self) -> None:
+    def _reset_budgets(self) -> None:
         """Reset the recorded work times and wake the tasks that wait for the next round."""
-        self._worked_s.clear()
+        self._used_s.clear()
         begun, self._next_round = self._next_round, asyncio.Event()
         begun.set()
 
 
-def too_busy() -> Problem:
+def overloaded_problem() -> Problem:
     """Return the 503 response, with Retry-After, for a connection or request beyond the listener's limit."""
     detail = "This listener is overloaded; retry shortly."
     return Problem(503, "Service Unavailable", detail, "not_done", retry_after_s=RETRY_S)

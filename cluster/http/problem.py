@@ -76,7 +76,7 @@ def unauthorized() -> Problem:
     )
 
 
-def unreadable() -> Problem:
+def malformed_request() -> Problem:
     """Return the 400 response for an authenticated caller's malformed request."""
     return Problem(400, "Bad Request", "Malformed HTTP request; check its request line and headers.", "not_done")
 

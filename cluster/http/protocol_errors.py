@@ -17,15 +17,15 @@ class ProtocolErrorLog:
 
     def __init__(self, mono_s: Callable[[], float]) -> None:
         self._mono_s = mono_s
-        self._noted: dict[tuple[str, str], float] = {}
+        self._logged_at_s: dict[tuple[str, str], float] = {}
 
-    def note(self, address: str, why: str) -> None:
+    def log_once(self, address: str, why: str) -> None:
         """Log a client's error at most once per `SUPPRESS_S`, remembering only the latest `MAX_TRACKED` errors."""
         now_s = self._mono_s()
-        if now_s - self._noted.get((address, why), -SUPPRESS_S) < SUPPRESS_S:
+        if now_s - self._logged_at_s.get((address, why), -SUPPRESS_S) < SUPPRESS_S:
             return
-        self._noted.pop((address, why), None)
-        if len(self._noted) >= MAX_TRACKED:  # bounds memory use
-            del self._noted[next(iter(self._noted))]
-        self._noted[address, why] = now_s
+        self._logged_at_s.pop((address, why), None)
+        if len(self._logged_at_s) >= MAX_TRACKED:  # bounds memory use
+            del self._logged_at_s[next(iter(self._logged_at_s))]
+        self._logged_at_s[address, why] = now_s
         _log.warning("client protocol error", caller=address, why=why)

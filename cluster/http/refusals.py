@@ -34,11 +34,11 @@ class Refusals:
     """Counts rejections per credential, so that one caller's flood cannot hide another's."""
 
     def __init__(self) -> None:
-        self._of: dict[str | None, Counter[Refusal]] = {}
+        self._by_caller: dict[str | None, Counter[Refusal]] = {}
 
     def note(self, refusal: Refusal, count: int = 1) -> None:
         """Count a rejection. Beyond `MAX_KINDS_PER_CALLER` distinct ones per caller, address and route are dropped."""
-        kinds = self._of.setdefault(refusal.caller, Counter())
+        kinds = self._by_caller.setdefault(refusal.caller, Counter())
         is_kept = refusal in kinds or len(kinds) < MAX_KINDS_PER_CALLER
         kinds[refusal if is_kept else Refusal(refusal.caller, None, ANY_PATH)] += count
 
@@ -48,16 +48,18 @@ class Refusals:
         It lists `MAX_AUTHENTICATED` authenticated entries, with each credential's most frequent before any second one, and
         `MAX_UNAUTHENTICATED` unauthenticated entries.
         """
-        unauthenticated = self._of.pop(None, Counter[Refusal]()).most_common()
+        unauthenticated = self._by_caller.pop(None, Counter[Refusal]()).most_common()
         ranked = [
             (rank, -count, refusal)
-            for kinds in self._of.values()
+            for kinds in self._by_caller.values()
             for rank, (refusal, count) in enumerate(kinds.most_common())
         ]
-        known = [(refusal, -less) for _, less, refusal in sorted(ranked, key=itemgetter(0, 1))]
-        self._of.clear()
+        authenticated = [
+            (refusal, -negated_count) for _, negated_count, refusal in sorted(ranked, key=itemgetter(0, 1))
+        ]
+        self._by_caller.clear()
         listed, others = (
-            known[:MAX_AUTHENTICATED] + unauthenticated[:MAX_UNAUTHENTICATED],
-            known[MAX_AUTHENTICATED:] + unauthenticated[MAX_UNAUTHENTICATED:],
+            authenticated[:MAX_AUTHENTICATED] + unauthenticated[:MAX_UNAUTHENTICATED],
+            authenticated[MAX_AUTHENTICATED:] + unauthenticated[MAX_UNAUTHENTICATED:],
         )
         return [*listed, (OTHERS, sum(count for _, count in others))] if others else listed

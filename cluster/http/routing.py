@@ -23,7 +23,7 @@ class RouteTable(Generic[T]):
         self._fixed: dict[tuple[str, ...], dict[str, T]] = {}
         self._patterns: dict[tuple[str, ...], dict[str, T]] = {}
         for method, path, target in entries:
-            pattern = _segments(path)
+            pattern = _split_path(path)
             known = self._patterns if any(map(_is_parameter, pattern)) else self._fixed
             methods = known.setdefault(pattern, {})
             assert method not in methods, f"two routes for {method} {path}"
@@ -35,7 +35,7 @@ class RouteTable(Generic[T]):
         Raises:
             Problem: 404 for an unknown path, 405 (with Allow) for a method that the path does not serve.
         """
-        segments = tuple(unquote(segment) for segment in _segments(raw_path))
+        segments = tuple(unquote(segment) for segment in _split_path(raw_path))
         methods, params = self._match(segments)
         target = methods.get(method, methods.get(ANY_METHOD))
         if target is None:
@@ -55,13 +55,13 @@ class RouteTable(Generic[T]):
         if fixed is not None:
             return fixed, {}
         for pattern, methods in self._patterns.items():
-            params = _parameters(pattern, segments)
+            params = _match_parameters(pattern, segments)
             if params is not None:
                 return methods, params
         raise Problem(404, "Not Found", "This listener serves no such path.", "not_done")
 
 
-def _segments(path: str) -> tuple[str, ...]:
+def _split_path(path: str) -> tuple[str, ...]:
     """Split a path at slashes, keeping empty segments."""
     return tuple(path.split("/"))
 
@@ -71,7 +71,7 @@ def _is_parameter(part: str) -> bool:
     return part.startswith("{") and part.endswith("}")
 
 
-def _parameters(pattern: tuple[str, ...], segments: tuple[str, ...]) -> dict[str, str] | None:
+def _match_parameters(pattern: tuple[str, ...], segments: tuple[str, ...]) -> dict[str, str] | None:
     """Return the path parameters if the segments match the pattern; otherwise None."""
     if len(pattern) != len(segments):
         return None

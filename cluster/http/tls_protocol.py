@@ -14,7 +14,7 @@ from fencepost.cluster.http.aiohttp_server import GuardedConnection, GuardedServ
 from fencepost.tls.faults import describe_tls_error
 
 HANDSHAKE_S: Final = 10
-GOODBYE_S: Final = 1.0
+SHUTDOWN_S: Final = 1.0
 """TLS shutdown timeout."""
 
 
@@ -29,7 +29,7 @@ class TlsProtocolFactory:
 
     def __call__(self) -> asyncio.BaseProtocol:
         """Return the protocol of one new connection."""
-        return _TlsProtocol(self._http(), self._context, self._loop, self._http.protocol_errors.note)
+        return _TlsProtocol(self._http(), self._context, self._loop, self._http.protocol_errors.log_once)
 
 
 class _TlsProtocol(SSLProtocol):
@@ -42,11 +42,11 @@ class _TlsProtocol(SSLProtocol):
         connection: GuardedConnection,
         context: ssl.SSLContext,
         loop: asyncio.AbstractEventLoop,
-        note: Callable[[str, str], None],
+        log_error: Callable[[str, str], None],
     ) -> None:
-        """Set up server-side TLS for `connection`; a failed handshake is reported through `note`."""
+        """Set up server-side TLS for `connection`; a failed handshake is reported through `log_error`."""
         self._guarded = connection
-        self._note = note
+        self._log_error = log_error
         self._address = "?"
         self._received_data = False
         handshake: asyncio.Future[None] = loop.create_future()
@@ -58,14 +58,14 @@ class _TlsProtocol(SSLProtocol):
             handshake,
             server_side=True,
             ssl_handshake_timeout=HANDSHAKE_S,
-            ssl_shutdown_timeout=GOODBYE_S,
+            ssl_shutdown_timeout=SHUTDOWN_S,
         )
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Reserve a connection slot and start the handshake, or abort the connection if no slot is free."""
         assert isinstance(transport, asyncio.Transport)
         self._address = str((transport.get_extra_info("peername") or "?")[0])
-        if self._guarded.reserve_slot(transport, shakes=True):
+        if self._guarded.reserve_slot(transport, is_tls=True):
             super().connection_made(transport)
         else:
             transport.abort()
@@ -86,6 +86,6 @@ class _TlsProtocol(SSLProtocol):
         if fault is None or not self._received_data:
             return
         if isinstance(fault, ConnectionResetError):
-            self._note(self._address, "the client disconnected on receiving this host's certificate; see its log")
+            self._log_error(self._address, "the client disconnected on receiving this host's certificate; see its log")
         elif why := describe_tls_error(fault):
-            self._note(self._address, why)
+            self._log_error(self._address, why)

@@ -44,7 +44,7 @@ class Configuration:
         """Return a voter's current disk; None if it is unknown here."""
         return self.disks.get(name, (None,))[-1]
 
-    def retired(self, name: str, disk_id: str) -> bool:
+    def is_retired(self, name: str, disk_id: str) -> bool:
         """Whether a disk of this voter was replaced."""
         return any(disk.disk_id == disk_id for disk in self.disks.get(name, ())[:-1])
 
@@ -52,17 +52,17 @@ class Configuration:
         """Return the identity of each voter's current disk, as far as known."""
         return {name: disks[-1].disk_id for name, disks in self.disks.items()}
 
-    def after(self, index: int, change: Change) -> "Configuration":
+    def with_change(self, index: int, change: Change) -> "Configuration":
         """Return a copy with the change's disk assigned at `index`, adding any unknown disks in `change.before`."""
         before = self.with_disks((name, VoterDisk(INITIAL_INDEX, disk_id)) for name, disk_id in change.before.items())
-        return before.with_disks([(change.name, VoterDisk(index, change.disk_id))], again=True)
+        return before.with_disks([(change.name, VoterDisk(index, change.disk_id))], overwrite=True)
 
-    def with_disks(self, named: Iterable[tuple[str, VoterDisk]], *, again: bool = False) -> "Configuration":
-        """Return a copy with disks added. A known disk keeps its assignment index unless `again` is set."""
+    def with_disks(self, assignments: Iterable[tuple[str, VoterDisk]], *, overwrite: bool = False) -> "Configuration":
+        """Return a copy with disks added. A known disk keeps its assignment index unless `overwrite` is set."""
         disks = dict(self.disks)
-        for name, disk in named:
+        for name, disk in assignments:
             known = disks.get(name, ())
-            if again:
+            if overwrite:
                 known = tuple(each for each in known if each.disk_id != disk.disk_id)
             if all(each.disk_id != disk.disk_id for each in known):
                 disks[name] = tuple(sorted((*known, disk)))
@@ -71,7 +71,7 @@ class Configuration:
 
 def genesis_configuration(identity: Identity) -> Configuration:
     """Return the original disk assignments; empty on a replacement disk, which does not know them."""
-    genesis = identity.members.items() if identity.at_genesis else ()
+    genesis = identity.members.items() if identity.is_original_disk else ()
     return Configuration().with_disks((name, VoterDisk(INITIAL_INDEX, disk_id)) for name, disk_id in genesis)
 
 
@@ -79,7 +79,7 @@ def read_configuration(db: sqlite3.Connection, identity: Identity) -> Configurat
     """Return the configuration from this disk's own genesis and the applied entries."""
     rows = db.execute("SELECT name, disk_id, since FROM cluster_disk ORDER BY since, name")
     return genesis_configuration(identity).with_disks(
-        ((name, VoterDisk(since, disk_id)) for name, disk_id, since in rows), again=True
+        ((name, VoterDisk(since, disk_id)) for name, disk_id, since in rows), overwrite=True
     )
 
 

@@ -75,7 +75,7 @@ def _check_no_other_replacement(name: str, leader: LeaderView) -> str | None:
 
 def _check_new_disk(name: str, disk_id: str, leader: LeaderView) -> str | None:
     """Return a refusal message if the disk is retired or not connected to the leader, otherwise None."""
-    if leader.configuration.retired(name, disk_id):
+    if leader.configuration.is_retired(name, disk_id):
         return f"disk {disk_id} of {name} was replaced earlier and cannot be reused; prepare a new one"
     if leader.linked.get(name) != disk_id:
         return f"disk {disk_id} of {name} is not connected to the leader, {leader.own}; start its runner first"

@@ -20,7 +20,7 @@ from fencepost.cluster.ports import Identity
 class Log(Protocol):
     """The part of the log that determines voting rights."""
 
-    configuring: list[Entry]
+    config_entries: list[Entry]
 
 
 class Applied(Protocol):
@@ -42,7 +42,7 @@ class PeerDisk:
     applied_index: int = INITIAL_INDEX
 
 
-def entitled(disk: VoterDisk | None, *, disk_id: str, applied_index: int) -> bool:
+def has_voting_rights(disk: VoterDisk | None, *, disk_id: str, applied_index: int) -> bool:
     """Return whether a disk may vote, campaign and count toward commits.
 
     Args:
@@ -64,30 +64,30 @@ class VotingRights:
     def configuration(self) -> Configuration:
         """The applied configuration, updated with the log's unapplied configuration entries."""
         configuration, applied_index = self._checkpoint.configuration, self._checkpoint.applied_index
-        for entry in self._log.configuring:
+        for entry in self._log.config_entries:
             if entry.index > applied_index:
-                configuration = configuration.after(entry.index, decode_change(entry.command[len(CONFIGURE) :]))
+                configuration = configuration.with_change(entry.index, decode_change(entry.command[len(CONFIGURE) :]))
         return configuration
 
     @property
-    def entitled(self) -> bool:
+    def may_vote(self) -> bool:
         """Whether this voter has voting rights: it may vote and become a candidate."""
         disk = self.configuration.disk(self._identity.name)
-        return entitled(disk, disk_id=self._identity.disk_id, applied_index=self._checkpoint.applied_index)
+        return has_voting_rights(disk, disk_id=self._identity.disk_id, applied_index=self._checkpoint.applied_index)
 
-    def link_up(self, peer: str, disk_id: str) -> bool:
+    def record_peer_disk(self, peer: str, disk_id: str) -> bool:
         """Record a connected peer's disk and reset its applied index; return whether the disk is new or changed."""
         known = self._peer_disks.get(peer)
         self._peer_disks[peer] = PeerDisk(disk_id)
         return known is None or known.disk_id != disk_id
 
-    def note_applied(self, peer: str, applied_index: int) -> None:
+    def record_applied_index(self, peer: str, applied_index: int) -> None:
         """Advance, never lower, a peer's applied index, as reported in this voter's term or earlier."""
         known = self._peer_disks[peer]
         if applied_index > known.applied_index:
             self._peer_disks[peer] = PeerDisk(known.disk_id, applied_index)
 
-    def named(self, peer: str) -> bool:
+    def is_on_assigned_disk(self, peer: str) -> bool:
         """Whether the peer connected from its assigned disk, so that its vote counts.
 
         A disk never votes before it has applied its own assignment.
@@ -98,14 +98,14 @@ class VotingRights:
     def counts(self, peer: str) -> bool:
         """Whether a linked peer's acknowledgements count for commit."""
         linked = self._peer_disks.get(peer)
-        return linked is not None and entitled(
+        return linked is not None and has_voting_rights(
             self.configuration.disk(peer), disk_id=linked.disk_id, applied_index=linked.applied_index
         )
 
-    def suffrage(self, name: str, disk_id: str) -> str:
+    def voting_status(self, name: str, disk_id: str) -> str:
         """Classify our own or a connected peer's disk: `voter`, `catching_up`, `not_accepted` or `retired`."""
         configuration, applied_index = self.configuration, self._checkpoint.applied_index
-        if configuration.retired(name, disk_id):
+        if configuration.is_retired(name, disk_id):
             return "retired"
         disk = configuration.disk(name)
         if disk is None or disk.disk_id != disk_id:
@@ -113,13 +113,13 @@ class VotingRights:
         applied = applied_index if name == self._identity.name else self._peer_disks[name].applied_index
         return "voter" if disk.since <= applied else "catching_up"
 
-    def refusal(self, name: str, disk_id: str) -> str | None:
+    def retired_disk_error(self, name: str, disk_id: str) -> str | None:
         """Return why a connection from this disk is rejected, or None.
 
         Only an applied entry retires a disk, because an uncommitted one can be truncated.
         """
         disk = self._checkpoint.configuration.disk(name)
-        if disk is None or not self._checkpoint.configuration.retired(name, disk_id):
+        if disk is None or not self._checkpoint.configuration.is_retired(name, disk_id):
             return None
         return (
             f"this disk of {name} was replaced by disk {disk.disk_id} (entry {disk.since}) and cannot be"
@@ -127,13 +127,13 @@ class VotingRights:
         )
 
     @property
-    def trouble(self) -> str | None:
+    def no_vote_reason(self) -> str | None:
         """Why this voter has no voting rights, for operators; None if it has them."""
-        if self.entitled:
+        if self.may_vote:
             return None
         name, disk_id = self._identity.name, self._identity.disk_id
         disk = self.configuration.disk(name)
-        if self.configuration.retired(name, disk_id):
+        if self.configuration.is_retired(name, disk_id):
             return f"this disk of {name} was replaced by another one; stop this voter and delete its data directory"
         if disk is not None and disk.disk_id == disk_id:
             return f"this disk is assigned to {name} by entry {disk.since}, which is not applied here yet"

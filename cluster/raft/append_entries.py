@@ -18,13 +18,13 @@ class Accepted:
 
     Attributes:
         truncate_from: the first conflicting index, if any.
-        fresh: entries to append after truncating.
+        new_entries: entries to append after truncating.
         matched: the log then equals the leader's up to this index.
         commit_index: never above `matched`, because later entries may differ from the leader's.
     """
 
     truncate_from: int | None
-    fresh: tuple[Entry, ...]
+    new_entries: tuple[Entry, ...]
     matched: int
     commit_index: int
 
@@ -44,18 +44,18 @@ def check_append(append: Append, log: LogStore) -> Accepted | Conflict:
         if append.prev_index <= log.commit_index:
             raise FailStop(f"the leader contradicts committed entry {append.prev_index}")
         return Conflict(_start_of_term(log, append.prev_index))
-    held = _count_present(append, log)
-    first_fresh = append.prev_index + 1 + held
-    fresh = tuple(
-        Entry(command, index, term) for index, (term, command) in enumerate(append.entries[held:], start=first_fresh)
+    present = _count_present(append, log)
+    first_new = append.prev_index + 1 + present
+    new_entries = tuple(
+        Entry(command, index, term) for index, (term, command) in enumerate(append.entries[present:], start=first_new)
     )
-    conflicts = bool(fresh) and first_fresh <= log.last_index
-    if conflicts and first_fresh <= log.commit_index:
-        raise FailStop(f"the leader contradicts committed entry {first_fresh}")
+    conflicts = bool(new_entries) and first_new <= log.last_index
+    if conflicts and first_new <= log.commit_index:
+        raise FailStop(f"the leader contradicts committed entry {first_new}")
     matched = append.prev_index + len(append.entries)
     return Accepted(
-        truncate_from=first_fresh if conflicts else None,
-        fresh=fresh,
+        truncate_from=first_new if conflicts else None,
+        new_entries=new_entries,
         matched=matched,
         commit_index=min(append.commit_index, matched),
     )

@@ -13,14 +13,16 @@ from fencepost.cluster.raft.proposals import Proposals
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 
 
-def offer_raise(proposals: Proposals, checkpoint: CheckpointStore, peers: Peers, counting: Collection[str]) -> None:
+def propose_version_raise(
+    proposals: Proposals, checkpoint: CheckpointStore, peers: Peers, counting: Collection[str]
+) -> None:
     """Queue the entry that raises the version, if every voter is linked, counts, and has announced a higher one.
 
     The leader repeats this until the entry is applied. The version never falls, so a repeat changes nothing.
     """
     version = min(checkpoint.supported_version, peers.common_version(counting))
     if version > checkpoint.cluster_version:
-        proposals.offer_raise(version)
+        proposals.enqueue_version_raise(version)
 
 
 def check_version(version: int, checkpoint: CheckpointStore) -> None:

@@ -23,7 +23,7 @@ class VoterView:
         role: "leader", "follower" or "candidate".
         deadline_s: the election deadline.
         answered_s: on a leader, the time of each peer's last response.
-        entitled: it has voting rights. Without them it grants no votes or pre-votes and never campaigns, but still
+        may_vote: it has voting rights. Without them it grants no votes or pre-votes and never campaigns, but still
             replicates and adopts terms.
     """
 
@@ -34,7 +34,7 @@ class VoterView:
     now_s: float
     deadline_s: float
     answered_s: tuple[float, ...] = ()
-    entitled: bool = True
+    may_vote: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,11 +73,11 @@ class Elections:
 
     # ---- events
 
-    def leader_contacted(self, leader: str, now_s: float) -> None:
+    def record_leader_contact(self, leader: str, now_s: float) -> None:
         """Record contact with the current leader, and cancel any pre-vote."""
         self._leader, self._leader_contact_s, self._leader_gone_s, self._pre_vote_term = leader, now_s, None, None
 
-    def leader_gone(self, peer: str, view: VoterView) -> float | None:
+    def record_leader_gone(self, peer: str, view: VoterView) -> float | None:
         """If a peer that refuses connections is the leader, record it as gone, which ends leader stickiness.
 
         Returns:
@@ -90,7 +90,9 @@ class Elections:
         before = sum(member < self._name for member in self._members if member != peer)
         return min(view.deadline_s, view.now_s + before * STAGGER_S)
 
-    def take(self, view: VoterView, peer: str, term: int, message: ElectionMessage) -> tuple[WouldVote | Alive, ...]:
+    def handle_message(
+        self, view: VoterView, peer: str, term: int, message: ElectionMessage
+    ) -> tuple[WouldVote | Alive, ...]:
         """Return the responses to a pre-vote request, or record a granted pre-vote or the leader's `TimeoutNow`."""
         match message:
             case PreVote():
@@ -100,11 +102,11 @@ class Elections:
                     self._pre_votes.add(peer)
             case TimeoutNow():
                 follows = view.role == "follower" and (peer, term) == (self._leader, view.term)
-                if follows and view.entitled:  # a transfer does not wait for voting rights
+                if follows and view.may_vote:  # a transfer does not wait for voting rights
                     self._transfer_term = term
         return ()
 
-    def answer_candidate(
+    def decide_vote(
         self, view: VoterView, candidate: str, term: int, request: RequestVote, voted_for: str | None
     ) -> Vote | Alive | None:
         """Decide on a vote request. The caller adopts a later `term` unless the result is None.
@@ -115,10 +117,10 @@ class Elections:
         Returns:
             `Vote` to grant it, `Alive` to deny it, or None to ignore it because of leader stickiness.
         """
-        if term > view.term and not request.by_leader_transfer and self.keeps_leader(view):
+        if term > view.term and not request.by_leader_transfer and self.has_live_leader(view):
             return None
-        taken = term == view.term and voted_for not in {None, candidate}
-        granted = view.entitled and term >= view.term and not taken and not _behind(request, view)
+        already_voted = term == view.term and voted_for not in {None, candidate}
+        granted = view.may_vote and term >= view.term and not already_voted and not _is_log_behind(request, view)
         return Vote() if granted else Alive()
 
     def count_vote(self, voter: str, term: int) -> bool:
@@ -133,7 +135,7 @@ class Elections:
 
     # ---- decisions
 
-    def keeps_leader(self, view: VoterView) -> bool:
+    def has_live_leader(self, view: VoterView) -> bool:
         """Whether this voter sticks to its leader, itself included, and ignores candidates.
 
         A follower does for the shortest election timeout after its leader's last message, and a leader while a majority
@@ -144,19 +146,19 @@ class Elections:
             return 1 + sum(answered_s > since_s for answered_s in view.answered_s) >= self._majority
         return view.role == "follower" and self._leader_gone_s is None and self._leader_contact_s > since_s
 
-    def tick(self, view: VoterView, *, may_stand: bool, rest_s: float = 0.0) -> ElectionStep:
+    def tick(self, view: VoterView, *, may_campaign: bool, interval_s: float = 0.0) -> ElectionStep:
         """Advance the pre-vote and transfer state; return the election deadline and any pre-vote to send.
 
         PySyncObj campaigns as soon as the election deadline passes, so this postpones the deadline until a majority
         grants the pre-vote or the leader requests a transfer.
 
         Args:
-            may_stand: whether this voter may campaign at all.
-            rest_s: the planned interval since the last tick, used to detect stalls.
+            may_campaign: whether this voter may campaign at all.
+            interval_s: the planned interval since the last tick, used to detect stalls.
         """
-        stalled = view.now_s - self._last_tick_s - rest_s > self._timing.raft_min_s / 2
+        stalled = view.now_s - self._last_tick_s - interval_s > self._timing.raft_min_s / 2
         self._last_tick_s = view.now_s
-        if not may_stand or not view.entitled:
+        if not may_campaign or not view.may_vote:
             self._transfer_term = self._pre_vote_term = None
             passed = view.deadline_s <= view.now_s and view.role != "leader"
             return ElectionStep(view.now_s + self._timeout_s() if passed else view.deadline_s)
@@ -177,24 +179,26 @@ class Elections:
 
     def _may_become_candidate(self, view: VoterView) -> bool:
         """Return whether a majority granted pre-votes for the next term, or the leader asked for a transfer."""
-        backed = self._pre_vote_term == view.term + 1 and 1 + len(self._pre_votes) >= self._majority
-        return backed or self._transfer_term == view.term
+        has_majority = self._pre_vote_term == view.term + 1 and 1 + len(self._pre_votes) >= self._majority
+        return has_majority or self._transfer_term == view.term
 
     def _start_pre_vote(self, view: VoterView) -> float:
         """Reset the pre-vote tally for the next term; return the retry time, sooner if the leader just died."""
         self._pre_vote_term = view.term + 1
         self._pre_votes.clear()
-        hurried = self._leader_gone_s is not None and view.now_s < self._leader_gone_s + self._timing.raft_max_s
-        return view.now_s + (PRE_VOTE_RETRY_S if hurried else self._timeout_s())
+        is_fast_failover = (
+            self._leader_gone_s is not None and view.now_s < self._leader_gone_s + self._timing.raft_max_s
+        )
+        return view.now_s + (PRE_VOTE_RETRY_S if is_fast_failover else self._timeout_s())
 
-    def _answer_pre_vote(self, view: VoterView, asked_term: int, asking: PreVote) -> tuple[WouldVote | Alive, ...]:
+    def _answer_pre_vote(self, view: VoterView, asked_term: int, request: PreVote) -> tuple[WouldVote | Alive, ...]:
         """Return the reply to send: Alive for a stale term, WouldVote to grant the pre-vote, none to deny it."""
         if asked_term <= view.term:
             return (Alive(),)  # informs the sender of our newer term
-        would = view.entitled and not (_behind(asking, view) or self.keeps_leader(view))
-        return (WouldVote(asked_term),) if would else ()
+        granted = view.may_vote and not (_is_log_behind(request, view) or self.has_live_leader(view))
+        return (WouldVote(asked_term),) if granted else ()
 
 
-def _behind(asking: PreVote | RequestVote, view: VoterView) -> bool:
+def _is_log_behind(request: PreVote | RequestVote, view: VoterView) -> bool:
     """Whether the requester's log is less up to date than ours (Raft, 5.4.1)."""
-    return (asking.last_term, asking.last_index) < (view.last_term, view.last_index)
+    return (request.last_term, request.last_index) < (view.last_term, view.last_index)

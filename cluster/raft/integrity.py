@@ -66,39 +66,39 @@ class IntegrityMonitor:
         self._slice: Future[IndexedDigest | None] | None = None
         self._slice_due_s = self._compared_s = clock.mono_s()
         self._compare_due_s = clock.mono_s() + COMPARE_SOON_S
-        if checkpoint.applied_index == INITIAL_INDEX or checkpoint.believed:
-            log.set_doubt(None)
-        if checkpoint.void:
+        if checkpoint.applied_index == INITIAL_INDEX or checkpoint.is_unverified:
+            log.set_corruption(None)
+        if checkpoint.is_placeholder:
             self.mark_corrupt("detected at startup")
 
     # ---- doubt
 
     def mark_corrupt(self, why: str) -> None:
         """Unless already in doubt, log an error, record `why` in the log store and drop our running digests."""
-        if not self.in_doubt:
+        if not self.is_corrupt:
             _log.error("checkpoint.db is corrupt", why=why)
-            self._log.set_doubt(why)
-            self.comparison.forget(self._name)
+            self._log.set_corruption(why)
+            self.comparison.drop_digests(self._name)
 
     def installed(self) -> None:
         """Clear the doubt and drop this voter's old digests after a snapshot was installed."""
-        self._log.set_doubt(None)
-        self.comparison.forget(self._name)  # its digests describe the replaced state
-        self._contents.forget(self._name)
+        self._log.set_corruption(None)
+        self.comparison.drop_digests(self._name)  # its digests describe the replaced state
+        self._contents.drop_digests(self._name)
 
     @property
-    def in_doubt(self) -> bool:
+    def is_corrupt(self) -> bool:
         """Whether there is evidence that the tables are corrupt."""
         return self._log.doubt is not None
 
     @property
     def must_not_lead(self) -> bool:
         """Whether doubt bars this voter from leading."""
-        return self.in_doubt and not self._alone
+        return self.is_corrupt and not self._alone
 
     def wants_snapshot(self, index: int) -> bool:
         """Whether to accept a snapshot: one ahead of the tables or, in doubt, any that the log can continue."""
-        return index >= self._log.first_index if self.in_doubt else index > self._checkpoint.applied_index
+        return index >= self._log.first_index if self.is_corrupt else index > self._checkpoint.applied_index
 
     @property
     def dispute(self) -> str | None:
@@ -118,17 +118,17 @@ class IntegrityMonitor:
 
     def digests(self) -> Digests:
         """Return the digests to send to peers; none while in doubt."""
-        return Digests() if self.in_doubt else Digests(self._checkpoint.digests(), self._contents.own())
+        return Digests() if self.is_corrupt else Digests(self._checkpoint.digests(), self._contents.own_digests())
 
     def compare(self, voter: str, digests: Digests, leader: str | None) -> None:
         """Compare a voter's digests; raise `FailStop` if we diverged, or mark our tables corrupt if outvoted."""
         self.comparison.compare(voter, digests.digests, leader)
         self._compare_contents(voter, digests.contents)
 
-    def linked(self, voter: str) -> None:
+    def on_peer_connected(self, voter: str) -> None:
         """Drop a reconnected voter's old digests and schedule an early comparison."""
-        self.comparison.forget(voter)
-        self._contents.forget(voter)
+        self.comparison.drop_digests(voter)
+        self._contents.drop_digests(voter)
         soon_s = max(self._now_s(), self._compared_s + COMPARE_EVERY_S / 10) + COMPARE_SOON_S
         self._compare_due_s = min(self._compare_due_s, soon_s)
 
@@ -136,7 +136,7 @@ class IntegrityMonitor:
         """If a comparison is due and there are other voters, propose its entry and schedule the next one."""
         if self._now_s() >= self._compare_due_s and not self._alone:
             self._reschedule_comparison()
-            proposals.offer_comparison()
+            proposals.enqueue_comparison()
 
     def _reschedule_comparison(self) -> None:
         """Record now as the time of the last comparison, and schedule the next in COMPARE_EVERY_S."""
@@ -149,11 +149,11 @@ class IntegrityMonitor:
         A finished scan's digest is compared with the peers'. A read error, or a WAL too large for its limit or for the
         free disk space, aborts the scan and is logged.
         """
-        reading = self._checkpoint.reading
+        scan = self._checkpoint.reading
         if self._slice is not None and self._slice.done():
             done, self._slice = self._slice, None
             try:
-                read = done.result()
+                digest = done.result()
             except sqlite3.OperationalError as error:
                 _log.warning("table comparison failed", error=str(error))
                 self._checkpoint.stop_scan()
@@ -161,20 +161,20 @@ class IntegrityMonitor:
                 self.mark_corrupt(f"it cannot be read ({error})")
                 self._checkpoint.stop_scan()
             else:
-                if read is not None:
-                    if reading is not None and reading.index == read[0]:
+                if digest is not None:
+                    if scan is not None and scan.index == digest[0]:
                         self._checkpoint.stop_scan()
                     self._reschedule_comparison()
-                    self._compare_contents(self._name, [read])
-        elif self._slice is None and reading is not None and self._now_s() >= self._slice_due_s:
+                    self._compare_contents(self._name, [digest])
+        elif self._slice is None and scan is not None and self._now_s() >= self._slice_due_s:
             if (why := _reason_to_abort(wal.size(self._checkpoint.path), disk_space)) is not None:
-                _log.warning("table comparison aborted", why=why, index=reading.index)
+                _log.warning("table comparison aborted", why=why, index=scan.index)
                 self._checkpoint.stop_scan()
                 return
             self._slice_due_s = self._now_s() + SLICE_EVERY_S
-            self._slice = self._executor.submit(reading.read_on)
+            self._slice = self._executor.submit(scan.hash_next_slice)
 
     def _compare_contents(self, voter: str, contents: Iterable[IndexedDigest]) -> None:
         """Unless in doubt, record a voter's table digests and mark our tables as corrupt if a majority differs."""
-        if not self.in_doubt and (why := self._contents.compare(voter, contents)) is not None:
+        if not self.is_corrupt and (why := self._contents.compare(voter, contents)) is not None:
             self.mark_corrupt(why)

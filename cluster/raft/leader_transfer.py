@@ -35,7 +35,9 @@ class LeaderTransfer:
         if not self.active:
             self.active, self.due_mono_s = True, float("-inf")
 
-    def target(self, view: VoterView, matched: Mapping[str, int], *, applied_index: int) -> str | NoQuorum | None:
+    def choose_target(
+        self, view: VoterView, matched: Mapping[str, int], *, applied_index: int
+    ) -> str | NoQuorum | None:
         """Return the voter to send `TimeoutNow` to, None to wait, or `NO_QUORUM` to give up.
 
         The target has the highest match index, with ties broken by name. It must have the whole log, or it would lose.

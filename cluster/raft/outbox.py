@@ -22,7 +22,7 @@ class Outbox:
         if link is not None:
             self._waiting.append((link, term, message))
 
-    def release_early(self, applied_index: int) -> None:
+    def send_appends_early(self, applied_index: int) -> None:
         """Send appends before the local sync, unless an older message to the same peer is waiting.
 
         This is safe because the leader counts itself only after its own sync. The term and vote must already be
@@ -38,7 +38,7 @@ class Outbox:
                 held.append((link, term, message))
         self._waiting = held
 
-    def release(self, applied_index: int) -> None:
+    def send_all(self, applied_index: int) -> None:
         """Empty the queue once the tick is committed, sending each message whose link is still current."""
         waiting, self._waiting = self._waiting, []
         for link, term, message in waiting:

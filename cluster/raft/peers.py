@@ -41,11 +41,11 @@ class Peers:
         self._confirmed: set[str] = set()  # the peers heard from since any of them last announced a new version
         self.links: dict[str, Link] = {}
 
-    def knows(self, link: Link) -> bool:
+    def is_member(self, link: Link) -> bool:
         """Whether the other end is a member."""
         return link.peer in self._states
 
-    def current(self, link: Link) -> bool:
+    def is_current(self, link: Link) -> bool:
         """Whether this is the peer's newest link. Frames from older links are dropped."""
         return self.links.get(link.peer) is link
 
@@ -60,7 +60,7 @@ class Peers:
         state.genesis, state.version, state.full, state.low, state.doubts = 0, 0, False, False, False
         state.tzdata = ""
 
-    def note_frame(self, peer: str, frame: Frame, seen_mono_s: float) -> None:
+    def record_frame(self, peer: str, frame: Frame, seen_mono_s: float) -> None:
         """Update a peer's clock, applied index and status from a frame.
 
         The frame confirms the peer for `common_version`; a changed version revokes all other confirmations.
@@ -82,17 +82,17 @@ class Peers:
                 pass
         self._confirmed.add(peer)
 
-    def may_stand(self, term: int, last_index: int, named: Callable[[str], bool]) -> bool:
+    def may_campaign(self, term: int, last_index: int, is_on_assigned_disk: Callable[[str], bool]) -> bool:
         """Whether a voter with this term and last index may campaign.
 
-        A voter without history may only if every peer is connected from its original disk (`named`) and has the same
+        A voter without history may only if every peer is connected from its original disk (`is_on_assigned_disk`) and has the same
         empty log. Empty disks must never outvote a cluster that has history or started with tables.
         """
         return (
             term > 0
             or last_index > TABLES_INDEX
             or all(
-                peer in self.links and state.genesis == last_index and named(peer)
+                peer in self.links and state.genesis == last_index and is_on_assigned_disk(peer)
                 for peer, state in self._states.items()
             )
         )
@@ -125,8 +125,8 @@ class Peers:
         """Return each peer's wall clock from its latest frame."""
         return tuple(state.clock for state in self._states.values() if state.clock is not None)
 
-    def statuses(self, suffrage: Callable[[str, str], str]) -> tuple[PeerStatus, ...]:
-        """Return each peer's status. `suffrage` maps a name and disk ID to its voting rights."""
+    def statuses(self, voting_status: Callable[[str, str], str]) -> tuple[PeerStatus, ...]:
+        """Return each peer's status. `voting_status` maps a name and disk ID to its voting rights."""
         disks = {peer: self.links[peer].disk_id if peer in self.links else "" for peer in self._states}
         return tuple(
             PeerStatus(
@@ -134,7 +134,7 @@ class Peers:
                 connected=disk != "",
                 applied_index=self._states[peer].applied_index,
                 disk_id=disk,
-                suffrage=suffrage(peer, disk) if disk else "",
+                suffrage=voting_status(peer, disk) if disk else "",
                 full=self._states[peer].full,
                 low=self._states[peer].low or self._states[peer].full,
                 version=self._states[peer].version,
@@ -144,7 +144,7 @@ class Peers:
         )
 
 
-def implausible(frame: Frame, term: int, role: str, last_index: int) -> str | None:
+def implausible_frame_reason(frame: Frame, term: int, role: str, last_index: int) -> str | None:
     """Return why a frame is impossible, as a phrase to follow the peer's name, or None.
 
     Adopting a huge term would exhaust the term range, and no follower can acknowledge an entry beyond the leader's log.

@@ -13,7 +13,7 @@ MAX_BATCH_ENTRIES: Final = 4096
 ENTRY_OVERHEAD_BYTES: Final = 16  # framing per entry
 
 
-class Window:
+class InFlightWindow:
     """The batches in flight to one follower: sent over its current link, not acknowledged yet."""
 
     def __init__(self) -> None:
@@ -34,16 +34,16 @@ class Window:
         heartbeat = True
         while True:
             previous = log.entry(next_index - 1)
-            batch = self.fit(log.after(previous.index, MAX_BATCH_ENTRIES))
+            batch = self.next_batch(log.after(previous.index, MAX_BATCH_ENTRIES))
             if batch or heartbeat:
                 entries = tuple((entry.term, entry.command) for entry in batch)
                 yield Append(log.commit_index, previous.index, previous.term, entries)
             if not batch:
                 return
-            self.sent(batch)
+            self.record_sent(batch)
             next_index, heartbeat = batch[-1].index + 1, False
 
-    def fit(self, waiting: Sequence[Entry]) -> Sequence[Entry]:
+    def next_batch(self, waiting: Sequence[Entry]) -> Sequence[Entry]:
         """Return the waiting entries that fit into one batch: at least one, unless the window is full."""
         if self._bytes >= MAX_WINDOW_BYTES:
             return ()
@@ -54,14 +54,14 @@ class Window:
                 return waiting[: count if count == 1 or size == MAX_BATCH_BYTES else count - 1]
         return waiting
 
-    def sent(self, batch: Sequence[Entry]) -> None:
+    def record_sent(self, batch: Sequence[Entry]) -> None:
         """Count a batch as in flight."""
         if batch:
             size = sum(len(entry.command) + ENTRY_OVERHEAD_BYTES for entry in batch)
             self._batches.append((batch[-1].index, size))
             self._bytes += size
 
-    def acknowledged(self, index: int) -> None:
+    def record_ack(self, index: int) -> None:
         """Release the batches up to `index` from the window."""
         while self._batches and self._batches[0][0] <= index:
             self._bytes -= self._batches.popleft()[1]
@@ -85,34 +85,34 @@ class Progress:
 
     def __init__(self) -> None:
         """Start with nothing matched or in flight, and `next_index` at 1."""
-        self.matched, self.next_index, self._window = 0, 1, Window()
-        self._remembered = 0
+        self.matched, self.next_index, self._window = 0, 1, InFlightWindow()
+        self._previous_match = 0
 
     @property
-    def counted(self) -> int:
+    def quorum_match_index(self) -> int:
         """The match index that counts toward commits: 0 until the index from before a disconnect is matched again."""
-        return self.matched if self.matched >= self._remembered else 0
+        return self.matched if self.matched >= self._previous_match else 0
 
-    def lead(self, last_index: int) -> None:
+    def reset(self, last_index: int) -> None:
         """Discard all acknowledgements and batches in flight, and resume sending after `last_index`."""
         self._window.clear()
-        self.matched = self._remembered = 0
-        self.linked(last_index)
+        self.matched = self._previous_match = 0
+        self.on_connect(last_index)
 
-    def unlinked(self) -> None:
+    def on_disconnect(self) -> None:
         """Discard the batches in flight and zero the match index, remembering its highest value for the next link."""
         self._window.clear()
-        self._remembered, self.matched = max(self._remembered, self.matched), 0
+        self._previous_match, self.matched = max(self._previous_match, self.matched), 0
 
-    def linked(self, last_index: int) -> None:
+    def on_connect(self, last_index: int) -> None:
         """Resume after the previous match index, or else at the end of the log."""
-        self.next_index = (self._remembered or last_index) + 1
+        self.next_index = (self._previous_match or last_index) + 1
 
-    def acknowledged(self, index: int) -> None:
+    def record_ack(self, index: int) -> None:
         """Advance the match and next indices, never lowering them, and release the acknowledged batches."""
         self.matched = max(self.matched, index)
         self.next_index = max(self.next_index, self.matched + 1)
-        self._window.acknowledged(index)
+        self._window.record_ack(index)
 
     def handle_conflict(self, hint: int) -> None:
         """Discard the batches in flight and lower `next_index` to the hint, keeping it above the match index."""
@@ -130,30 +130,30 @@ class Followers:
     """All peers of a leader. Each one is sent the log; only those with voting rights count for commit."""
 
     def __init__(self, peers: Collection[str], voting_rights: VotingRights) -> None:
-        self._voting_rights = voting_rights
+        self._rights = voting_rights
         self._progress = {peer: Progress() for peer in peers}
         self._linked: set[str] = set()
 
     def __getitem__(self, peer: str) -> Progress:
         return self._progress[peer]
 
-    def lead(self, last_index: int) -> None:
+    def reset(self, last_index: int) -> None:
         """Reset every follower's progress on becoming leader."""
         for progress in self._progress.values():
-            progress.lead(last_index)
+            progress.reset(last_index)
 
     def link_up(self, peer: str, disk_id: str, last_index: int) -> None:
         """Record a connected peer and its disk, and set where sending resumes; a changed disk resets its progress."""
         progress = self._progress[peer]
         self._linked.add(peer)
-        if self._voting_rights.link_up(peer, disk_id):
-            progress.lead(last_index)
-        progress.linked(last_index)
+        if self._rights.record_peer_disk(peer, disk_id):
+            progress.reset(last_index)
+        progress.on_connect(last_index)
 
     def link_down(self, peer: str) -> None:
         """Mark a follower as disconnected, in its replication progress too."""
         self._linked.discard(peer)
-        self._progress[peer].unlinked()
+        self._progress[peer].on_disconnect()
 
     @property
     def linked(self) -> dict[str, tuple[int, int]]:
@@ -162,26 +162,29 @@ class Followers:
         return {peer: (progress.matched, progress.next_index) for peer, progress in linked}
 
     @property
-    def counting(self) -> frozenset[str]:
+    def voting_peers(self) -> frozenset[str]:
         """The linked peers whose acknowledgements count."""
-        return frozenset(filter(self.counts, self._linked))
+        return frozenset(filter(self.counts_for_commit, self._linked))
 
-    def answered(self, peer: str, answer: Matched | Conflict | Alive) -> bool:
+    def record_response(self, peer: str, response: Matched | Conflict | Alive) -> bool:
         """Update a follower's progress from a current-term response; return whether it counts for liveness."""
         progress = self._progress[peer]
-        match answer:
+        match response:
             case Matched(index=index):
-                progress.acknowledged(index)
+                progress.record_ack(index)
             case Conflict(next_index=hint):
                 progress.handle_conflict(hint)
             case Alive():
                 pass
-        return self.counts(peer)
+        return self.counts_for_commit(peer)
 
-    def counts(self, peer: str) -> bool:
+    def counts_for_commit(self, peer: str) -> bool:
         """Whether a peer's acknowledgements count."""
-        return self._voting_rights.counts(peer)
+        return self._rights.counts(peer)
 
-    def counted(self) -> Mapping[str, int]:
+    def quorum_match_indices(self) -> Mapping[str, int]:
         """Return each peer's match index for commit purposes; 0 if it does not count."""
-        return {peer: each.counted if self.counts(peer) else 0 for peer, each in self._progress.items()}
+        return {
+            peer: each.quorum_match_index if self.counts_for_commit(peer) else 0
+            for peer, each in self._progress.items()
+        }

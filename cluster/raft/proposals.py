@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, RAISE_BYTES, REGULAR, Entry, raise_to
+from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, RAISE_BYTES, REGULAR, Entry, encode_version_raise
 from fencepost.cluster.errors import Applied, FailStop, NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.messages import MAX_BATCH_BYTES, MAX_COMMAND_BYTES
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
@@ -27,11 +27,11 @@ class Proposal:
 
     Attributes:
         command: includes the type byte.
-        answers: callbacks, each called once.
+        callbacks: callbacks, each called once.
     """
 
     command: bytes
-    answers: list[Answer] = field(default_factory=list)
+    callbacks: list[Answer] = field(default_factory=list)
     expires_mono_s: float = _NEVER
 
 
@@ -48,12 +48,12 @@ class Proposals:
         self._queued: deque[Proposal] = deque()
         self._queued_barrier: Proposal | None = None
         self._pending: dict[int, tuple[int, Proposal]] = {}
-        self._settled: list[tuple[Proposal, Callable[[], Outcome]]] = []
+        self._undelivered: list[tuple[Proposal, Callable[[], Outcome]]] = []
         self._bytes = 0
         self.due_mono_s = _NEVER
 
     @property
-    def queued(self) -> bool:
+    def has_ready(self) -> bool:
         """Whether the next tick can append or refuse a proposal."""
         return bool(self._queued) and not self.held
 
@@ -62,11 +62,13 @@ class Proposals:
         """Whether a no-op alone is queued."""
         return self._queued_barrier is not None and len(self._queued) == 1
 
-    def offer(self, command: bytes, answer: Answer, expires_mono_s: float = _NEVER, kind: bytes = REGULAR) -> None:
+    def enqueue(
+        self, command: bytes, on_outcome: Answer, expires_mono_s: float = _NEVER, kind: bytes = REGULAR
+    ) -> None:
         """Queue a command for the next tick.
 
         Args:
-            answer: called exactly once with the outcome, unless this raises.
+            on_outcome: called exactly once with the outcome, unless this raises.
             expires_mono_s: the caller's deadline; see `expire`.
             kind: the entry's type byte.
 
@@ -75,41 +77,41 @@ class Proposals:
         """
         if len(command) > MAX_COMMAND_BYTES:
             raise NotApplied(Why.TOO_LARGE, f"{len(command)} bytes; the limit is {MAX_COMMAND_BYTES}")
-        self._refuse_overflow(len(command))
+        self._check_capacity(len(command))
         self._bytes += len(kind) + len(command)
-        self._queued.append(Proposal(kind + command, [answer], expires_mono_s))
+        self._queued.append(Proposal(kind + command, [on_outcome], expires_mono_s))
         self.due_mono_s = min(self.due_mono_s, expires_mono_s)
 
-    def offer_barrier(self, answer: Answer) -> None:
+    def enqueue_barrier(self, on_outcome: Answer) -> None:
         """Queue a no-op, or join one that is not appended yet.
 
         Raises:
-            NotApplied: the queue is full; `answer` is not called then.
+            NotApplied: the queue is full; `on_outcome` is not called then.
         """
         if self._queued_barrier is None:
-            self._refuse_overflow(0)
+            self._check_capacity(0)
             self._bytes += len(NO_OP)
             self._queued_barrier = Proposal(NO_OP)
             self._queued.append(self._queued_barrier)
-        self._queued_barrier.answers.append(answer)
+        self._queued_barrier.callbacks.append(on_outcome)
 
     @property
-    def configuring(self) -> bool:
+    def has_queued_replacement(self) -> bool:
         """Whether a disk replacement is queued."""
         return any(proposal.command[:1] == CONFIGURE for proposal in self._queued)
 
-    def offer_raise(self, version: int) -> None:
+    def enqueue_version_raise(self, version: int) -> None:
         """Queue an entry that raises the cluster version; it has no caller."""
         self._bytes += RAISE_BYTES
-        self._queued.append(Proposal(raise_to(version)))
+        self._queued.append(Proposal(encode_version_raise(version)))
 
-    def offer_comparison(self) -> None:
+    def enqueue_comparison(self) -> None:
         """Queue an entry that makes every voter hash its on-disk tables; it has no caller."""
         self._bytes += len(COMPARE)
         self._queued.append(Proposal(COMPARE))
 
     def expire(self, now_mono_s: float) -> None:
-        """Record outcomes of overdue proposals for `settle`: not applied if still queued, otherwise unknown.
+        """Record outcomes of overdue proposals for `deliver_outcomes`: not applied if still queued, otherwise unknown.
 
         An appended proposal stays pending without a caller, until its entry is applied or leadership ends.
         """
@@ -117,8 +119,10 @@ class Proposals:
             return
         for _, proposal in self._pending.values():
             if proposal.expires_mono_s <= now_mono_s:
-                self._settled.append((replace(proposal), lambda: OutcomeUnknown("timed out with the command pending")))
-                proposal.answers, proposal.expires_mono_s = [], _NEVER
+                self._undelivered.append(
+                    (replace(proposal), lambda: OutcomeUnknown("timed out with the command pending"))
+                )
+                proposal.callbacks, proposal.expires_mono_s = [], _NEVER
         waiting, self._queued = self._queued, deque()
         for proposal in waiting:
             if proposal.expires_mono_s <= now_mono_s:
@@ -128,8 +132,8 @@ class Proposals:
         rest = (*(proposal for _, proposal in self._pending.values()), *self._queued)
         self.due_mono_s = min((proposal.expires_mono_s for proposal in rest), default=_NEVER)
 
-    def take(self) -> Iterator[Proposal]:
-        """Dequeue and yield this tick's proposals, oldest first; the caller passes each to `appended` or `failed`."""
+    def take_batch(self) -> Iterator[Proposal]:
+        """Dequeue and yield this tick's proposals, oldest first; the caller passes each to `mark_appended` or `mark_failed`."""
         taken = 0
         while self._queued and (not taken or taken + len(self._queued[0].command) <= MAX_BYTES_PER_TICK):
             proposal = self._queued.popleft()
@@ -140,16 +144,16 @@ class Proposals:
             if proposal.command == COMPARE:  # the scan needs the state at exactly this entry
                 return
 
-    def appended(self, proposal: Proposal, index: int, term: int) -> None:
+    def mark_appended(self, proposal: Proposal, index: int, term: int) -> None:
         """Mark a proposal as pending until its entry is applied or leadership is lost."""
         self._pending[index] = (term, proposal)
 
-    def failed(self, proposal: Proposal, fault: str) -> None:
-        """Record `NotApplied` for a proposal that failed its trial, for `settle` to deliver."""
+    def mark_failed(self, proposal: Proposal, fault: str) -> None:
+        """Record `NotApplied` for a proposal that failed its trial, for `deliver_outcomes` to deliver."""
         self._record_outcome(proposal, lambda: NotApplied(Why.FAILED_TRIAL, fault))
 
-    def applied(self, entry: Entry, result: object) -> None:
-        """Resolve the proposal pending at this entry, if any; `settle` delivers the result after the tick commits.
+    def mark_applied(self, entry: Entry, result: object) -> None:
+        """Resolve the proposal pending at this entry, if any; `deliver_outcomes` delivers the result after the tick commits.
 
         Raises:
             FailStop: an entry of another term replaced a pending proposal.
@@ -162,40 +166,40 @@ class Proposals:
             raise FailStop(f"entry {entry.index} has term {entry.term}, a pending proposal has {term}")
         self._record_outcome(proposal, lambda: Applied(entry.index, entry.term, result))
 
-    def leadership_lost(self) -> None:
-        """Resolve every pending proposal as unknown, for `settle`: the next leader may commit or drop its entry."""
+    def mark_pending_unknown(self) -> None:
+        """Resolve every pending proposal as unknown, for `deliver_outcomes`: the next leader may commit or drop its entry."""
         for _, proposal in self._pending.values():  # in the order of the log: indices only grow
             self._record_outcome(proposal, lambda: OutcomeUnknown("leadership ended with the command pending"))
         self._pending.clear()
 
-    def refuse(self, why: Why) -> None:
-        """Empty the queue and clear `held`, recording `NotApplied` for `settle` to deliver to each caller."""
+    def reject_queued(self, why: Why) -> None:
+        """Empty the queue and clear `held`, recording `NotApplied` for `deliver_outcomes` to deliver to each caller."""
         self.held = False
         for proposal in self._queued:
             self._record_outcome(proposal, lambda: NotApplied(why))
         self._queued.clear()
         self._queued_barrier = None
 
-    def abandon(self) -> None:
+    def mark_all_unknown(self) -> None:
         """Make all pending and undelivered outcomes unknown, after a tick was interrupted before its commit."""
         for _, proposal in self._pending.values():
             self._record_outcome(proposal, OutcomeUnknown)
         self._pending.clear()
-        self._settled = [(proposal, OutcomeUnknown) for proposal, _ in self._settled]
+        self._undelivered = [(proposal, OutcomeUnknown) for proposal, _ in self._undelivered]
 
-    def settle(self) -> None:
+    def deliver_outcomes(self) -> None:
         """Deliver the recorded outcomes in order. A callback may queue a new proposal."""
-        settled, self._settled = self._settled, []
+        settled, self._undelivered = self._undelivered, []
         for proposal, outcome in settled:
-            for answer in proposal.answers:
-                answer(outcome())
+            for on_outcome in proposal.callbacks:
+                on_outcome(outcome())
 
     def _record_outcome(self, proposal: Proposal, outcome: Callable[[], Outcome]) -> None:
         """Release a proposal's bytes from the queue limit, and queue its outcome for later delivery."""
         self._bytes -= len(proposal.command)
-        self._settled.append((proposal, outcome))
+        self._undelivered.append((proposal, outcome))
 
-    def _refuse_overflow(self, size: int) -> None:
+    def _check_capacity(self, size: int) -> None:
         """Raise `NotApplied` if another proposal of `size` bytes would exceed the count or byte limit."""
         waiting = len(self._queued) + len(self._pending)
         if waiting >= MAX_PROPOSALS or self._bytes + size > MAX_PROPOSAL_BYTES:
@@ -213,17 +217,17 @@ def append_queued(proposals: Proposals, log: LogStore, checkpoint: CheckpointSto
         """Append a proposal to the log in this term, and track it as pending at its index."""
         index = log.last_index + 1
         log.append(proposal.command, index, term)
-        proposals.appended(proposal, index, term)
+        proposals.mark_appended(proposal, index, term)
 
     if proposals.only_barrier:
-        append(*proposals.take())
+        append(*proposals.take_batch())
         return
     proposals.held = checkpoint.applied_index < log.last_index
-    if not proposals.queued or checkpoint.pausing:
+    if not proposals.has_ready or checkpoint.idle_requested:
         return
     with checkpoint.trial() as trial:
-        for proposal in proposals.take():
+        for proposal in proposals.take_batch():
             if (fault := trial.try_apply(proposal.command)) is None:
                 append(proposal)
             else:
-                proposals.failed(proposal, fault)
+                proposals.mark_failed(proposal, fault)

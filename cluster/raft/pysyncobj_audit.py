@@ -76,7 +76,9 @@ FIELDS: Final = frozenset(  # attributes of SyncObj that we read or set
         "_SyncObj__votedForNodeId",
     }
 )
-BORROWED: Final = frozenset({"createJournal", "createPoller", "monotonicTime", "random"})  # globals of its module
+PATCHED_GLOBALS: Final = frozenset(
+    {"createJournal", "createPoller", "monotonicTime", "random"}
+)  # globals of its module
 
 
 def check_library() -> None:
@@ -100,7 +102,7 @@ def missing_names() -> frozenset[str]:
         {name for name in REPLACED | CALLED if name not in methods}
         | {name for name in REPLACED if name not in used}
         | {name for name in FIELDS if name not in set_at_start}
-        | {name for name in BORROWED if not hasattr(syncobj, name)}
+        | {name for name in PATCHED_GLOBALS if not hasattr(syncobj, name)}
     )
 
 

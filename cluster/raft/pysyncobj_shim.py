@@ -137,13 +137,13 @@ def patched_library(clock: Clock, randomness: Randomness, journal: JournalAdapte
         clock: replaces CLOCK_MONOTONIC_RAW, which is not comparable with our clock.
         journal: needed only while the library object is constructed.
     """
-    kept = (syncobj.monotonicTime, syncobj.random, syncobj.createJournal, syncobj.createPoller)
+    originals = (syncobj.monotonicTime, syncobj.random, syncobj.createJournal, syncobj.createPoller)
     syncobj.monotonicTime, syncobj.random = clock.mono_s, randomness
     syncobj.createJournal, syncobj.createPoller = (lambda _: journal), (lambda _: NoPoller())
     try:
         yield
     finally:
-        syncobj.monotonicTime, syncobj.random, syncobj.createJournal, syncobj.createPoller = kept
+        syncobj.monotonicTime, syncobj.random, syncobj.createJournal, syncobj.createPoller = originals
 
 
 def quorum_timeout_s(timing: Timing) -> float:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from fencepost.cluster.entry import CONFIGURE
-from fencepost.cluster.errors import FailStop, NotApplied, Why, must_succeed
+from fencepost.cluster.errors import FailStop, NotApplied, Why, fail_stop_on_error
 from fencepost.cluster.membership.configuration import Configuration
 from fencepost.cluster.membership.disk_replacement import LeaderView, replacement_entry
 from fencepost.cluster.membership.voting_rights import VotingRights
@@ -28,18 +28,18 @@ from fencepost.cluster.messages import (
     Matched,
     VoterStatus,
     check_hello,
-    decode_frame_of,
+    decode_session_frame,
     encode_hello,
 )
 from fencepost.cluster.ports import Clock, Identity, Leadership, Link, PeerClock, Randomness, Status, Timing
-from fencepost.cluster.raft.cluster_version import check_version, offer_raise
+from fencepost.cluster.raft.cluster_version import check_version, propose_version_raise
 from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.maintenance import Maintenance
 from fencepost.cluster.raft.outbox import Outbox
-from fencepost.cluster.raft.peers import Peers, implausible
+from fencepost.cluster.raft.peers import Peers, implausible_frame_reason
 from fencepost.cluster.raft.proposals import Answer, Proposals
 from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, patched_library
-from fencepost.cluster.raft.status import status_of
+from fencepost.cluster.raft.status import build_status
 from fencepost.cluster.raft.tick_timer import TickTimer
 from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
@@ -86,21 +86,21 @@ class Replica:
         self.urgent, self.refused_frames = False, 0
         self._log, self._checkpoint, self._clock, self._randomness = log, checkpoint, clock, randomness
         self._inbox: deque[Callable[[], None]] = deque()
-        self._voting_rights = VotingRights(identity, log, checkpoint)
+        self._rights = VotingRights(identity, log, checkpoint)
         self._peers = Peers([member for member in identity.members if member != identity.name], tzdata)
         self._outbox = Outbox(self._peers.links, clock)
         self._proposals, self._disk_space = Proposals(), DiskSpace(free_bytes, checkpoint.reusable_bytes)
-        self._trust = IntegrityMonitor(identity, log, checkpoint, clock, executor)
+        self._integrity = IntegrityMonitor(identity, log, checkpoint, clock, executor)
         self._status_due_mono_s = clock.mono_s()
         self._interrupted = self._flushing = self._closed = False
-        self._broken: FailStop | None = None
+        self._fatal_error: FailStop | None = None
         with patched_library(clock, randomness, JournalAdapter(log)):
             self._voter = Voter(
                 name=identity.name,
                 members=sorted(identity.members),
                 log=log,
                 checkpoint=checkpoint,
-                voting_rights=self._voting_rights,
+                voting_rights=self._rights,
                 proposals=self._proposals,
                 post=self._outbox.post,
                 clock=clock,
@@ -117,7 +117,7 @@ class Replica:
             bounds=bounds,
             disk_space=self._disk_space,
             peers=self._peers,
-            trust=self._trust,
+            trust=self._integrity,
         )
         self._timer = TickTimer(timing, clock.mono_s())
 
@@ -130,13 +130,13 @@ class Replica:
     def received(self, link: Link, frame: bytes) -> None:
         """Queue a frame and set `urgent` if needed; count and drop one that is malformed or from another session."""
         try:
-            read = decode_frame_of(link.session, frame)
+            decoded = decode_session_frame(link.session, frame)
         except Malformed:
             self.refused_frames += 1
             return
-        came_mono_s = self._clock.mono_s()
-        self._inbox.append(lambda: self._handle_frame(link, read, came_mono_s))
-        self.urgent = self.urgent or self._is_urgent(link.peer, read)
+        received_s = self._clock.mono_s()
+        self._inbox.append(lambda: self._handle_frame(link, decoded, received_s))
+        self.urgent = self.urgent or self._is_urgent(link.peer, decoded)
 
     def disconnected(self, link: Link) -> None:
         """Queue the removal of a closed link for the next tick."""
@@ -144,13 +144,11 @@ class Replica:
 
     def refused(self, peer: str) -> None:
         """Report a refused TCP connection; the next tick starts a fast failover if `peer` is the unlinked leader."""
-        self._queue_event(
-            lambda: None if peer in self._peers.links else self._voter.refused(peer)
-        )  # unless it reconnected
+        self._queue_event(lambda: None if peer in self._peers.links else self._voter.refused(peer))
 
     def distrust(self, why: str) -> None:
         """Mark this voter's tables as corrupt at the next tick. Operators see `why`."""
-        self._queue_event(lambda: self._trust.mark_corrupt(why))
+        self._queue_event(lambda: self._integrity.mark_corrupt(why))
 
     def resign(self) -> None:
         """Step down at the next tick, as leader or candidate."""
@@ -167,50 +165,50 @@ class Replica:
 
     # ---- proposals
 
-    def propose(self, command: bytes, answer: Answer, within_s: float = math.inf, version: int = 1) -> None:
-        """Queue a command. A later tick or `close()` calls `answer` exactly once with the outcome.
+    def propose(self, command: bytes, on_outcome: Answer, within_s: float = math.inf, version: int = 1) -> None:
+        """Queue a command. A later tick or `close()` calls `on_outcome` exactly once with the outcome.
 
         Args:
             within_s: timeout, enforced by the first tick after it.
             version: the cluster version that the command needs.
 
         Raises:
-            NotApplied: the command was not queued, and `answer` is never called.
+            NotApplied: the command was not queued, and `on_outcome` is never called.
         """
-        self._refuse_unless_leading()
+        self._require_leader()
         check_version(version, self._checkpoint)
-        self._proposals.offer(command, answer, self._clock.mono_s() + within_s)
+        self._proposals.enqueue(command, on_outcome, self._clock.mono_s() + within_s)
         self.urgent = True
 
-    def barrier(self, answer: Answer) -> None:
-        """Queue any due version raise, then a no-op; `answer` is called as in `propose`, with the result None.
+    def barrier(self, on_outcome: Answer) -> None:
+        """Queue any due version raise, then a no-op; `on_outcome` is called as in `propose`, with the result None.
 
         Raises:
             NotApplied: as `propose`.
         """
-        self._refuse_unless_leading()
+        self._require_leader()
         # Raise the version first, so that the first owner of a new cluster already runs at the latest one.
-        offer_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.counting)
-        self._proposals.offer_barrier(answer)
+        propose_version_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.voting_peers)
+        self._proposals.enqueue_barrier(on_outcome)
         self.urgent = True
 
-    def replace(self, name: str, disk_id: str, answer: Answer, within_s: float = math.inf) -> None:
-        """Queue a disk replacement; `answer` is called as in `propose`.
+    def replace(self, name: str, disk_id: str, on_outcome: Answer, within_s: float = math.inf) -> None:
+        """Queue a disk replacement; `on_outcome` is called as in `propose`.
 
         Raises:
             NotApplied: as for `propose`, or the disk cannot be replaced now.
         """
-        self._refuse_unless_leading()
-        change = replacement_entry(name, disk_id, self.leader_view(queued=self._proposals.configuring))
-        self._proposals.offer(change, answer, self._clock.mono_s() + within_s, CONFIGURE)
+        self._require_leader()
+        change = replacement_entry(name, disk_id, self.leader_view(queued=self._proposals.has_queued_replacement))
+        self._proposals.enqueue(change, on_outcome, self._clock.mono_s() + within_s, CONFIGURE)
         self.urgent = True
 
-    def _refuse_unless_leading(self) -> None:
+    def _require_leader(self) -> None:
         """Raise `NotApplied` if this voter is closed, out of disk space or not the leader."""
         if self._closed or (self._interrupted and not self._flushing):
             raise NotApplied(Why.CLOSED, "the voter is closed")
         if self._disk_space.full:
-            raise NotApplied(Why.STORE_FULL, str(self._disk_space.trouble))
+            raise NotApplied(Why.STORE_FULL, str(self._disk_space.problem))
         if self._voter.role != "leader":
             raise NotApplied(Why.NOT_LEADER, f"the leader is {self._voter.leader or 'unknown'}")
 
@@ -219,8 +217,8 @@ class Replica:
     @property
     def due_mono_s(self) -> float:
         """When the next tick is due; a past time means immediately."""
-        unfinished = self._voter.unfinished and not self._disk_space.full
-        return float("-inf") if self.urgent or self._proposals.queued or unfinished else self._timer.until_mono_s
+        unfinished = self._voter.needs_tick and not self._disk_space.full
+        return float("-inf") if self.urgent or self._proposals.has_ready or unfinished else self._timer.until_mono_s
 
     def tick(self) -> None:
         """Run `step` to completion, flushing inline."""
@@ -237,37 +235,37 @@ class Replica:
             FailStop: storage failed, an invariant is broken, or an earlier tick was interrupted. No message has
                 reported unsynced state; the process must exit.
         """
-        if self._broken is not None:
-            raise self._broken
+        if self._fatal_error is not None:
+            raise self._fatal_error
         if self._interrupted or self._closed:
             raise FailStop("an earlier tick was interrupted" if self._interrupted else "the voter is closed")
         self._interrupted, self.urgent, began_s = True, False, self._clock.mono_s()
-        with must_succeed("tick"):
+        with fail_stop_on_error("tick"):
             self._disk_space.refresh()
             self._maintenance.before_tick()
             self._proposals.expire(self._clock.mono_s())
             with patched_library(self._clock, self._randomness):
                 while self._inbox:
                     self._inbox.popleft()()
-                self._send_periodic_status()
+                self._run_periodic_tasks()
                 self._tick_voter()
             if not self._log.term_or_vote_unsynced:
-                self._outbox.release_early(self._checkpoint.applied_index)
+                self._outbox.send_appends_early(self._checkpoint.applied_index)
             full = self._disk_space.full
             assert not (full and self._log.term_or_vote_unsynced), "a full voter has changed its term or vote"
             if not full and self._log.write():  # on a full disk only a doubt can be pending, and it can wait
                 self._flushing = True
                 yield self._log.flush
                 self._flushing = False
-                self._log.flushed()
+                self._log.mark_flushed()
             self._maintenance.after_commit()
-            if self._checkpoint.pausing:
+            if self._checkpoint.idle_requested:
                 self._checkpoint.request_idle()  # clears the pause once no trial is open
-            self._outbox.release(self._checkpoint.applied_index)
+            self._outbox.send_all(self._checkpoint.applied_index)
         self._interrupted = False
-        self._timer.begin(began_s, self._deadlines())
-        with must_succeed("answering"):
-            self._proposals.settle()
+        self._timer.schedule(began_s, self._deadlines())
+        with fail_stop_on_error("answering"):
+            self._proposals.deliver_outcomes()
 
     def _deadlines(self) -> tuple[float, ...]:
         """Return the deadlines at which a tick is needed even without an event.
@@ -280,30 +278,31 @@ class Replica:
         """Tick the voter, resigning first if doubt bars it; on a full disk, only resign and reject proposals."""
         if self._disk_space.full:
             self._voter.resign()  # and skip its tick; the first one after recovery sees a stall
-            self._proposals.refuse(Why.STORE_FULL)
+            self._proposals.reject_queued(Why.STORE_FULL)
         else:
-            if self._trust.must_not_lead:
+            if self._integrity.must_not_lead:
                 self._voter.resign()
-            ready = self._peers.may_stand(self._log.term, self._log.last_index, self._voting_rights.named)
-            may_stand = ready and not self._trust.must_not_lead
-            self._voter.tick(may_stand=may_stand, able=self._peers.transfer_targets, rest_s=self._timer.length_s)
+            ready = self._peers.may_campaign(self._log.term, self._log.last_index, self._rights.is_on_assigned_disk)
+            may_campaign = ready and not self._integrity.must_not_lead
+            successors = self._peers.transfer_targets
+            self._voter.tick(may_campaign=may_campaign, successors=successors, interval_s=self._timer.interval_s)
 
     def _accept_link(self, link: Link) -> None:
         """Register the link in place of any older one and send our status; close it if its peer or disk is refused."""
-        stranger = None if self._peers.knows(link) else f"{link.peer} is not a member of this cluster"
-        if (why := stranger or self._voting_rights.refusal(link.peer, link.disk_id)) is not None:
+        not_member = None if self._peers.is_member(link) else f"{link.peer} is not a member of this cluster"
+        if (why := not_member or self._rights.retired_disk_error(link.peer, link.disk_id)) is not None:
             link.close(why)
             return
         if (older := self._peers.links.get(link.peer)) is not None:
             self._drop_link(older)
         self._peers.link_up(link)
         self._voter.connected(link.peer, link.disk_id)
-        self._trust.linked(link.peer)
+        self._integrity.on_peer_connected(link.peer)
         self._send_status(link.peer)
 
     def _drop_link(self, link: Link) -> None:
         """Report a closed link to the peer table, Raft and snapshot transfer, unless a newer link replaced it."""
-        if not self._peers.current(link):
+        if not self._peers.is_current(link):
             return
         self._peers.link_down(link)
         self._voter.disconnected(link.peer)
@@ -311,47 +310,48 @@ class Replica:
 
     def _is_urgent(self, peer: str, frame: Frame) -> bool:
         """Whether a frame needs an immediate tick. Only a caught-up voter's heartbeat acknowledgement does not."""
-        whole, followers = self._log.last_index, self._voter.followers
-        answers = (self._voter.role, self._voter.term, Matched(whole)) == ("leader", frame.term, frame.message)
-        return not answers or followers.linked.get(peer) != (whole, whole + 1) or not followers.counts(peer)
+        last_index, followers = self._log.last_index, self._voter.followers
+        if (self._voter.role, self._voter.term, Matched(last_index)) != ("leader", frame.term, frame.message):
+            return True
+        return followers.linked.get(peer) != (last_index, last_index + 1) or not followers.counts_for_commit(peer)
 
     def _handle_frame(self, link: Link, frame: Frame, mono_s: float) -> None:
         """Record peer status and dispatch a frame, unless its link is stale. An impossible frame closes the link."""
-        if not self._peers.current(link):
+        if not self._peers.is_current(link):
             return
-        if (why := implausible(frame, self._voter.term, self._voter.role, self._log.last_index)) is not None:
+        if why := implausible_frame_reason(frame, self._voter.term, self._voter.role, self._log.last_index):
             self._drop_link(link)
             link.close(f"{link.peer} {why}")
             return
-        self._peers.note_frame(link.peer, frame, mono_s)
+        self._peers.record_frame(link.peer, frame, mono_s)
         if frame.term <= self._voter.term:  # under a later leader it may have applied entries that this log lacks
-            self._voting_rights.note_applied(link.peer, frame.applied_index)
-        if isinstance(frame.message, Digests) and self._voting_rights.named(link.peer):
-            self._trust.compare(link.peer, frame.message, self._voter.leader)
+            self._rights.record_applied_index(link.peer, frame.applied_index)
+        if isinstance(frame.message, Digests) and self._rights.is_on_assigned_disk(link.peer):
+            self._integrity.compare(link.peer, frame.message, self._voter.leader)
         if self._disk_space.full:
-            self._decline(link.peer, frame)
+            self._decline_on_full_disk(link.peer, frame)
         elif isinstance(frame.message, Consensus):
             self._voter.deliver(link.peer, frame.term, frame.message)
         else:
             self._maintenance.take(link.peer, frame)
 
-    def _decline(self, peer: str, frame: Frame) -> None:
+    def _decline_on_full_disk(self, peer: str, frame: Frame) -> None:
         """On a full disk, track the leader and respond to its appends with `Full`; ignore all other frames."""
         if isinstance(frame.message, Append) and frame.term >= self._voter.term:
-            self._voter.note_leader(peer)
+            self._voter.record_leader_contact(peer)
             self._outbox.post(peer, self._voter.term, Full())
 
-    def _send_periodic_status(self) -> None:
+    def _run_periodic_tasks(self) -> None:
         """Each second: compare digests, send status, drop retired disks; a leader proposes raises and comparisons."""
         if (now_s := self._clock.mono_s()) < self._status_due_mono_s:
             return
         self._status_due_mono_s = now_s + STATUS_PERIOD_S
-        self._trust.compare(self.identity.name, self._trust.digests(), self._voter.leader)
+        self._integrity.compare(self.identity.name, self._integrity.digests(), self._voter.leader)
         if self._voter.role == "leader":
-            offer_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.counting)
-            self._trust.propose_comparison(self._proposals)
+            propose_version_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.voting_peers)
+            self._integrity.propose_comparison(self._proposals)
         for link in list(self._peers.links.values()):
-            if (why := self._voting_rights.refusal(link.peer, link.disk_id)) is not None:
+            if (why := self._rights.retired_disk_error(link.peer, link.disk_id)) is not None:
                 self._drop_link(link)
                 link.close(why)
             else:
@@ -359,19 +359,20 @@ class Replica:
 
     def _send_status(self, peer: str) -> None:
         """Queue our status (log end, supported version, disk space, doubt, tzdata) and state digests for a peer."""
-        about = self._checkpoint.supported_version, self._disk_space.low, self._trust.in_doubt, self._peers.own_tzdata
-        self._outbox.post(peer, self._voter.term, VoterStatus(self._log.last_index, *about))
-        self._outbox.post(peer, self._voter.term, self._trust.digests())
+        version, tzdata = self._checkpoint.supported_version, self._peers.own_tzdata
+        status = VoterStatus(self._log.last_index, version, self._disk_space.low, self._integrity.is_corrupt, tzdata)
+        self._outbox.post(peer, self._voter.term, status)
+        self._outbox.post(peer, self._voter.term, self._integrity.digests())
 
     @property
     def trouble(self) -> str | None:
         """Why this voter is not ready, for operators; None if it is healthy."""
-        return self._disk_space.trouble or self._log.trouble or self._trust.trouble or self._voting_rights.trouble
+        return self._disk_space.problem or self._log.problem or self._integrity.trouble or self._rights.no_vote_reason
 
     def catch_up(self) -> int:
         """Ask the next ticks to apply all committed entries for a reader; return the index to wait for."""
         self._checkpoint.request_idle()
-        return self._voter.applying.catch_up()
+        return self._voter.apply_scheduler.catch_up()
 
     def lacks(self, index: int) -> bool:
         """Whether a read at the index from `catch_up` must wait for further ticks."""
@@ -384,14 +385,14 @@ class Replica:
         Raises:
             NotApplied: the voter is closed or its disk failed. After a failure, the next tick raises without writing.
         """
-        if self._closed or self._broken is not None:
+        if self._closed or self._fatal_error is not None:
             raise NotApplied(Why.CLOSED, "the voter is closed")
         try:
             if not self._disk_space.full:
                 self._checkpoint.write()
             return self._checkpoint.read(query)
         except FailStop as broken:
-            self._broken, self.urgent = broken, True
+            self._fatal_error, self.urgent = broken, True
             raise NotApplied(Why.CLOSED, str(broken)) from broken
 
     def copy(self) -> Future[OpenCopy]:
@@ -406,16 +407,16 @@ class Replica:
         if self._closed:
             return
         self._closed = True
-        if self._interrupted or self._broken is not None:
-            self._proposals.abandon()
+        if self._interrupted or self._fatal_error is not None:
+            self._proposals.mark_all_unknown()
         else:
-            self._proposals.leadership_lost()
+            self._proposals.mark_pending_unknown()
             with suppress(FailStop):  # the next startup replays unsaved entries
                 self._checkpoint.roll_back_trial()
                 if not self._disk_space.full:
                     self._checkpoint.commit()
-        self._proposals.refuse(Why.CLOSED)
-        self._proposals.settle()
+        self._proposals.reject_queued(Why.CLOSED)
+        self._proposals.deliver_outcomes()
         self._checkpoint.close()
         self._log.close()
 
@@ -461,10 +462,10 @@ class Replica:
 
         An unassigned disk may connect and replicate, but never displaces the assigned disk's link.
         """
-        why = check_hello(self.identity, hello) or self._voting_rights.refusal(hello.name, hello.disk_id)
+        why = check_hello(self.identity, hello) or self._rights.retired_disk_error(hello.name, hello.disk_id)
         links = self._peers.links
         linked_disk = links[hello.name].disk_id if hello.name in links else hello.disk_id
-        if why is None and linked_disk != hello.disk_id and self._voting_rights.named(hello.name):
+        if why is None and linked_disk != hello.disk_id and self._rights.is_on_assigned_disk(hello.name):
             why = f"{hello.name} is already connected from its assigned disk {linked_disk}; stop one of the two"
         return why
 
@@ -473,10 +474,10 @@ class Replica:
         return LeaderView(
             own=self.identity.name,
             members=self.identity.members,
-            configuration=self._voting_rights.configuration,
+            configuration=self._rights.configuration,
             applied_index=self._checkpoint.applied_index,
             linked={peer: link.disk_id for peer, link in self._peers.links.items()},
-            counting=self._voter.followers.counting,
+            counting=self._voter.followers.voting_peers,
             queued=queued,
         )
 
@@ -485,14 +486,14 @@ class Replica:
         return self._peers.clocks()
 
     def status(self) -> Status:
-        return status_of(
+        return build_status(
             self.identity,
             self._log,
             self._checkpoint,
             self._voter,
             self._peers,
-            self._voting_rights,
-            trouble=self.trouble,
+            self._rights,
+            not_ready_reason=self.trouble,
             low=self._disk_space.low,
             full=self._disk_space.full,
         )

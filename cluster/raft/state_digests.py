@@ -38,7 +38,7 @@ class DigestComparison:
             del self._digests[index]
         self._check_divergence(leader)
 
-    def forget(self, voter: str) -> None:
+    def drop_digests(self, voter: str) -> None:
         """Drop a voter's digests, because it may have rebuilt its state."""
         for digests in self._digests.values():
             digests.pop(voter, None)
@@ -78,7 +78,7 @@ class ContentsComparison:
         self._digests: dict[int, dict[str, bytes]] = {}
         self.dispute: str | None = None
 
-    def own(self) -> tuple[IndexedDigest, ...]:
+    def own_digests(self) -> tuple[IndexedDigest, ...]:
         """Return this voter's digests, oldest first."""
         return tuple(
             (index, found[self._name]) for index, found in sorted(self._digests.items()) if self._name in found
@@ -97,17 +97,17 @@ class ContentsComparison:
         for index, found in sorted(self._digests.items()):
             if self._name not in found or len(set(found.values())) == 1:
                 continue
-            most, count = Counter(found.values()).most_common(1)[0]
+            most_common, count = Counter(found.values()).most_common(1)[0]
             if count <= len(self._members) // 2:
                 self.dispute = (
                     f"the tables on this disk differ from those of {_differing_voters(found, self._name)} as of entry {index}, and"
                     " there is no majority for either; start the other voters, or replace the corrupt disk"
                 )
-            elif most != found[self._name]:
+            elif most_common != found[self._name]:
                 return f"its rows at entry {index} differ from those of {_differing_voters(found, self._name)}"
         return None
 
-    def forget(self, voter: str) -> None:
+    def drop_digests(self, voter: str) -> None:
         """Drop a voter's digests, because its tables may have been replaced."""
         for digests in self._digests.values():
             digests.pop(voter, None)
@@ -119,15 +119,15 @@ def has_diverged(digests: Mapping[str, bytes], name: str, *, voters: int, leader
     It must if a majority of all voters has another digest. If no majority is possible any more, whatever the missing
     voters send, it must if its digest differs from the leader's.
     """
-    mine = digests.get(name)
-    if mine is None:
+    own_digest = digests.get(name)
+    if own_digest is None:
         return False
     counts, majority = Counter(digests.values()), voters // 2 + 1
-    most, count = counts.most_common(1)[0]
+    most_common, count = counts.most_common(1)[0]
     if count >= majority:
-        return most != mine
+        return most_common != own_digest
     undecided = count + voters - len(digests) >= majority
-    return not undecided and leader is not None and digests.get(leader, mine) != mine
+    return not undecided and leader is not None and digests.get(leader, own_digest) != own_digest
 
 
 def _differing_voters(digests: Mapping[str, bytes], name: str) -> str:

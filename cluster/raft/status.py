@@ -8,7 +8,7 @@ from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 
 
-def status_of(
+def build_status(
     identity: Identity,
     log: LogStore,
     checkpoint: CheckpointStore,
@@ -16,19 +16,19 @@ def status_of(
     peers: Peers,
     voting_rights: VotingRights,
     *,
-    trouble: str | None,
+    not_ready_reason: str | None,
     low: bool,
     full: bool,
 ) -> Status:
-    """Assemble the local status. `trouble` is why the voter is not ready; `low` and `full` describe its disk."""
+    """Assemble the local status. `not_ready_reason` is why the voter is not ready; `low` and `full` describe its disk."""
     name, disk_id, applied_index = identity.name, identity.disk_id, checkpoint.applied_index
-    suffrage = voting_rights.suffrage
+    voting_status = voting_rights.voting_status
     own = PeerStatus(
         name,
         connected=True,
         applied_index=applied_index,
         disk_id=disk_id,
-        suffrage=suffrage(name, disk_id),
+        suffrage=voting_status(name, disk_id),
         full=full,
         low=low,
         version=checkpoint.supported_version,
@@ -43,8 +43,10 @@ def status_of(
         applied_index=applied_index,
         last_index=log.last_index,
         digest=checkpoint.digest.hex(),
-        voters=tuple(sorted((own, *peers.statuses(suffrage)), key=lambda each: each.name)),
-        trouble=trouble,
+        voters=tuple(sorted((own, *peers.statuses(voting_status)), key=lambda each: each.name)),
+        trouble=not_ready_reason,
         cluster_version=checkpoint.cluster_version,
-        no_tables="it is waiting for a snapshot from the leader" if checkpoint.void else voting_rights.trouble,
+        no_tables="it is waiting for a snapshot from the leader"
+        if checkpoint.is_placeholder
+        else voting_rights.no_vote_reason,
     )

@@ -16,15 +16,15 @@ class TickTimer:
 
     Attributes:
         until_mono_s: when the next tick is due.
-        length_s: the interval from the start of the last tick.
+        interval_s: the interval from the start of the last tick.
     """
 
     def __init__(self, timing: Timing, now_mono_s: float) -> None:
         """The first tick is due immediately."""
-        self._longest_s, self.until_mono_s, self.length_s = timing.raft_min_s / 2, now_mono_s, 0.0
+        self._max_interval_s, self.until_mono_s, self.interval_s = timing.raft_min_s / 2, now_mono_s, 0.0
 
-    def begin(self, ticked_mono_s: float, instants: Iterable[float]) -> None:
-        """Schedule the next tick at the first of `instants` from `ticked_mono_s` on, within the interval limits."""
-        first_s = min((each for each in instants if each >= ticked_mono_s), default=float("inf"))
-        self.length_s = min(self._longest_s, max(MIN_INTERVAL_S, first_s - ticked_mono_s))
-        self.until_mono_s = ticked_mono_s + self.length_s
+    def schedule(self, ticked_mono_s: float, deadlines: Iterable[float]) -> None:
+        """Schedule the next tick at the first of `deadlines` from `ticked_mono_s` on, within the interval limits."""
+        first_s = min((each for each in deadlines if each >= ticked_mono_s), default=float("inf"))
+        self.interval_s = min(self._max_interval_s, max(MIN_INTERVAL_S, first_s - ticked_mono_s))
+        self.until_mono_s = ticked_mono_s + self.interval_s

@@ -46,25 +46,25 @@ class CommitNotifier:
         due_mono_s: when a commit index has waited long enough.
     """
 
-    def __init__(self, patience_s: float) -> None:
-        """A new commit index is delayed by at most `patience_s`."""
-        self._patience_s = patience_s
+    def __init__(self, max_delay_s: float) -> None:
+        """A new commit index is delayed by at most `max_delay_s`."""
+        self._max_delay_s = max_delay_s
         self._sent = (0, 0)
         self.due_mono_s = _NEVER
 
-    def resend(self) -> None:
+    def force_send(self) -> None:
         """Force a send in this tick, because a peer needs different entries."""
         self._sent = (0, 0)
 
-    def sent(self, last_index: int, commit_index: int) -> None:
+    def record_sent(self, last_index: int, commit_index: int) -> None:
         """Record the indices sent to all followers, and cancel the delayed commit notification."""
         self._sent, self.due_mono_s = (last_index, commit_index), _NEVER
 
-    def due(self, last_index: int, commit_index: int, now_s: float) -> bool:
+    def should_send(self, last_index: int, commit_index: int, now_s: float) -> bool:
         """Return whether the leader sends now, starting the delay for a new commit index. Call it once per tick."""
         if self._sent == (last_index, commit_index):
             return False
-        self.due_mono_s = min(self.due_mono_s, now_s + self._patience_s)
+        self.due_mono_s = min(self.due_mono_s, now_s + self._max_delay_s)
         return self._sent[0] != last_index or now_s >= self.due_mono_s
 
 
@@ -92,7 +92,7 @@ class Voter(RaftCore):
 
         Advances the log's commit index to the checkpoint's applied index if it is behind.
         """
-        self._log, self._checkpoint, self._voting_rights = log, checkpoint, voting_rights
+        self._log, self._checkpoint, self._rights = log, checkpoint, voting_rights
         self._proposals, self._post = proposals, post
         self._now_s, self._timing = clock.mono_s, timing
         self._nodes = {member: PeerNode(member, rank) for rank, member in enumerate(sorted(members))}
@@ -101,8 +101,8 @@ class Voter(RaftCore):
         self.leader_transfer = LeaderTransfer(len(members), timing)
         self.followers = Followers(list(self._nodes), voting_rights)
         self._notifier = CommitNotifier(timing.commit_delay_s)
-        patience = 1 - 0.5 * own.rank / len(members)
-        self.applying = ApplyScheduler(log, checkpoint, clock.mono_s, patience, alone=not peers)
+        deferral_factor = 1 - 0.5 * own.rank / len(members)
+        self.apply_scheduler = ApplyScheduler(log, checkpoint, clock.mono_s, deferral_factor, alone=not peers)
         log.set_commit(max(log.commit_index, checkpoint.applied_index))
         super().__init__(own, peers, timing, post)
         self.applied_index = checkpoint.applied_index
@@ -113,11 +113,11 @@ class Voter(RaftCore):
         return None if self.leader_node is None else self.leader_node.id
 
     @property
-    def unfinished(self) -> bool:
+    def needs_tick(self) -> bool:
         """Whether another tick is needed immediately, to apply entries or to commit a single voter's."""
         if not self._nodes and self.role == "leader":
             return self._checkpoint.applied_index < self._log.last_index
-        return self.applying.pending(follows=self._follows)
+        return self.apply_scheduler.pending(follows=self._follows_leader)
 
     def deadlines(self) -> tuple[float, ...]:
         """Return the deadlines at which a tick is needed even without an event.
@@ -126,27 +126,27 @@ class Voter(RaftCore):
         apply.
         """
         if self.role != "leader":
-            return max(self.election_deadline_s, self._now_s()), self.applying.due_mono_s
+            return max(self.election_deadline_s, self._now_s()), self.apply_scheduler.due_mono_s
         answered_s = sorted(self.answered_s.values())
-        cut_off = answered_s[len(answered_s) // 2] + quorum_timeout_s(self._timing) if answered_s else float("inf")
-        return self.heartbeat_due_s, self._notifier.due_mono_s, cut_off, self.leader_transfer.due_mono_s
+        step_down_s = answered_s[len(answered_s) // 2] + quorum_timeout_s(self._timing) if answered_s else float("inf")
+        return self.heartbeat_due_s, self._notifier.due_mono_s, step_down_s, self.leader_transfer.due_mono_s
 
-    def tick(self, *, may_stand: bool, able: Callable[[], Collection[str]], rest_s: float) -> None:
+    def tick(self, *, may_campaign: bool, successors: Callable[[], Collection[str]], interval_s: float) -> None:
         """Run elections, advance the commit index, apply, append and send.
 
         Args:
-            may_stand: whether this voter may campaign at all.
-            able: returns the peers eligible for a leadership transfer.
-            rest_s: the planned interval since the last tick, used to detect stalls.
+            may_campaign: whether this voter may campaign at all.
+            successors: returns the peers eligible for a leadership transfer.
+            interval_s: the planned interval since the last tick, used to detect stalls.
         """
-        self._campaign(may_stand=may_stand, rest_s=rest_s)
+        self._tick_elections(may_campaign=may_campaign, interval_s=interval_s)
         if self.role == "leader":
-            for name, matched in self.followers.counted().items():
+            for name, matched in self.followers.quorum_match_indices().items():
                 self.match_index[self._nodes[name]] = matched
         self.doTick(0.0)
         self._send_if_due()
         if self.leader_transfer.active:
-            self._transfer_leadership(able())
+            self._transfer_leadership(successors())
 
     # ---- links
 
@@ -154,7 +154,7 @@ class Voter(RaftCore):
         """Register a new link and resend any entries that were in flight on an older one."""
         self._link_up(self._nodes[name])
         self.followers.link_up(name, disk_id, self._log.last_index)
-        self._notifier.resend()
+        self._notifier.force_send()
 
     def disconnected(self, name: str) -> None:
         """Record that the link to peer `name` is down, in PySyncObj and in the follower progress."""
@@ -163,8 +163,8 @@ class Voter(RaftCore):
 
     def refused(self, name: str) -> None:
         """Start a fast failover if the disconnected peer that refuses connections is the leader."""
-        if (stand_s := self._elections.leader_gone(name, self._view)) is not None:
-            self.leader_node, self.election_deadline_s = None, stand_s
+        if (campaign_at_s := self._elections.record_leader_gone(name, self._view)) is not None:
+            self.leader_node, self.election_deadline_s = None, campaign_at_s
 
     def deliver(self, name: str, term: int, message: Consensus) -> None:
         """Handle a Raft message from a peer's current link."""
@@ -178,10 +178,10 @@ class Voter(RaftCore):
                 self._on_vote(peer, term)
             case Matched() | Conflict() | Alive():
                 self._on_append_response(peer, term, message)
-            case WouldVote() if not self._voting_rights.named(name):
+            case WouldVote() if not self._rights.is_on_assigned_disk(name):
                 pass
             case _:
-                for answer in self._elections.take(self._view, name, term, message):
+                for answer in self._elections.handle_message(self._view, name, term, message):
                     self._send(peer, answer)
 
     # ---- following (hazards A, S, R, M)
@@ -199,20 +199,20 @@ class Voter(RaftCore):
         elif self.role == "leader":
             raise FailStop(f"two leaders in term {term}: {leader.id} and this voter")
         self._become_follower()
-        self.note_leader(leader.id)
+        self.record_leader_contact(leader.id)
         verdict = check_append(append, self._log)
         if isinstance(verdict, Conflict):
             self._send(leader, verdict)
             return
-        self._log.take(verdict.fresh, verdict.truncate_from)
-        self._log.note_matched(term, verdict.matched, append.commit_index)
+        self._log.append_from_leader(verdict.new_entries, verdict.truncate_from)
+        self._log.clear_floor_if_recovered(term, verdict.matched, append.commit_index)
         self._send(leader, Matched(verdict.matched))
         self.commit_index = max(verdict.commit_index, self.commit_index)
         self._log.set_commit(self.commit_index)
 
     def _on_request_vote(self, candidate: PeerNode, term: int, request: RequestVote) -> None:
         """Ignore the request, or adopt a newer term and reply; a granted vote is stored and postpones our election."""
-        verdict = self._elections.answer_candidate(self._view, candidate.id, term, request, self.voted_for)
+        verdict = self._elections.decide_vote(self._view, candidate.id, term, request, self.voted_for)
         if verdict is None:
             return
         if term > self.term:
@@ -227,7 +227,7 @@ class Voter(RaftCore):
     def _on_vote(self, voter: PeerNode, term: int) -> None:
         """Count an eligible vote for the current candidacy, and become leader on a majority."""
         is_candidate = self.role == "candidate" and term == self.term
-        if is_candidate and self._voting_rights.named(voter.id) and self._elections.count_vote(voter.id, term):
+        if is_candidate and self._rights.is_on_assigned_disk(voter.id) and self._elections.count_vote(voter.id, term):
             self._become_leader()
 
     def _on_append_response(self, peer: PeerNode, term: int, answer: Matched | Conflict | Alive) -> None:
@@ -236,35 +236,35 @@ class Voter(RaftCore):
             self._adopt_term(term)
         if self.role != "leader" or term != self.term:
             return  # hazard B: it answers an earlier leadership
-        if self.followers.answered(peer.id, answer):
+        if self.followers.record_response(peer.id, answer):
             self.answered_s[peer] = self._now_s()
-        helps = self._log.first_index < self.followers[peer.id].next_index <= self._log.last_index
-        if helps and not isinstance(answer, Alive):  # else the peer needs a snapshot, or nothing
-            self._notifier.resend()
+        log_has_next = self._log.first_index < self.followers[peer.id].next_index <= self._log.last_index
+        if log_has_next and not isinstance(answer, Alive):  # else the peer needs a snapshot, or nothing
+            self._notifier.force_send()
 
     def _become_leader(self) -> None:
         """Reset follower progress, take the leader role, and sync the log with the new term's no-op entry."""
-        self.followers.lead(self._log.last_index)
+        self.followers.reset(self._log.last_index)
         super()._become_leader()
         self._log.sync()  # hazard D: the library counts its leader at once, so what it counts must be on disk
 
     def _send_entries(self) -> None:
         """Send each connected follower its next batches and restart the heartbeat timer."""
         self.heartbeat_due_s = self._now_s() + self._timing.heartbeat_s
-        self._notifier.sent(self._log.last_index, self.commit_index)
+        self._notifier.record_sent(self._log.last_index, self.commit_index)
         for name in self.followers.linked:
             for batch in self.followers[name].batches(self._log):
                 self._send(self._nodes[name], batch)
 
     def _send_if_due(self) -> None:
         """Send if the log grew, the commit index moved, or a peer needs other entries."""
-        if self.role == "leader" and self._notifier.due(self._log.last_index, self.commit_index, self._now_s()):
+        if self.role == "leader" and self._notifier.should_send(self._log.last_index, self.commit_index, self._now_s()):
             self._send_entries()
 
     def _append_proposals(self) -> None:
         """Append queued proposals; refuse them during a transfer or if not leader, never forwarding (hazard I)."""
         if self.role != "leader" or self.leader_transfer.active:
-            self._proposals.refuse(Why.NOT_LEADER)
+            self._proposals.reject_queued(Why.NOT_LEADER)
         else:
             append_queued(self._proposals, self._log, self._checkpoint, self.term)
 
@@ -280,7 +280,7 @@ class Voter(RaftCore):
         """Postpone the next election, roll back the trial, and mark appended proposals' outcomes as unknown."""
         self._postpone_election()
         self._checkpoint.roll_back_trial()
-        self._proposals.leadership_lost()
+        self._proposals.mark_pending_unknown()
 
     def _postpone_election(self) -> None:
         """Restart the election timer with a new random timeout."""
@@ -290,22 +290,22 @@ class Voter(RaftCore):
     def _view(self) -> VoterView:
         """The current role, term, log end, timers and voting right, as input to election decisions."""
         deadline_s, answered_s = self.election_deadline_s, tuple(self.answered_s.values())
-        end, entitled = (self._log.last_term, self._log.last_index), self._log.entitled and self._voting_rights.entitled
-        return VoterView(self.role, self.term, *end, self._now_s(), deadline_s, answered_s, entitled)
+        end, may_vote = (self._log.last_term, self._log.last_index), self._log.may_vote and self._rights.may_vote
+        return VoterView(self.role, self.term, *end, self._now_s(), deadline_s, answered_s, may_vote)
 
-    def _campaign(self, *, may_stand: bool, rest_s: float) -> None:
+    def _tick_elections(self, *, may_campaign: bool, interval_s: float) -> None:
         """Update the election deadline; if a pre-vote is due, clear the known leader and broadcast it."""
-        step = self._elections.tick(self._view, may_stand=may_stand, rest_s=rest_s)
+        step = self._elections.tick(self._view, may_campaign=may_campaign, interval_s=interval_s)
         self.election_deadline_s, self._transport.by_leader_transfer = step.deadline_s, step.by_leader_transfer
         if step.pre_vote is not None:
             self.leader_node = None
             for peer in self._nodes.values():
                 self._send(peer, step.pre_vote)
 
-    def _transfer_leadership(self, able: Collection[str]) -> None:
-        """Send `TimeoutNow` to a successor among `able` once one is ready, or resign if there is no quorum."""
-        matched = {name: self.followers[name].matched for name in self.followers.counting.intersection(able)}
-        target = self.leader_transfer.target(self._view, matched, applied_index=self.applied_index)
+    def _transfer_leadership(self, successors: Collection[str]) -> None:
+        """Send `TimeoutNow` to a successor among `successors` once one is ready, or resign if there is no quorum."""
+        matched = {name: self.followers[name].matched for name in self.followers.voting_peers.intersection(successors)}
+        target = self.leader_transfer.choose_target(self._view, matched, applied_index=self.applied_index)
         if target is NO_QUORUM:
             self.resign()
         elif target is not None:
@@ -318,9 +318,9 @@ class Voter(RaftCore):
             self.leader_node = None
             self.election_deadline_s += self._timing.raft_max_s  # later than any other voter's
 
-    def note_leader(self, name: str) -> None:
+    def record_leader_contact(self, name: str) -> None:
         """Record contact with the leader and reset the election timer, even on a full disk."""
-        self._elections.leader_contacted(name, self._now_s())
+        self._elections.record_leader_contact(name, self._now_s())
         self.leader_node = self._nodes[name]
         self._postpone_election()
 
@@ -328,13 +328,13 @@ class Voter(RaftCore):
 
     def _apply_committed(self) -> None:
         """Apply the committed entries that are due, advance the applied index and record their proposals' results."""
-        for entry in self.applying.due(follows=self._follows):
+        for entry in self.apply_scheduler.due(follows=self._follows_leader):
             result = self._checkpoint.apply(entry)
             self.applied_index = entry.index
-            self._proposals.applied(entry, result)
+            self._proposals.mark_applied(entry, result)
 
     @property
-    def _follows(self) -> bool:
+    def _follows_leader(self) -> bool:
         """Whether this voter is a follower with a known leader."""
         return self.role == "follower" and self.leader_node is not None
 

@@ -86,7 +86,7 @@ class End(Struct, frozen=True, tag_field="record", tag="end"):
 
 Record = Origin | Table | Rows | End
 
-_packed: Final = msgspec.msgpack.Encoder(order="deterministic").encode
+_encode: Final = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
 def write(db: sqlite3.Connection, image: IO[bytes], *, voter: str, taken_ms: int) -> Origin:
@@ -101,28 +101,28 @@ def write(db: sqlite3.Connection, image: IO[bytes], *, voter: str, taken_ms: int
         OSError: the image cannot be written.
     """
     try:
-        return _write(db, image, voter, taken_ms)
+        return _write_image(db, image, voter, taken_ms)
     except sqlite3.Error as error:  # its message may quote a row
         why = getattr(error, "sqlite_errorname", "invalid UTF-8 in a text value")
         raise InvalidCopy(f"the tables cannot be read: {why}") from None
 
 
-def _write(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) -> Origin:
+def _write_image(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) -> Origin:
     """Write a checksummed image from one read transaction; raise `InvalidCopy` for void or incompatible tables."""
     db.execute("BEGIN")
     try:
-        known, cluster_id, generation, version, index, term, state = db.execute(
+        file_format, cluster_id, generation, version, index, term, state = db.execute(
             "SELECT format, cluster_id, generation, cluster_version, applied_index, applied_term, digest FROM cluster_applied"
         ).fetchone()
-        if known != checkpoint_db_schema.FORMAT:
+        if file_format != checkpoint_db_schema.FORMAT:
             raise InvalidCopy(
                 "the tables were written by another version of Fencepost; use the version that the voter runs"
             )
-        if state == checkpoint_db_schema.VOID:
+        if state == checkpoint_db_schema.PLACEHOLDER_DIGEST:
             raise InvalidCopy("this voter is waiting for a snapshot from the leader; back up another voter")
         origin = Origin(cluster_id, generation, version, index, term, voter, taken_ms)
         digest, counts = hashlib.sha256(), Counter[str]()
-        for record in chain([origin], _records(db, counts)):
+        for record in chain([origin], _table_records(db, counts)):
             written = _encode_record(record)
             digest.update(written)
             image.write(written)
@@ -172,7 +172,7 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
         InvalidCopy, OSError: as for `read`; the caller rolls back.
         sqlite3.Error: the tables cannot be written.
     """
-    later: list[str] = []
+    deferred_sql: list[str] = []
     insert = ""
     for record in read(image):
         match record:
@@ -181,8 +181,8 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
             case Table(sql=sql) if not all(statement.startswith("CREATE ") for statement in sql):
                 raise InvalidCopy("it contains SQL other than CREATE statements")
             case Table(name=name, columns=columns, sql=(create, *others)):
-                _create(db, create)
-                later += others
+                _execute_create(db, create)
+                deferred_sql += others
                 insert = f'INSERT INTO "{name}" VALUES ({", ".join("?" * len(columns))})'
             case list():
                 try:
@@ -191,24 +191,26 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
                     raise InvalidCopy("invalid record (an integer is out of range)") from error
             case _:
                 pass
-    for statement in later:
-        _create(db, statement)
+    for statement in deferred_sql:
+        _execute_create(db, statement)
     return origin
 
 
-def _records(db: sqlite3.Connection, counts: Counter[str]) -> Iterator[Table | list[Raw]]:
+def _table_records(db: sqlite3.Connection, counts: Counter[str]) -> Iterator[Table | list[Raw]]:
     """Yield each state machine table's schema, then its rows in batches; store the row totals in `counts`."""
-    named = (
+    tables_query = (
         "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'"
         " AND name NOT LIKE 'cluster\\_%' ESCAPE '\\' ORDER BY name"
     )
-    for (name,) in db.execute(named).fetchall():
-        made = (
+    for (name,) in db.execute(tables_query).fetchall():
+        schema_query = (
             "SELECT sql FROM sqlite_schema WHERE tbl_name = ? AND sql IS NOT NULL ORDER BY type != 'table', type, name"
         )
         found = db.execute("SELECT name, pk FROM pragma_table_info(?)", (name,)).fetchall()
         keys = [f'"{column}"' for rank, column in sorted((pk, column) for column, pk in found if pk)]
-        yield Table(name, tuple(column for column, _ in found), tuple(sql for (sql,) in db.execute(made, (name,))))
+        yield Table(
+            name, tuple(column for column, _ in found), tuple(sql for (sql,) in db.execute(schema_query, (name,)))
+        )
         counts[name] = 0
         for rows in _batch_rows(db.execute(f'SELECT * FROM "{name}" ORDER BY {", ".join(keys)}')):
             counts[name] += len(rows)
@@ -217,22 +219,22 @@ def _records(db: sqlite3.Connection, counts: Counter[str]) -> Iterator[Table | l
 
 def _batch_rows(rows: Iterable[tuple[object, ...]]) -> Iterator[list[Raw]]:
     """Yield the rows, encoded as msgpack, in batches of about ROWS_BYTES."""
-    some: list[Raw] = []
+    batch: list[Raw] = []
     size = 0
     for row in rows:
-        packed = Raw(_packed(row))
-        some.append(packed)
+        packed = Raw(_encode(row))
+        batch.append(packed)
         size += len(packed)
         if size >= ROWS_BYTES:
-            yield some
-            some, size = [], 0
-    if some:
-        yield some
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
 
 
 def _encode_record(record: object) -> bytes:
     """Encode a record as msgpack behind a header with its CRC-32 and length."""
-    content = _packed(record)
+    content = _encode(record)
     return _HEAD.pack(_ARRAY_2, _UINT_32, zlib.crc32(content), _BIN_32, len(content)) + content
 
 
@@ -241,15 +243,15 @@ def _next_record(image: IO[bytes]) -> tuple[bytes, Record]:
     head = image.read(_HEAD.size)
     if len(head) < _HEAD.size:
         raise InvalidCopy("the file is truncated")
-    *marks, length = _HEAD.unpack(head)
-    if (marks[0], marks[1], marks[3]) != (_ARRAY_2, _UINT_32, _BIN_32):
+    *fields, length = _HEAD.unpack(head)
+    if (fields[0], fields[1], fields[3]) != (_ARRAY_2, _UINT_32, _BIN_32):
         raise InvalidCopy("invalid record header")
     if length > MAX_RECORD_BYTES:
         raise InvalidCopy(f"invalid record header (larger than {MAX_RECORD_BYTES >> 20} MiB)")
     content = image.read(length)
     if len(content) < length:
         raise InvalidCopy("the file is truncated")
-    if zlib.crc32(content) != marks[2]:
+    if zlib.crc32(content) != fields[2]:
         raise InvalidCopy("the file is corrupt (checksum mismatch)")
     try:
         return head + content, msgspec.convert(unpack_record(content), Record, builtin_types=[bytes])
@@ -264,7 +266,7 @@ def _check_rows(rows: Rows, width: int) -> None:
         raise InvalidCopy("invalid record (the table of these rows is missing or does not match)")
 
 
-def _create(db: sqlite3.Connection, statement: str) -> None:
+def _execute_create(db: sqlite3.Connection, statement: str) -> None:
     """Execute a CREATE statement, except `CREATE TABLE … AS SELECT`, which could run forever."""
     db.set_authorizer(lambda action, *_: sqlite3.SQLITE_DENY if action == sqlite3.SQLITE_SELECT else sqlite3.SQLITE_OK)
     try:

@@ -9,7 +9,7 @@ from typing import Final
 import structlog
 
 from fencepost.cluster.entry import INITIAL_INDEX
-from fencepost.cluster.errors import REPLACE_DISK, RESTORE, Unfit, must_succeed
+from fencepost.cluster.errors import REPLACE_DISK, RESTORE, Unfit, fail_stop_on_error
 from fencepost.cluster.snapshot.copy import Copy
 from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
@@ -32,13 +32,13 @@ def install_steps(log: LogStore, checkpoint: CheckpointStore, copy: Copy) -> tup
 
     def rename() -> None:
         """Durably replace the checkpoint file with the received snapshot; a failure stops the voter."""
-        with must_succeed("installing a snapshot"):
+        with fail_stop_on_error("installing a snapshot"):
             copy.path.replace(checkpoint.path)
             fsync.sync_folder(checkpoint.path.parent)
 
     return (
         lambda: log.record_install_intent(copy.index, copy.term),
-        checkpoint.give_way,
+        checkpoint.close_for_replacement,
         rename,
         lambda: log.start_at(copy.index, copy.term),
         lambda: checkpoint.reopen(copy.page_checksums),
@@ -60,21 +60,21 @@ def recover_stores(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = 
         Unfit: the stores do not match, a single voter has lost entries, or another process is reading checkpoint.db.
             Both stores are unchanged.
     """
-    if checkpoint.altered and checkpoint.applied_index < log.first_index:  # a crash interrupted an earlier discard
-        _discard(log, checkpoint, alone=alone)
+    if checkpoint.is_corrupt and checkpoint.applied_index < log.first_index:  # a crash interrupted an earlier discard
+        _discard_corrupt_checkpoint(log, checkpoint, alone=alone)
     index, term = checkpoint.applied_index, checkpoint.applied_term
-    if log.altered:
+    if log.corrupt_indices:
         _drop_corrupt_entries(log, index, term, alone=alone)
-    behind = any(altered <= index for altered in log.altered)
-    noted = log.pending_install()
+    behind = any(corrupt <= index for corrupt in log.corrupt_indices)
+    intent = log.pending_install()
     fits = index <= log.last_index and log.entry(index).term == term
-    ahead = not fits and noted != (index, term)
-    if ahead and (log.entitled or index <= log.commit_index or term > log.term):
+    ahead = not fits and intent != (index, term)
+    if ahead and (log.may_vote or index <= log.commit_index or term > log.term):
         raise Unfit(
             f"checkpoint.db has applied entry {index} of term {term}, which is missing from raft.db; {REPLACE_DISK}"
         )
-    if checkpoint.altered:
-        _discard(log, checkpoint, alone=alone)
+    if checkpoint.is_corrupt:
+        _discard_corrupt_checkpoint(log, checkpoint, alone=alone)
         index, term = checkpoint.applied_index, checkpoint.applied_term
         ahead, behind, fits = False, False, True
     if ahead or behind:
@@ -83,18 +83,18 @@ def recover_stores(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = 
             raise Unfit(
                 "another process is reading checkpoint.db and blocks its recovery; stop that process and restart"
             )
-    log.settle()
-    if noted == (index, term):
-        with must_succeed("installing a snapshot"):
+    log.persist_startup_state()
+    if intent == (index, term):
+        with fail_stop_on_error("installing a snapshot"):
             fsync.sync_folder(checkpoint.path.parent)  # the process that renamed it may have died before its sync
         log.start_at(index, term)
     elif behind or not fits:
         log.start_at(index, term)
-    elif noted is not None:
+    elif intent is not None:
         log.clear_install_intent()
 
 
-def _discard(log: LogStore, checkpoint: CheckpointStore, *, alone: bool) -> None:
+def _discard_corrupt_checkpoint(log: LogStore, checkpoint: CheckpointStore, *, alone: bool) -> None:
     """Replace a corrupt checkpoint with an empty one, to be filled from a snapshot or a single voter's log.
 
     Raises `Unfit` instead if a single voter's log is compacted.
@@ -110,8 +110,12 @@ def _discard(log: LogStore, checkpoint: CheckpointStore, *, alone: bool) -> None
 
 def _drop_corrupt_entries(log: LogStore, index: int, term: int, *, alone: bool) -> None:
     """Log and drop corrupt entries; raise `Unfit` instead if a sole voter would lose one after `index`."""
-    lost = sorted(altered for altered in log.altered if altered > index)
+    lost = sorted(corrupt for corrupt in log.corrupt_indices if corrupt > index)
     if alone and lost:
         raise Unfit(f"entry {lost[0]} of raft.db is corrupt, and no other voter has it; check the disk, and {RESTORE}")
-    _log.error("log entries are corrupt", indices=sorted(log.altered)[:MAX_LOGGED_INDICES], count=len(log.altered))
+    _log.error(
+        "log entries are corrupt",
+        indices=sorted(log.corrupt_indices)[:MAX_LOGGED_INDICES],
+        count=len(log.corrupt_indices),
+    )
     log.drop_corrupt_entries(index, term)

@@ -27,8 +27,8 @@ def fully_applied_tables(data_dir: Path, identity: Identity, machine: StateMachi
         checkpoint = CheckpointStore(path, identity, machine, log.first_index)
         try:
             recover_stores(log, checkpoint, alone=True)
-            if log.trouble is not None:
-                raise Unfit(f"{data_dir}: {log.trouble}")
+            if log.problem is not None:
+                raise Unfit(f"{data_dir}: {log.problem}")
             if log.doubt is not None:
                 raise Unfit(f"{path}: the file is corrupt: {log.doubt}; {RESTORE}")
             for entry in log.after(checkpoint.applied_index, log.last_index - checkpoint.applied_index):

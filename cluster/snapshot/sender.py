@@ -28,15 +28,15 @@ class _Transfer:
 
     Attributes:
         sent: bytes of the copy sent.
-        kept: bytes of the copy acknowledged.
-        moved_mono_s: when the transfer last made progress.
+        acked: bytes of the copy acknowledged.
+        progress_mono_s: when the transfer last made progress.
         goal: the transfer ends when the voter's log has reached this index; None until the copy is installed there.
         matched: up to where the voter last acknowledged the log.
     """
 
-    moved_mono_s: float
+    progress_mono_s: float
     sent: int = 0
-    kept: int = 0
+    acked: int = 0
     goal: int | None = None
     matched: int = 0
 
@@ -45,7 +45,7 @@ class _Transfer:
 class _Backoff:
     """The delay before retrying a stalled transfer."""
 
-    length_s: float
+    delay_s: float
     until_mono_s: float
 
 
@@ -93,13 +93,15 @@ class SnapshotSender:
             last: the log's last index.
             may_copy: the disk has space for a copy.
         """
-        self._collect()
+        self._collect_copy()
         for name, transfer in list(self._transfers.items()):
-            if name not in matched or self._caught_up(transfer, matched[name], last, lagging=name in lagging):
+            if name not in matched or self._update_and_check_done(
+                transfer, matched[name], last, lagging=name in lagging
+            ):
                 del self._transfers[name]
                 if name not in lagging:
                     self._backoffs.pop(name, None)
-            elif self._now_s() - transfer.moved_mono_s > self._stall_timeout_s(transfer):
+            elif self._now_s() - transfer.progress_mono_s > self._stall_timeout_s(transfer):
                 del self._transfers[name]
                 self._back_off(name)
         for name in lagging:
@@ -118,22 +120,22 @@ class SnapshotSender:
 
     def _stall_timeout_s(self, transfer: _Transfer) -> float:
         """Return how long a transfer may show no progress. After the last chunk, that grows with the snapshot's size."""
-        is_verifying = transfer.goal is None and self._copy is not None and transfer.kept == self._copy.total
-        return self._bounds.stall_s + (transfer.kept // self._bounds.verify_bytes_per_s if is_verifying else 0)
+        is_verifying = transfer.goal is None and self._copy is not None and transfer.acked == self._copy.total
+        return self._bounds.stall_s + (transfer.acked // self._bounds.verify_bytes_per_s if is_verifying else 0)
 
     def _retry_at_s(self, name: str) -> float:
         """Return the monotonic time when both the shared backoff and that of peer `name` have expired."""
-        rest = self._backoffs.get(name)
-        return self._not_before_mono_s if rest is None else max(self._not_before_mono_s, rest.until_mono_s)
+        backoff = self._backoffs.get(name)
+        return self._not_before_mono_s if backoff is None else max(self._not_before_mono_s, backoff.until_mono_s)
 
     def _back_off(self, name: str) -> None:
         """Delay the next transfer with exponential backoff. Meanwhile the voter does not pin the log."""
-        before, least_s = self._backoffs.get(name), self._bounds.stall_s
-        length_s = least_s if before is None else min(2 * before.length_s, MAX_BACKOFF_STALLS * least_s)
-        self._backoffs[name] = _Backoff(length_s, self._now_s() + length_s)
-        _log.warning("snapshot transfer stalled", voter=name, next_try_s=length_s)
+        before, min_s = self._backoffs.get(name), self._bounds.stall_s
+        delay_s = min_s if before is None else min(2 * before.delay_s, MAX_BACKOFF_STALLS * min_s)
+        self._backoffs[name] = _Backoff(delay_s, self._now_s() + delay_s)
+        _log.warning("snapshot transfer stalled", voter=name, next_try_s=delay_s)
 
-    def _caught_up(self, transfer: _Transfer, matched: int, last: int, *, lagging: bool) -> bool:
+    def _update_and_check_done(self, transfer: _Transfer, matched: int, last: int, *, lagging: bool) -> bool:
         """Update a transfer; return True if the voter has caught up or needs a new snapshot.
 
         Before installation, only chunks count as progress, because the log of a voter in doubt keeps growing.
@@ -142,7 +144,7 @@ class SnapshotSender:
             transfer.goal = last
         if self._job is not None or (transfer.goal is not None and matched > transfer.matched):
             transfer.matched = max(matched, transfer.matched)
-            transfer.moved_mono_s = self._now_s()
+            transfer.progress_mono_s = self._now_s()
         return transfer.goal is not None and (lagging or matched >= transfer.goal)
 
     def pieces(self, post: Callable[[str, Piece], None]) -> None:
@@ -157,7 +159,7 @@ class SnapshotSender:
             finally:
                 os.close(descriptor)
         except OSError as error:
-            self._failed(error)
+            self._abort_and_back_off(error)
 
     def _fill_window(
         self, name: str, transfer: _Transfer, copy: Copy, descriptor: int, post: Callable[[str, Piece], None]
@@ -167,7 +169,7 @@ class SnapshotSender:
         while (
             transfer.goal is None
             and transfer.sent < copy.total
-            and transfer.sent - transfer.kept < self._bounds.window_pieces * size
+            and transfer.sent - transfer.acked < self._bounds.window_pieces * size
         ):
             content = os.pread(descriptor, min(size, copy.total - transfer.sent), transfer.sent)
             if not content:
@@ -176,13 +178,13 @@ class SnapshotSender:
             post(name, Piece(copy.index, copy.term, copy.digest, copy.total, transfer.sent, crc, content))
             transfer.sent += len(content)
 
-    def kept(self, name: str, kept: PieceKept) -> None:
+    def kept(self, name: str, ack: PieceKept) -> None:
         """Advance a transfer's acknowledged offset and reset its stall timer; ignore a stale acknowledgement."""
         transfer, copy = self._transfers.get(name), self._copy
-        if transfer is None or copy is None or kept.digest != copy.digest:
+        if transfer is None or copy is None or ack.digest != copy.digest:
             return
-        if transfer.kept < kept.offset <= transfer.sent:
-            transfer.kept, transfer.moved_mono_s = kept.offset, self._now_s()
+        if transfer.acked < ack.offset <= transfer.sent:
+            transfer.acked, transfer.progress_mono_s = ack.offset, self._now_s()
 
     def drop(self, name: str) -> None:
         """Abort the transfer to a disconnected voter and reset its backoff. It restarts on the next link."""
@@ -196,12 +198,12 @@ class SnapshotSender:
 
     def stop(self) -> None:
         """Abort all transfers, reset their backoff and delete the snapshot file."""
-        self._collect()
+        self._collect_copy()
         self._transfers.clear()
         self._backoffs.clear()
         self._delete_copy()
 
-    def _collect(self) -> None:
+    def _collect_copy(self) -> None:
         """Adopt a finished background copy; if it failed, abort transfers and record any corruption."""
         if self._job is None or not self._job.done():
             return
@@ -210,14 +212,14 @@ class SnapshotSender:
             self._copy = job.result()
         except CorruptDatabase as error:
             self._corruption = str(error)
-            self._failed(error)
+            self._abort_and_back_off(error)
         except (sqlite3.Error, OSError) as error:
-            self._failed(error)
+            self._abort_and_back_off(error)
         else:
             self._pin = self._copy.index
             _log.info("snapshot created", index=self._copy.index, bytes=self._copy.total)
 
-    def _failed(self, error: Exception) -> None:
+    def _abort_and_back_off(self, error: Exception) -> None:
         """Log the error, abort all transfers, delete the copy and retry later: a full disk must not stop a leader."""
         _log.warning("snapshot failed", error=str(error))
         self._transfers.clear()

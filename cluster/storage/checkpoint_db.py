@@ -30,9 +30,9 @@ from fencepost.cluster.entry import (
     REGULAR,
     Entry,
     decode_change,
-    raised_to,
+    decode_version_raise,
 )
-from fencepost.cluster.errors import REPLACE_DISK, FailStop, Unfit, must_succeed
+from fencepost.cluster.errors import REPLACE_DISK, FailStop, Unfit, fail_stop_on_error
 from fencepost.cluster.membership import configuration
 from fencepost.cluster.membership.configuration import Configuration
 from fencepost.cluster.ports import Identity, StateMachine
@@ -41,20 +41,20 @@ from fencepost.cluster.storage.checkpoint_db_file import (
     CHANGED,
     is_quarantined,
     quarantine_file,
-    remove_wal,
+    remove_wal_and_checksums,
     verify_file,
 )
-from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION, VOID
+from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION, PLACEHOLDER_DIGEST
 from fencepost.cluster.storage.contents import ContentsScan
 from fencepost.cluster.storage.page_checksums import Checksums
-from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_writer, unusable
+from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_writer, unusable_file_error
 
 DIGEST_EVERY: Final = 256  # all voters keep digests at these multiples, so they have indices to compare
 DIGESTS_KEPT: Final = 64
 
 IndexedDigest = tuple[int, bytes]  # an applied index, and the running digest there
 
-_packed: Final = msgspec.msgpack.Encoder(order="deterministic")
+_encoder: Final = msgspec.msgpack.Encoder(order="deterministic")
 
 T = TypeVar("T")
 
@@ -68,7 +68,7 @@ class PackedResult(NamedTuple):
 
 def packed_result(result: object) -> PackedResult:
     """Encode a result for the digest; raise `TypeError` if it cannot be encoded."""
-    return PackedResult(result, msgspec.Raw(_packed.encode(result)))
+    return PackedResult(result, msgspec.Raw(_encoder.encode(result)))
 
 
 class Trial:
@@ -83,7 +83,7 @@ class Trial:
         return len(self._passed)
 
     def try_apply(self, command: bytes) -> str | None:
-        """Apply a command speculatively and keep its result for `take`; on failure, undo it and return the error.
+        """Apply a command speculatively and keep its result for `pop_result`; on failure, undo it and return the error.
 
         No-op, version and configuration entries always pass, because they are applied only after commit.
 
@@ -108,7 +108,7 @@ class Trial:
         self._passed.append((command, result))
         return None
 
-    def take(self, command: bytes) -> PackedResult | None:
+    def pop_result(self, command: bytes) -> PackedResult | None:
         """Pop the trial result of a newly committed command; None if it still has to be applied.
 
         Raises:
@@ -131,10 +131,10 @@ class CheckpointStore:
         configuration: disk assignments as of the applied index.
         unsaved_bytes: size of the commands applied since the last `commit()`.
         kept_digests: (index, digest) at the latest multiples of `DIGEST_EVERY`, oldest first.
-        pausing: the next trial must wait, because a reader or maintenance needs the committed state.
+        idle_requested: the next trial must wait, because a reader or maintenance needs the committed state.
         reading: the contents scan started by the latest comparison entry, unless it was stopped.
-        altered: the file is corrupt; the only valid next call is `discard()`.
-        believed: the file had no checksums, so it was not verified.
+        is_corrupt: the file is corrupt; the only valid next call is `discard()`.
+        is_unverified: the file had no checksums, so it was not verified.
     """
 
     _trial: Trial | None
@@ -153,7 +153,7 @@ class CheckpointStore:
         self._log_start = log_start
         self._in_transaction, self._needs_flush, self._trial = False, False, None
         self.unsaved_bytes = 0
-        self.pausing = False
+        self.idle_requested = False
         self.reading: ContentsScan | None = None
         self.cluster_version, self.configuration = BASE_VERSION, Configuration()
         self.kept_digests: deque[IndexedDigest] = deque(maxlen=DIGESTS_KEPT)
@@ -162,14 +162,14 @@ class CheckpointStore:
             raise self._cannot_rebuild_error("the file is missing")
         self._open()
 
-    def _open(self, void_at: tuple[int, int] | None = None, known: "Checksums | None" = None) -> None:
+    def _open(self, placeholder_at: tuple[int, int] | None = None, known: "Checksums | None" = None) -> None:
         """Verify, open and load the database, resetting the state machine's cache, durable index and digests."""
         self._machine.forget()
         found = verify_file(self.path, self._identity, self._connect, known)
-        self._checksums, self.altered, self.believed = found.sums, found.altered, found.believed
+        self._checksums, self.is_corrupt, self.is_unverified = found.checksums, found.is_corrupt, found.is_unverified
         self._db = self._connect()
         try:
-            self._load(void_at)
+            self._load(placeholder_at)
         except BaseException:
             self._db.close()
             raise
@@ -186,20 +186,20 @@ class CheckpointStore:
             f" {self._log_start}; {REPLACE_DISK}"
         )
 
-    def _load(self, void_at: tuple[int, int] | None) -> None:
+    def _load(self, placeholder_at: tuple[int, int] | None) -> None:
         """Create or validate the tables, upgrade their schema and read the applied state.
 
         Raises `Unfit` if they are unusable, too new or behind the log's start; after a quarantine, tables that are
-        behind set `altered` instead.
+        behind set `is_corrupt` instead.
         """
         try:
             if not checkpoint_db_schema.tables_exist(self._db):
                 if self._log_start > INITIAL_INDEX and not is_quarantined(self.path):
                     raise self._cannot_rebuild_error("the file is empty")
-                self._create(void_at)
-            row = checkpoint_db_schema.read(self.path, self._db, self._identity)
+                self._create(placeholder_at)
+            row = checkpoint_db_schema.read_applied_state(self.path, self._db, self._identity)
         except UNREADABLE as error:
-            raise unusable(self.path, error) from error
+            raise unusable_file_error(self.path, error) from error
         self.cluster_version, self.applied_index, self.applied_term, self.digest = row
         if self.cluster_version > self._machine.version:
             raise Unfit(
@@ -209,47 +209,47 @@ class CheckpointStore:
         if self.applied_index < self._log_start:
             if not is_quarantined(self.path):
                 raise self._cannot_rebuild_error(f"the file stops at entry {self.applied_index}")
-            self.altered = True  # a crash interrupted `discard`
-        elif not self.altered:
-            with must_succeed("upgrading the schema of checkpoint.db"):
+            self.is_corrupt = True  # a crash interrupted `discard`
+        elif not self.is_corrupt:
+            with fail_stop_on_error("upgrading the schema of checkpoint.db"):
                 self._db.execute("BEGIN IMMEDIATE")
                 self._machine.complete(self._db)
                 self._db.execute("COMMIT")
                 self._checksums.record_commits()
         self.configuration = configuration.read_configuration(self._db, self._identity)
 
-    def _create(self, void_at: tuple[int, int] | None) -> None:
+    def _create(self, placeholder_at: tuple[int, int] | None) -> None:
         """Create all tables in one transaction, then record their page checksums.
 
-        With `void_at`, a log index and term, mark them as a placeholder that a snapshot must fill.
+        With `placeholder_at`, a log index and term, mark them as a placeholder that a snapshot must fill.
         A crash before the commit leaves an empty file, which the next start fills.
         """
         self._db.execute("BEGIN IMMEDIATE")
         checkpoint_db_schema.create(self._db, self._identity)
         self._machine.create(self._db)
-        if void_at is not None:
-            checkpoint_db_schema.make_void(self._db, *void_at)
+        if placeholder_at is not None:
+            checkpoint_db_schema.mark_placeholder(self._db, *placeholder_at)
         self._db.execute("COMMIT")
         self._checksums.record_commits()
 
-    def discard(self, void_at: tuple[int, int] | None) -> None:
-        """Replace a corrupt file with empty tables. With `void_at`, the first such file is kept in quarantine.
+    def discard(self, placeholder_at: tuple[int, int] | None) -> None:
+        """Replace a corrupt file with empty tables. With `placeholder_at`, the first such file is kept in quarantine.
 
         Args:
-            void_at: index and term of the log's first entry if a snapshot must fill the tables; None to replay the log.
+            placeholder_at: index and term of the log's first entry if a snapshot must fill the tables; None to replay the log.
 
         Raises:
             FailStop: the disk failed.
         """
         self._db.close()
-        with must_succeed("moving the corrupt checkpoint.db aside"):
-            quarantine_file(self.path, is_needed=void_at is not None)
-            self._open(void_at)
+        with fail_stop_on_error("moving the corrupt checkpoint.db aside"):
+            quarantine_file(self.path, is_needed=placeholder_at is not None)
+            self._open(placeholder_at)
 
     @property
-    def void(self) -> bool:
+    def is_placeholder(self) -> bool:
         """Whether the tables are an empty placeholder for a corrupt file, awaiting a snapshot."""
-        return self.digest == VOID
+        return self.digest == PLACEHOLDER_DIGEST
 
     def apply(self, entry: Entry) -> object:
         """Apply the next committed entry in the open transaction and return the state machine's result.
@@ -262,9 +262,9 @@ class CheckpointStore:
         """
         if entry.index != self.applied_index + 1:
             raise FailStop(f"entry {entry.index} cannot be applied after {self.applied_index}")
-        with must_succeed(f"applying entry {entry.index}"):
+        with fail_stop_on_error(f"applying entry {entry.index}"):
             result, packed = self._apply_or_reuse_trial(entry)
-            step = _packed.encode((self.digest, entry.index, entry.term, entry.command, packed))
+            step = _encoder.encode((self.digest, entry.index, entry.term, entry.command, packed))
             self.digest = hashlib.sha256(step).digest()
         self.applied_index, self.applied_term = entry.index, entry.term
         self.unsaved_bytes += len(entry.command)
@@ -280,7 +280,7 @@ class CheckpointStore:
     def _apply_or_reuse_trial(self, entry: Entry) -> PackedResult:
         """Return an entry's result from the trial if it has one, else apply the entry. End an exhausted trial."""
         if self._trial:
-            tried = self._trial.take(entry.command)
+            tried = self._trial.pop_result(entry.command)
             if not self._trial:
                 self._end_trial()
             if tried is not None:
@@ -299,11 +299,11 @@ class CheckpointStore:
         if command in {NO_OP, COMPARE}:
             return None
         if command[:1] == RAISE:
-            return self._raise_version(raised_to(command))
+            return self._raise_version(decode_version_raise(command))
         if command[:1] == CONFIGURE:
             change = decode_change(command[len(CONFIGURE) :])
             configuration.store_change(self._db, index, change)
-            self.configuration = self.configuration.after(index, change)
+            self.configuration = self.configuration.with_change(index, change)
             return [change.name, change.disk_id]
         self._needs_flush = True
         return self._machine.apply(self._db, command[1:])
@@ -328,7 +328,7 @@ class CheckpointStore:
         if not self._in_transaction:
             return
         self.write()
-        with must_succeed("writing checkpoint.db"), self._checksum_lock:
+        with fail_stop_on_error("writing checkpoint.db"), self._checksum_lock:
             if self.unsaved_bytes > 0:
                 self._db.execute(
                     "UPDATE cluster_applied SET applied_index = ?, applied_term = ?, digest = ?",
@@ -341,7 +341,7 @@ class CheckpointStore:
     def write(self) -> None:
         """Flush cached rows into the open transaction and publish them as committed; raise `FailStop` on failure."""
         if self._needs_flush:
-            with must_succeed("writing checkpoint.db"):
+            with fail_stop_on_error("writing checkpoint.db"):
                 self._machine.flush(self._db)
             self._machine.committed()
             self._needs_flush = False
@@ -383,7 +383,7 @@ class CheckpointStore:
     def roll_back_trial(self) -> None:
         """Undo the trial: its entries may never be committed; if they are, this voter applies them again."""
         if self._trial:
-            with must_succeed("rolling back a trial"):
+            with fail_stop_on_error("rolling back a trial"):
                 self._db.execute("ROLLBACK TO trial")
                 self._machine.forget()
                 self._end_trial()
@@ -408,8 +408,8 @@ class CheckpointStore:
 
     def request_idle(self) -> bool:
         """Return True if no trial is open; otherwise reserve a trial-free tick after the current trial."""
-        self.pausing = self.tried > 0
-        return not self.pausing
+        self.idle_requested = self.tried > 0
+        return not self.idle_requested
 
     def reusable_bytes(self) -> int:
         """Return the total size of the file's free pages."""
@@ -426,7 +426,7 @@ class CheckpointStore:
             FailStop: the disk failed.
         """
         self.commit()
-        with must_succeed("writing checkpoint.db"):
+        with fail_stop_on_error("writing checkpoint.db"):
             self._checksums.record_commits()
             self._checksums.sync()
             complete, emptied = wal.finish(self._db, wal.size(self.path))
@@ -457,20 +457,20 @@ class CheckpointStore:
             self.reading.stop()
             self.reading = None
 
-    def give_way(self) -> None:
+    def close_for_replacement(self) -> None:
         """Close the file and remove its empty WAL, so that a snapshot can replace it. Call `reopen()` next.
 
         Its checksums and any quarantined corrupt file are deleted too.
         """
         self.close()
-        with must_succeed("removing the WAL of checkpoint.db"):
-            remove_wal(self.path)
+        with fail_stop_on_error("removing the WAL of checkpoint.db"):
+            remove_wal_and_checksums(self.path)
             self.path.with_name(CHANGED).unlink(missing_ok=True)
             fsync.sync_folder(self.path.parent)
 
     def reopen(self, page_checksums: "Checksums | None" = None) -> None:
         """Open the snapshot that replaced the file. Without its `page_checksums`, this reads all of it."""
-        with must_succeed("reopening checkpoint.db"):
+        with fail_stop_on_error("reopening checkpoint.db"):
             self._open(known=page_checksums)
         self.durable_index = self.applied_index
 

@@ -14,7 +14,7 @@ from typing import Final
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
 from fencepost.cluster.storage.page_checksums import Checksums, PageChecksums
-from fencepost.cluster.storage.sqlite import UNREADABLE, unusable
+from fencepost.cluster.storage.sqlite import UNREADABLE, unusable_file_error
 
 CHANGED: Final = "checkpoint.db.changed"
 
@@ -24,13 +24,13 @@ class Verification:
     """The result of verifying checkpoint.db.
 
     Attributes:
-        altered: the file does not match its checksums.
-        believed: there were no checksums, because the file is new or an operator removed them.
+        is_corrupt: the file does not match its checksums.
+        is_unverified: there were no checksums, because the file is new or an operator removed them.
     """
 
-    sums: PageChecksums
-    altered: bool
-    believed: bool
+    checksums: PageChecksums
+    is_corrupt: bool
+    is_unverified: bool
 
 
 def verify_file(
@@ -46,21 +46,21 @@ def verify_file(
         Unfit: the file is unreadable or belongs to another cluster.
     """
     if not path.is_file():
-        remove_wal(path)
+        remove_wal_and_checksums(path)
     try:
-        sums = PageChecksums(path)
-        believed = not sums.path.exists()
+        checksums = PageChecksums(path)
+        is_unverified = not checksums.path.exists()
         with closing(connect()) as db:
             if checkpoint_db_schema.tables_exist(db):
-                checkpoint_db_schema.read(path, db, identity)
-            sums.record_commits()
-            sums.sync()
+                checkpoint_db_schema.read_applied_state(path, db, identity)
+            checksums.record_commits()
+            checksums.sync()
             complete, _ = wal.finish(db)
         if not complete:  # another process reads it
-            sums.load_unverified()
-        return Verification(sums, altered=complete and not sums.check(known), believed=believed)
+            checksums.load_unverified()
+        return Verification(checksums, is_corrupt=complete and not checksums.check(known), is_unverified=is_unverified)
     except (*UNREADABLE, OSError) as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
 
 
 def is_quarantined(path: Path) -> bool:
@@ -80,11 +80,11 @@ def quarantine_file(path: Path, *, is_needed: bool) -> None:
         path.replace(path.with_name(CHANGED))
     else:
         path.unlink()
-    remove_wal(path)
+    remove_wal_and_checksums(path)
     fsync.sync_folder(path.parent)
 
 
-def remove_wal(path: Path) -> None:
+def remove_wal_and_checksums(path: Path) -> None:
     """Remove the WAL and checksums of a file that is being replaced. The caller syncs the directory.
 
     SQLite would otherwise replay the WAL into the new file.

@@ -8,13 +8,13 @@ from fencepost.cluster.entry import INITIAL_INDEX, TABLES_INDEX
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.membership import configuration
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.storage.sqlite import UNREADABLE, open_unmodified, unusable
+from fencepost.cluster.storage.sqlite import UNREADABLE, open_unmodified, unusable_file_error
 
 FORMAT: Final = 9
 FILE_NAME: Final = "checkpoint.db"
 BASE_VERSION: Final = 1  # every new cluster starts here
 _NO_DIGEST: Final = bytes(32)
-VOID: Final = b"\xff" * 32
+PLACEHOLDER_DIGEST: Final = b"\xff" * 32
 """The digest of placeholder tables. Their voter applies no entries until it installs a snapshot."""
 
 _SCHEMA: Final = """
@@ -47,9 +47,11 @@ def reset_for_new_cluster(db: sqlite3.Connection, identity: Identity, version: i
     db.execute("COMMIT")
 
 
-def make_void(db: sqlite3.Connection, index: int, term: int) -> None:
+def mark_placeholder(db: sqlite3.Connection, index: int, term: int) -> None:
     """Mark newly created tables as a placeholder for the state at `index`, in the same transaction."""
-    db.execute("UPDATE cluster_applied SET applied_index = ?, applied_term = ?, digest = ?", (index, term, VOID))
+    db.execute(
+        "UPDATE cluster_applied SET applied_index = ?, applied_term = ?, digest = ?", (index, term, PLACEHOLDER_DIGEST)
+    )
 
 
 def tables_exist(db: sqlite3.Connection) -> bool:
@@ -57,7 +59,7 @@ def tables_exist(db: sqlite3.Connection) -> bool:
     return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cluster_applied'").fetchone() is not None
 
 
-def read(path: Path, db: sqlite3.Connection, identity: Identity) -> tuple[int, int, int, bytes]:
+def read_applied_state(path: Path, db: sqlite3.Connection, identity: Identity) -> tuple[int, int, int, bytes]:
     """Return the cluster version, applied index, applied term and digest.
 
     Raises:
@@ -81,13 +83,13 @@ def inspect(path: Path, identity: Identity) -> None:
     """Check a voter's file, if it exists, before any file in its folder is opened for writing.
 
     Raises:
-        Unfit: as `read`, or the file cannot be read.
+        Unfit: as `read_applied_state`, or the file cannot be read.
     """
     if not path.is_file():
         return
     try:
         with open_unmodified(path) as db:
             if tables_exist(db):
-                read(path, db, identity)
+                read_applied_state(path, db, identity)
     except UNREADABLE as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error

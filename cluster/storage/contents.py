@@ -36,11 +36,11 @@ class ContentsScan:
         self._db.text_factory = bytes  # corrupt text may be invalid UTF-8
         self._db.execute("BEGIN")
         self._db.execute("SELECT 1 FROM cluster_applied").fetchone()  # the snapshot begins with the first read
-        self._sum = hashlib.blake2b(digest_size=32)
-        self._texts = self._all_rows()
+        self._hash = hashlib.blake2b(digest_size=32)
+        self._batches = self._all_rows()
         self._stopped, self._busy = False, Lock()
 
-    def read_on(self) -> tuple[int, bytes] | None:
+    def hash_next_slice(self) -> tuple[int, bytes] | None:
         """Hash the next slice, from any thread; return the index and digest when finished.
 
         Raises:
@@ -50,10 +50,10 @@ class ContentsScan:
             with self._busy:
                 read = 0
                 while read < SLICE_BYTES and not self._stopped:
-                    text = next(self._texts, None)
+                    text = next(self._batches, None)
                     if text is None:
-                        return self.index, self._sum.digest()
-                    self._sum.update(text)
+                        return self.index, self._hash.digest()
+                    self._hash.update(text)
                     read += len(text)
                 return None
         finally:
@@ -73,8 +73,8 @@ class ContentsScan:
 
     def _all_rows(self) -> Iterator[bytes]:
         """Yield the bytes to hash for every table except SQLite's own, in name order."""
-        named = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite_%' ORDER BY name"
-        for (name,) in self._db.execute(named).fetchall():
+        tables_query = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite_%' ORDER BY name"
+        for (name,) in self._db.execute(tables_query).fetchall():
             yield from self._rows_of(name.decode())
 
     def _rows_of(self, table: str) -> Iterator[bytes]:
@@ -86,14 +86,14 @@ class ContentsScan:
         row = f"rtrim(printf('{'%s,' * len(columns)}', {values}), ',')"  # a third of the cost of joining them with ||
         after: tuple[object, ...] | None = ()
         while after is not None:
-            marks = ", ".join("CAST(? AS TEXT)" if isinstance(part, bytes) else "?" for part in after)
-            behind = f"WHERE ({keys}) > ({marks})" if after else ""
-            some = f'SELECT {row} AS line, {keys} FROM "{table}" {behind} ORDER BY {keys} LIMIT {ROWS_PER_BATCH}'
-            (text,) = self._db.execute(f"SELECT group_concat(line, char(10)) FROM ({some})", after).fetchone()
+            placeholders = ", ".join("CAST(? AS TEXT)" if isinstance(part, bytes) else "?" for part in after)
+            where = f"WHERE ({keys}) > ({placeholders})" if after else ""
+            batch = f'SELECT {row} AS line, {keys} FROM "{table}" {where} ORDER BY {keys} LIMIT {ROWS_PER_BATCH}'
+            (text,) = self._db.execute(f"SELECT group_concat(line, char(10)) FROM ({batch})", after).fetchone()
             if text is None:
                 return
             if not after:
                 yield table.encode()
             yield text
-            end = f'SELECT {keys} FROM "{table}" {behind} ORDER BY {keys} LIMIT 1 OFFSET {ROWS_PER_BATCH - 1}'
+            end = f'SELECT {keys} FROM "{table}" {where} ORDER BY {keys} LIMIT 1 OFFSET {ROWS_PER_BATCH - 1}'
             after = self._db.execute(end, after).fetchone()

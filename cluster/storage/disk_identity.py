@@ -12,7 +12,7 @@ from fencepost.cluster.entry import INITIAL_INDEX, TABLES_INDEX
 from fencepost.cluster.errors import RESTORE, Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, raft_db_schema
-from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_unmodified, open_writer, unusable
+from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_unmodified, open_writer, unusable_file_error
 
 LOCK_NAME: Final = "lock"
 RETIRED_RAFT: Final = "raft.db.retired"  # in the old folder that `fencepost migrate` keeps
@@ -61,7 +61,7 @@ def create_disk(data_dir: Path, identity: Identity, tables: Tables | None = None
         (data_dir / LOCK_NAME).touch()
         fsync.sync_folder(data_dir)
     except OSError as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
 
 
 def _copy_tables(tables: Tables, target: Path, identity: Identity) -> None:
@@ -72,7 +72,7 @@ def _copy_tables(tables: Tables, target: Path, identity: Identity) -> None:
             checkpoint_db_schema.reset_for_new_cluster(copy, identity, tables.version)
             copy.execute("PRAGMA journal_mode = DELETE")  # everything in one file
     except UNREADABLE as error:
-        raise unusable(target, error) from error
+        raise unusable_file_error(target, error) from error
     fsync.sync_file(target)
 
 
@@ -135,7 +135,7 @@ def read_identity(data_dir: Path) -> Identity:
                 )
             return raft_db_schema.read_identity(path, db)
     except UNREADABLE as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
 
 
 def check_identity(identity: Identity, data_dir: Path, *, name: str, cluster_id: str, members: Collection[str]) -> None:
@@ -169,7 +169,7 @@ class FolderLock:
         try:
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
-            raise unusable(path, error) from error
+            raise unusable_file_error(path, error) from error
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:

@@ -63,7 +63,7 @@ class DiskSpace:
         return not self.full and self._free >= RESERVE_BYTES + needed_bytes
 
     @property
-    def trouble(self) -> str | None:
+    def problem(self) -> str | None:
         """The disk-full message for operators, or None."""
         if not self.full:
             return None

@@ -23,7 +23,7 @@ SLOT_BYTES: Final = 4096  # no write or disk page spans both slots
 
 _MAGIC: Final = b"FPM1"
 _FIELDS: Final = struct.Struct("<4s6Q")  # magic, turn, syncs, term, last index, floor's term and index (0, 0 = none)
-_SUM: Final = struct.Struct("<I")
+_CHECKSUM: Final = struct.Struct("<I")
 
 
 class MarkFile:
@@ -56,9 +56,9 @@ class HighWaterMark:
         newest: the mark written last, durable or not.
     """
 
-    def __init__(self, file: MarkFile, disk_id: str, turn: int, newest: Mark) -> None:
-        """Wrap an open file whose `newest` mark has the sequence number `turn`."""
-        self._file, self._disk_id, self._turn, self.newest = file, disk_id, turn, newest
+    def __init__(self, file: MarkFile, disk_id: str, sequence: int, newest: Mark) -> None:
+        """Wrap an open file whose `newest` mark has the sequence number `sequence`."""
+        self._file, self._disk_id, self._sequence, self.newest = file, disk_id, sequence, newest
 
     @classmethod
     def open(cls, path: Path, open_file: Callable[[Path], MarkFile], disk_id: str) -> Self:
@@ -87,8 +87,8 @@ class HighWaterMark:
         Raises:
             OSError: the write failed; the disk has either this mark or the previous one.
         """
-        self._turn += 1
-        self._file.write(_encode_slot(self._turn, mark, self._disk_id), self._turn % 2 * SLOT_BYTES)
+        self._sequence += 1
+        self._file.write(_encode_slot(self._sequence, mark, self._disk_id), self._sequence % 2 * SLOT_BYTES)
         if durably:
             self._file.sync()
         self.newest = mark
@@ -118,20 +118,20 @@ def _unreadable_error(path: Path, why: str) -> Unfit:
     )
 
 
-def _encode_slot(turn: int, mark: Mark, disk_id: str) -> bytes:
-    """Pack a mark and its sequence number `turn`, followed by a checksum tied to the disk."""
-    fields = _FIELDS.pack(_MAGIC, turn, mark.syncs, mark.term, mark.last_index, *(mark.floor or (0, 0)))
-    return fields + _SUM.pack(_checksum(fields, disk_id))
+def _encode_slot(sequence: int, mark: Mark, disk_id: str) -> bytes:
+    """Pack a mark and its sequence number `sequence`, followed by a checksum tied to the disk."""
+    fields = _FIELDS.pack(_MAGIC, sequence, mark.syncs, mark.term, mark.last_index, *(mark.floor or (0, 0)))
+    return fields + _CHECKSUM.pack(_checksum(fields, disk_id))
 
 
 def _decode_slot(slot: bytes, disk_id: str) -> tuple[int, Mark] | None:
     """Return a slot's sequence number and mark; None if it is torn, corrupt, empty or from another disk."""
-    fields, checksum = slot[: _FIELDS.size], slot[_FIELDS.size : _FIELDS.size + _SUM.size]
-    if len(checksum) != _SUM.size or _SUM.unpack(checksum)[0] != _checksum(fields, disk_id):
+    fields, checksum = slot[: _FIELDS.size], slot[_FIELDS.size : _FIELDS.size + _CHECKSUM.size]
+    if len(checksum) != _CHECKSUM.size or _CHECKSUM.unpack(checksum)[0] != _checksum(fields, disk_id):
         return None
-    magic, turn, syncs, term, last_index, floor_term, floor_index = _FIELDS.unpack(fields)
+    magic, sequence, syncs, term, last_index, floor_term, floor_index = _FIELDS.unpack(fields)
     floor = Floor(floor_term, floor_index) if floor_index else None
-    return (turn, Mark(syncs, term, last_index, floor)) if magic == _MAGIC else None
+    return (sequence, Mark(syncs, term, last_index, floor)) if magic == _MAGIC else None
 
 
 def _checksum(fields: bytes, disk_id: str) -> int:

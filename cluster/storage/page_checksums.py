@@ -49,7 +49,7 @@ class PageChecksums:
         self._db, self._wal = path, path.with_name(f"{path.name}-wal")
         self.path = path.with_suffix(".sums")
         self._newest: Checksums = array("I")
-        self._noted, self._unsynced = 0, self.path.exists()  # a process that was killed may not have synced it
+        self._appended_pages, self._unsynced = 0, self.path.exists()  # a process that was killed may not have synced it
         newest = self._read_records()[1:][-1:]
         self._salt, self._frames = (newest[0][:2].tobytes(), newest[0][2]) if newest else (b"", 0)
 
@@ -100,14 +100,14 @@ class PageChecksums:
         Raises:
             OSError: a file cannot be read.
         """
-        kept = self._read_records()
+        records = self._read_records()
         found = read_page_checksums(copy)
-        return not kept or _matches_any_commit(found, *kept, *self._commits(), but=0)
+        return not records or _matches_any_commit(found, *records, *self._read_new_commits(), skip_page=0)
 
     def _matches(self, found: Checksums) -> bool:
         """Return whether `found` matches the checksums of a recorded commit; True if none are recorded."""
-        kept = self._read_records()
-        return not kept or _matches_any_commit(found, *kept)
+        records = self._read_records()
+        return not records or _matches_any_commit(found, *records)
 
     def record_commits(self) -> None:
         """Merge the checksums of new WAL commits into memory, and append them to the checksum file if it exists.
@@ -115,7 +115,7 @@ class PageChecksums:
         They are not durable until `sync`. May raise `OSError`.
         """
         records = []
-        for commit in self._commits():
+        for commit in self._read_new_commits():
             self._apply_commit(commit)
             records.append(_encode_record(commit))
         if records and self.path.exists():
@@ -125,11 +125,11 @@ class PageChecksums:
 
     def _apply_commit(self, commit: Checksums) -> None:
         """Merge a commit record's page checksums into the in-memory table."""
-        places = commit[_ORIGIN::2]
-        self._newest.extend([0] * (max(places) + 1 - len(self._newest)))
-        for place, checksum in zip(places, commit[_ORIGIN + 1 :: 2], strict=True):
-            self._newest[place] = checksum
-        self._noted += len(places)
+        pages = commit[_ORIGIN::2]
+        self._newest.extend([0] * (max(pages) + 1 - len(self._newest)))
+        for page, checksum in zip(pages, commit[_ORIGIN + 1 :: 2], strict=True):
+            self._newest[page] = checksum
+        self._appended_pages += len(pages)
 
     def sync(self) -> None:
         """Sync the recorded checksums, from any thread. Required before copying the WAL; may raise `OSError`."""
@@ -139,17 +139,17 @@ class PageChecksums:
 
     def compact(self) -> None:
         """Compact the checksum file if it has grown. The WAL must be empty; may raise `OSError`."""
-        if self._noted > len(self._newest) and self.path.exists():
+        if self._appended_pages > len(self._newest) and self.path.exists():
             self._write_base_record()
 
     def _write_base_record(self) -> None:
         """Overwrite the file with one record of all current checksums, fsync it and reset the append state."""
         self.path.write_bytes(_MAGIC + _encode_record(self._newest))  # a torn write reads as no checksums
         fsync.sync_file(self.path)
-        self._noted, self._unsynced = 0, False
+        self._appended_pages, self._unsynced = 0, False
         self._salt = b""
 
-    def _commits(self) -> Iterator[Checksums]:
+    def _read_new_commits(self) -> Iterator[Checksums]:
         """Yield the page checksums of each new WAL transaction, advancing the stored read position."""
         if not self._wal.exists():
             return
@@ -175,17 +175,17 @@ class PageChecksums:
         """Read the base and commit records; empty if the file is missing or, with a logged warning, corrupt."""
         if not self.path.exists():
             return ()
-        content, place, records = self.path.read_bytes(), len(_MAGIC), list[Checksums]()
-        while place < len(content):
-            head = content[place : place + _RECORD.size].ljust(_RECORD.size)
+        content, offset, records = self.path.read_bytes(), len(_MAGIC), list[Checksums]()
+        while offset < len(content):
+            head = content[offset : offset + _RECORD.size].ljust(_RECORD.size)
             count, checksum = _RECORD.unpack(head)
-            body = content[place + _RECORD.size : place + _RECORD.size + 4 * count]
-            least = _ORIGIN + 2 if records else 1  # power loss can leave zeros, whose checksum is 0
-            if count < least or len(body) != 4 * count or zlib.crc32(body) != checksum:
+            body = content[offset + _RECORD.size : offset + _RECORD.size + 4 * count]
+            min_count = _ORIGIN + 2 if records else 1  # power loss can leave zeros, whose checksum is 0
+            if count < min_count or len(body) != 4 * count or zlib.crc32(body) != checksum:
                 break
             records.append(array("I", body))
-            place += _RECORD.size + len(body)
-        if place != len(content) or not content.startswith(_MAGIC):
+            offset += _RECORD.size + len(body)
+        if offset != len(content) or not content.startswith(_MAGIC):
             _log.warning("checkpoint.sums is corrupt; using checkpoint.db without verification")
             return ()
         return records
@@ -210,16 +210,16 @@ def _encode_record(numbers: Checksums) -> bytes:
     return _RECORD.pack(len(numbers), zlib.crc32(body)) + body
 
 
-def _matches_any_commit(found: Checksums, first: Checksums, *commits: Checksums, but: int = _LOCK_PAGE) -> bool:
-    """Return whether all pages except `but` match the base record or the state after one of the commits."""
+def _matches_any_commit(found: Checksums, first: Checksums, *commits: Checksums, skip_page: int = _LOCK_PAGE) -> bool:
+    """Return whether all pages except `skip_page` match the base record or the state after one of the commits."""
     lengths = sorted((len(found), len(first)))
-    odd = {place for place, (now, then) in enumerate(zip(found, first, strict=False)) if now != then}
-    odd.update(range(*lengths))
-    odd -= {_LOCK_PAGE, but}
-    matched = not odd
+    mismatched = {page for page, (now, then) in enumerate(zip(found, first, strict=False)) if now != then}
+    mismatched.update(range(*lengths))
+    mismatched -= {_LOCK_PAGE, skip_page}
+    matched = not mismatched
     for commit in commits:
-        for place, checksum in zip(commit[_ORIGIN::2], commit[_ORIGIN + 1 :: 2], strict=True):
-            alike = place == but or (place < len(found) and found[place] == checksum)
-            (odd.discard if alike else odd.add)(place)
-        matched = matched or not odd
+        for page, checksum in zip(commit[_ORIGIN::2], commit[_ORIGIN + 1 :: 2], strict=True):
+            matches = page == skip_page or (page < len(found) and found[page] == checksum)
+            (mismatched.discard if matches else mismatched.add)(page)
+        matched = matched or not mismatched
     return matched

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.entry import CONFIGURE, NO_OP, Entry
-from fencepost.cluster.errors import REPLACE_DISK, FailStop, Unfit, must_succeed
+from fencepost.cluster.errors import REPLACE_DISK, FailStop, Unfit, fail_stop_on_error
 from fencepost.cluster.storage import raft_db_schema, rollback, wal
 from fencepost.cluster.storage.high_water_mark import FILE_NAME as MARK_NAME
 from fencepost.cluster.storage.high_water_mark import HighWaterMark, MarkFile
@@ -30,16 +30,16 @@ class LogStore:
 
     Attributes:
         entries: contiguous, oldest first.
-        configuring: the retained configuration entries, oldest first.
+        config_entries: the retained configuration entries, oldest first.
         floor: the log position before a rollback, if any. The voter has no voting rights until it is past it again.
-        altered: indices of corrupt entries. `recover_stores` drops them before they can be read.
+        corrupt_indices: indices of corrupt entries. `recover_stores` drops them before they can be read.
         doubt: why checkpoint.db is considered corrupt, or None.
     """
 
     def __init__(self, path: Path, open_mark: Callable[[Path], MarkFile] = MarkFile) -> None:
         """Load the file and its high-water mark, and sync any writes left by the previous process.
 
-        Neither file is modified before `settle()`.
+        Neither file is modified before `persist_startup_state()`.
 
         Raises:
             Unfit: a file cannot be read or synced, or the log is invalid.
@@ -49,7 +49,7 @@ class LogStore:
         self._path, self._wal_flush = path, WalFlush(path)
         try:
             term, voted_for, self.commit_index, self._syncs, self.doubt = raft_db_schema.read_raft_state(path, self._db)
-            rows, self.altered = raft_db_schema.read_log(path, self._db, term, self.commit_index)
+            rows, self.corrupt_indices = raft_db_schema.read_log(path, self._db, term, self.commit_index)
             self.entries = [Entry(*row) for row in rows]
             identity = raft_db_schema.read_identity(path, self._db)
             self._alone = len(identity.members) == 1
@@ -63,29 +63,29 @@ class LogStore:
             raise Unfit(f"{path}: the end of the log is missing; {REPLACE_DISK}")
         state = rollback.state_at_start(mark, syncs=syncs, term=term, voted_for=voted_for, name=identity.name)
         self.term, self.voted_for, self.floor = state.term, state.voted_for, state.floor
-        self.configuring = [entry for entry in self.entries if entry.command[:1] == CONFIGURE]
+        self.config_entries = [entry for entry in self.entries if entry.command[:1] == CONFIGURE]
         self.synced_index, self.synced_term = self.last_index, self.term
-        self._cut_from: int | None = None
+        self._truncated_from: int | None = None
         self._compacted = False
         self._unsynced = self._term_or_vote_unsynced = rollback.was_rolled_back(mark, syncs)
 
     def drop_corrupt_entries(self, applied_index: int, applied_term: int) -> None:
-        """Drop corrupt entries from memory. Call `settle()` next.
+        """Drop corrupt entries from memory. Call `persist_startup_state()` next.
 
         Applied entries are no longer needed; the caller starts the log after them. The log is truncated at the first
         corrupt unapplied entry. The voter may have acknowledged those entries, so it loses its voting rights until a
         leader has resent them.
         """
-        if applied_index in self.altered:
+        if applied_index in self.corrupt_indices:
             self.entries[self._offset_of(applied_index)] = Entry(NO_OP, applied_index, applied_term)
-        lost = min((index for index in self.altered if index > applied_index), default=None)
+        lost = min((index for index in self.corrupt_indices if index > applied_index), default=None)
         if lost is not None:
             floor = Floor(self.term, self.last_index)
             self.floor = floor if self.floor is None else max(self.floor, floor)
             self.commit_index = min(self.commit_index, lost - 1)
             self.truncate_from(lost)
 
-    def settle(self) -> None:
+    def persist_startup_state(self) -> None:
         """Update the mark at startup. After a rollback, also persist the floor and the resulting term and vote.
 
         Blocks: for one fsync, or three after a rollback.
@@ -94,10 +94,10 @@ class LogStore:
             FailStop: the disk failed.
         """
         if not self._unsynced:
-            self._put_mark(durably=True)
+            self._write_high_water_mark(durably=True)
             return
         mark = self._mark.newest
-        with must_succeed("writing raft.mark"):
+        with fail_stop_on_error("writing raft.mark"):
             self._mark.put(replace(mark, floor=self.floor), durably=True)
         self._syncs = max(
             mark.syncs, self._syncs
@@ -125,12 +125,12 @@ class LogStore:
         return self._term_or_vote_unsynced
 
     @property
-    def entitled(self) -> bool:
+    def may_vote(self) -> bool:
         """Whether the log permits voting: False from a rollback until the voter has caught up."""
         return self.floor is None
 
     @property
-    def trouble(self) -> str | None:
+    def problem(self) -> str | None:
         """The rollback message for operators, or None."""
         return None if self.floor is None else rollback.describe_rollback(self.floor, alone=self._alone)
 
@@ -140,15 +140,15 @@ class LogStore:
 
     def after(self, index: int, limit: int) -> Sequence[Entry]:
         """Return at most `limit` entries after `index`."""
-        place = self._offset_of(index) + 1
-        return self.entries[place : place + limit]
+        offset = self._offset_of(index) + 1
+        return self.entries[offset : offset + limit]
 
     def _offset_of(self, index: int) -> int:
         """Return the position of a log index in `entries`; raise FailStop if it was compacted away."""
-        place = index - self.first_index
-        if place < 0:  # a negative offset would silently count from the end
+        offset = index - self.first_index
+        if offset < 0:  # a negative offset would silently count from the end
             raise FailStop(f"entry {index} was requested, but the log starts at {self.first_index}")
-        return place
+        return offset
 
     # ---- changes, kept in memory until `sync()`
 
@@ -161,7 +161,7 @@ class LogStore:
         if index != self.last_index + 1 or term < self.last_term or term > self.term:
             raise FailStop(f"entry {index} of term {term} does not follow {self.last_index} of term {self.last_term}")
         self.entries.append(Entry(command, index, term))
-        self.configuring += self.entries[-1:] if command[:1] == CONFIGURE else ()
+        self.config_entries += self.entries[-1:] if command[:1] == CONFIGURE else ()
         self._unsynced = True
 
     def truncate_from(self, index: int) -> None:
@@ -173,13 +173,13 @@ class LogStore:
         if index <= self.commit_index:
             raise FailStop(f"truncating from {index} would drop committed entries (up to {self.commit_index})")
         del self.entries[self._offset_of(index) :]
-        self.configuring = [entry for entry in self.configuring if entry.index < index]
+        self.config_entries = [entry for entry in self.config_entries if entry.index < index]
         if index <= self.synced_index:
-            self._cut_from = index if self._cut_from is None else min(self._cut_from, index)
+            self._truncated_from = index if self._truncated_from is None else min(self._truncated_from, index)
             self.synced_index = index - 1
             self._unsynced = True
 
-    def take(self, fresh: Iterable[Entry], truncate_from: int | None) -> None:
+    def append_from_leader(self, new_entries: Iterable[Entry], truncate_from: int | None) -> None:
         """Append a leader's entries; first truncate our own that conflict with them.
 
         Raises:
@@ -187,10 +187,10 @@ class LogStore:
         """
         if truncate_from is not None:
             self.truncate_from(truncate_from)
-        for entry in fresh:
+        for entry in new_entries:
             self.append(entry.command, entry.index, entry.term)
 
-    def note_matched(self, leader_term: int, matched: int, committed: int) -> None:
+    def clear_floor_if_recovered(self, leader_term: int, matched: int, committed: int) -> None:
         """Clear the rollback floor if the log now matches the leader's past it.
 
         Args:
@@ -217,7 +217,7 @@ class LogStore:
             self.term, self.voted_for = term, voted_for
             self._unsynced = self._term_or_vote_unsynced = True
 
-    def set_doubt(self, why: str | None) -> None:
+    def set_corruption(self, why: str | None) -> None:
         """Record why checkpoint.db is considered corrupt, or None once it is replaced. Durable after `sync()`."""
         if why != self.doubt:
             self.doubt, self._unsynced = why, True
@@ -232,7 +232,7 @@ class LogStore:
         """
         if not self.commit_index <= index <= self.last_index:
             raise FailStop(f"commit index {self.commit_index} cannot become {index} in a log of {self.last_index}")
-        self._unsynced |= any(self.commit_index < entry.index <= index for entry in self.configuring)
+        self._unsynced |= any(self.commit_index < entry.index <= index for entry in self.config_entries)
         self.commit_index = index
 
     def compact_to(self, index: int) -> None:
@@ -264,9 +264,9 @@ class LogStore:
             raise FailStop(f"a snapshot of {index}, term {term}, contradicts the log (committed {self.commit_index})")
         kept = self.entries[self._offset_of(index) + 1 :] if holds else []
         self.entries[:] = [Entry(NO_OP, index, term), *kept]
-        self.configuring = [entry for entry in kept if entry.command[:1] == CONFIGURE]
+        self.config_entries = [entry for entry in kept if entry.command[:1] == CONFIGURE]
         self.commit_index = max(self.commit_index, index)
-        with must_succeed("writing raft.db"):
+        with fail_stop_on_error("writing raft.db"):
             self._db.execute("BEGIN IMMEDIATE")
             self._db.execute("DELETE FROM log WHERE idx <= ? OR ?", (index, not holds))
             self._db.execute(
@@ -287,7 +287,7 @@ class LogStore:
         """
         if self._unsynced:
             raise FailStop("cannot install a snapshot while the log is not synced")
-        with must_succeed("writing raft.db"):
+        with fail_stop_on_error("writing raft.db"):
             self._db.execute("BEGIN IMMEDIATE")
             self._db.execute("INSERT OR REPLACE INTO installing VALUES (1, ?, ?)", (index, term))
             self._db.execute("COMMIT")
@@ -295,13 +295,13 @@ class LogStore:
 
     def pending_install(self) -> tuple[int, int] | None:
         """Return index and term of a snapshot whose installation was not finished, or None."""
-        with must_succeed("reading raft.db"):
+        with fail_stop_on_error("reading raft.db"):
             row = self._db.execute("SELECT idx, term FROM installing").fetchone()
         return None if row is None else (int(row[0]), int(row[1]))
 
     def clear_install_intent(self) -> None:
         """Discard the intent of an installation that never replaced checkpoint.db."""
-        with must_succeed("writing raft.db"):
+        with fail_stop_on_error("writing raft.db"):
             self._db.execute("DELETE FROM installing")
         self.flush()
 
@@ -309,7 +309,7 @@ class LogStore:
 
     def finish_wal(self) -> None:
         """Empty the WAL, or shrink a large one by one step, as far as readers allow. Between ticks only."""
-        with must_succeed("writing raft.db"):
+        with fail_stop_on_error("writing raft.db"):
             wal.finish(self._db, wal.size(self._path))
 
     def sync(self) -> None:
@@ -320,16 +320,16 @@ class LogStore:
         """
         if self.write():
             self.flush()
-            self.flushed()
+            self.mark_flushed()
 
     def write(self) -> bool:
         """Write pending changes; return whether `flush` is needed. Raises `FailStop` on failure."""
         if not self._unsynced:
             return False
-        with must_succeed("writing raft.db"):
+        with fail_stop_on_error("writing raft.db"):
             self._db.execute("BEGIN IMMEDIATE")
-            if self._cut_from is not None:
-                self._db.execute("DELETE FROM log WHERE idx >= ?", (self._cut_from,))
+            if self._truncated_from is not None:
+                self._db.execute("DELETE FROM log WHERE idx >= ?", (self._truncated_from,))
             if self._compacted:
                 self._db.execute("DELETE FROM log WHERE idx < ?", (self.first_index,))
             unsynced = self.entries[self._offset_of(self.synced_index) + 1 :]
@@ -346,14 +346,14 @@ class LogStore:
         Raises:
             FailStop: the sync failed; it must never be retried.
         """
-        with must_succeed("flushing raft.db"):
+        with fail_stop_on_error("flushing raft.db"):
             self._wal_flush()
-        self._put_mark(durably=self._term_or_vote_unsynced or self.floor != self._mark.newest.floor)
+        self._write_high_water_mark(durably=self._term_or_vote_unsynced or self.floor != self._mark.newest.floor)
 
-    def flushed(self) -> None:
+    def mark_flushed(self) -> None:
         """Mark the in-memory state as durable. It must not have changed since `write`."""
         self.synced_index, self.synced_term = self.last_index, self.term
-        self._cut_from = None
+        self._truncated_from = None
         self._compacted = False
         self._unsynced = self._term_or_vote_unsynced = False
 
@@ -364,9 +364,9 @@ class LogStore:
         self._db.execute(_SET_STATE, (*row, state_checksum(row)))
         self._db.execute("COMMIT")
 
-    def _put_mark(self, *, durably: bool) -> None:
+    def _write_high_water_mark(self, *, durably: bool) -> None:
         """Write the sync count, term, last index and floor to `raft.mark`; a failure stops the voter."""
-        with must_succeed("writing raft.mark"):
+        with fail_stop_on_error("writing raft.mark"):
             self._mark.put(Mark(self._syncs, self.term, self.last_index, self.floor), durably=durably)
 
     def close(self) -> None:

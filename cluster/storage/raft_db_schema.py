@@ -9,7 +9,7 @@ from fencepost.cluster.entry import INITIAL_INDEX, NO_OP, TABLES_INDEX
 from fencepost.cluster.errors import REPLACE_DISK, Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import high_water_mark
-from fencepost.cluster.storage.sqlite import UNREADABLE, open_writer, unusable
+from fencepost.cluster.storage.sqlite import UNREADABLE, open_writer, unusable_file_error
 
 FORMAT: Final = 4
 LEGACY_FORMAT: Final = 2  # release 052dd86; `fencepost migrate` converts it
@@ -63,12 +63,12 @@ def create(path: Path, identity: Identity, first_index: int = INITIAL_INDEX) -> 
         db.execute("INSERT INTO log VALUES (?, 0, ?, ?)", (first_index, NO_OP, entry_checksum(first_index, 0, NO_OP)))
         state: State = (0, None, first_index, 0, None)
         db.execute("INSERT INTO raft_state VALUES (1, ?, ?, ?, ?, ?, ?)", (*state, state_checksum(state)))
-        who = (FORMAT, identity.cluster_id, identity.generation, identity.name, identity.disk_id)
-        db.execute("INSERT INTO identity VALUES (1, ?, ?, ?, ?, ?)", who)
+        identity_row = (FORMAT, identity.cluster_id, identity.generation, identity.name, identity.disk_id)
+        db.execute("INSERT INTO identity VALUES (1, ?, ?, ?, ?, ?)", identity_row)
         db.executemany("INSERT INTO member VALUES (?, ?)", sorted(identity.members.items()))
         db.execute("COMMIT")
     except UNREADABLE as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
     finally:
         db.close()
 
@@ -85,10 +85,10 @@ def read_identity(path: Path, db: sqlite3.Connection) -> Identity:
         ).fetchone()
         members = dict(db.execute("SELECT name, disk_id FROM member ORDER BY name"))
     except UNREADABLE as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
     cluster_id, generation, name, disk_id = row or (None,) * 4
-    texts = (cluster_id, name, disk_id, *members, *members.values())
-    if not (isinstance(generation, int) and all(isinstance(each, str) for each in texts)):
+    strings = (cluster_id, name, disk_id, *members, *members.values())
+    if not (isinstance(generation, int) and all(isinstance(each, str) for each in strings)):
         raise Unfit(f"{path}: the disk identity is missing or corrupt; {REPLACE_DISK}")
     return Identity(cluster_id, generation, name, disk_id, members)
 
@@ -100,12 +100,12 @@ def read_raft_state(path: Path, db: sqlite3.Connection) -> State:
         Unfit: the file is unreadable or corrupt.
     """
     try:
-        made = {sql for (sql,) in db.execute("SELECT CAST(sql AS BLOB) FROM sqlite_schema WHERE sql IS NOT NULL")}
-        if made != _EXPECTED_SCHEMA or db.execute("PRAGMA quick_check(1)").fetchone() != ("ok",):
+        schema = {sql for (sql,) in db.execute("SELECT CAST(sql AS BLOB) FROM sqlite_schema WHERE sql IS NOT NULL")}
+        if schema != _EXPECTED_SCHEMA or db.execute("PRAGMA quick_check(1)").fetchone() != ("ok",):
             raise Unfit(f"{path}: its tables are damaged; {REPLACE_DISK}")  # a later write would crash the voter
         row = db.execute("SELECT term, voted_for, commit_index, syncs, doubt, sum FROM raft_state").fetchone()
     except UNREADABLE as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
     if row is None:
         raise Unfit(f"{path}: the term is missing; {REPLACE_DISK}")
     state: State = row[:-1]
@@ -123,27 +123,27 @@ def read_log(path: Path, db: sqlite3.Connection, term: int, commit_index: int) -
     try:
         found = db.execute("SELECT command, idx, term, sum FROM log ORDER BY idx").fetchall()
     except UNREADABLE as error:
-        raise unusable(path, error) from error
-    altered = frozenset(
-        index for command, index, term, kept in found if not _matches_checksum(command, index, term, kept)
+        raise unusable_file_error(path, error) from error
+    corrupt = frozenset(
+        index for command, index, term, checksum in found if not _matches_checksum(command, index, term, checksum)
     )
-    rows: list[Row] = [(NO_OP, row[1], 0) if row[1] in altered else row[:3] for row in found]
+    rows: list[Row] = [(NO_OP, row[1], 0) if row[1] in corrupt else row[:3] for row in found]
     _, first, previous = rows[0] if rows else (b"", 0, 0)
     of_genesis = first == INITIAL_INDEX or (first == TABLES_INDEX and previous == 0)  # only its entry has term 0
-    if not rows or (of_genesis != (previous == 0) and first not in altered):
+    if not rows or (of_genesis != (previous == 0) and first not in corrupt):
         raise Unfit(f"{path}: the start of the log is missing; {REPLACE_DISK}")
     for position, (_, index, entry_term) in enumerate(rows, start=first):
-        if index != position or (entry_term < previous and index not in altered):
+        if index != position or (entry_term < previous and index not in corrupt):
             raise Unfit(f"{path}: the log is damaged at entry {position}; {REPLACE_DISK}")
-        previous = previous if index in altered else entry_term
+        previous = previous if index in corrupt else entry_term
     if previous > term or not first <= commit_index < first + len(rows):
         raise Unfit(f"{path}: the term or commit index is inconsistent with the log; {REPLACE_DISK}")
-    return rows, altered
+    return rows, corrupt
 
 
-def _matches_checksum(command: bytes, index: int, term: int, kept: int) -> bool:
+def _matches_checksum(command: bytes, index: int, term: int, checksum: int) -> bool:
     """Whether an entry matches its checksum. Corruption can also change a value's type."""
     try:
-        return entry_checksum(index, term, command) == kept
+        return entry_checksum(index, term, command) == checksum
     except TypeError:
         return False

@@ -90,7 +90,7 @@ def has_recovered(floor: Floor, *, leader_term: int, matched: int, matched_term:
 
 def describe_rollback(floor: Floor, *, alone: bool) -> str:
     """Describe a rollback and its fix for operators. `alone` means a single-voter cluster."""
-    way = (
+    advice = (
         "no other voter has a copy, so scheduling has stopped; take a backup of the remaining data"
         " and restore it (docs/how-to/disaster-recovery.md)"
         if alone
@@ -99,5 +99,5 @@ def describe_rollback(floor: Floor, *, alone: bool) -> str:
     )
     return (
         f"raft.db was rolled back: it had reached entry {floor.last_index} in term {floor.term}, and has lost"
-        f" acknowledged writes; {way}"
+        f" acknowledged writes; {advice}"
     )

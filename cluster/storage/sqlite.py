@@ -42,7 +42,7 @@ def open_writer(path: Path, durability: Durability, *, create: bool = False) -> 
             db.close()
             raise
     except UNREADABLE as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
     return db
 
 
@@ -55,7 +55,7 @@ def open_reader(path: Path, *, any_thread: bool = False) -> sqlite3.Connection:
     try:
         return sqlite3.connect(_uri(path, "ro"), uri=True, isolation_level=None, check_same_thread=not any_thread)
     except sqlite3.Error as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
 
 
 @contextmanager
@@ -72,16 +72,16 @@ def open_unmodified(path: Path) -> Iterator[sqlite3.Connection]:
     wal = path.with_name(f"{path.name}-wal")
     try:
         crashed = wal.exists() and wal.stat().st_size > 0
-        how = "ro&vfs=unix-none" if crashed else "ro&immutable=1"
-        db = sqlite3.connect(_uri(path, how), uri=True, isolation_level=None)
+        mode = "ro&vfs=unix-none" if crashed else "ro&immutable=1"
+        db = sqlite3.connect(_uri(path, mode), uri=True, isolation_level=None)
     except (sqlite3.Error, OSError) as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
     with closing(db):
         db.execute("PRAGMA locking_mode = EXCLUSIVE")
         yield db
 
 
-def unusable(path: Path, error: Exception) -> Unfit:
+def unusable_file_error(path: Path, error: Exception) -> Unfit:
     """Convert a SQLite or OS error into a one-line startup error with a fix."""
     fault = " ".join(str(error).split())  # SQLite may quote a statement of several lines
     if isinstance(error, UNREADABLE) and not isinstance(error, sqlite3.OperationalError):

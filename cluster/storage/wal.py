@@ -12,7 +12,7 @@ from typing import Final
 
 from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES
-from fencepost.cluster.storage.sqlite import BUSY_MS, unusable
+from fencepost.cluster.storage.sqlite import BUSY_MS, unusable_file_error
 
 STEP_BYTES: Final = 32 << 20
 """How much of a WAL the event loop may copy or free at once. Freeing alone can take two seconds per GiB."""
@@ -45,7 +45,7 @@ def sync_leftover(path: Path) -> None:
             fsync.sync_file(leftover)
             fsync.sync_folder(path.parent)
     except OSError as error:
-        raise unusable(path, error) from error
+        raise unusable_file_error(path, error) from error
 
 
 def backfill(path: Path) -> int:

@@ -63,17 +63,17 @@ class Flusher:
             FailStop: the flush failed.
         """
         if self.off_loop:
-            took_s = await asyncio.get_running_loop().run_in_executor(self._executor, self._timed, flush)
+            took_s = await asyncio.get_running_loop().run_in_executor(self._executor, self._run_timed, flush)
         else:
-            took_s = self._timed(flush)
-        self.learn(took_s)
+            took_s = self._run_timed(flush)
+        self.record_duration(took_s)
 
-    def learn(self, took_s: float) -> None:
+    def record_duration(self, took_s: float) -> None:
         """Add one flush's duration to the mean, and decide whether later flushes run in a thread."""
         self._mean_s += WEIGHT * (took_s - self._mean_s)
         self.off_loop = self._mean_s > (FAST_S if self.off_loop else SLOW_S)
 
-    def _timed(self, flush: Callable[[], None]) -> float:
+    def _run_timed(self, flush: Callable[[], None]) -> float:
         """Run `flush` and return its duration in seconds."""
         began_s = self._now_s()
         flush()

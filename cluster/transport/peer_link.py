@@ -12,12 +12,12 @@ from aiohttp import web
 
 from fencepost.cluster import messages
 
-GOODBYE_S: Final = 1.0
+CLOSE_TIMEOUT_S: Final = 1.0
 UNACKNOWLEDGED_MS: Final = 5_000
 _CLOSE_CODE: Final = 4000  # of the range that RFC 6455 leaves to applications
 _MAX_REASON_BYTES: Final = 120
 
-BROKEN: Final = (OSError, aiohttp.ClientError)  # raised once the connection is lost
+CONNECTION_ERRORS: Final = (OSError, aiohttp.ClientError)  # raised once the connection is lost
 
 Socket = aiohttp.ClientWebSocketResponse | web.WebSocketResponse
 
@@ -30,25 +30,25 @@ class PeerLink:
     Attributes:
         session: a unique connection ID, the same at both ends.
         life: the ID of the peer's process.
-        heard_s: loop time of the last received frame.
+        last_received_s: loop time of the last received frame.
     """
 
     def __init__(self, socket: Socket, *, hello: messages.Hello, session: str, queue_bytes: int) -> None:
         """Take ownership of `socket`, given the peer's `hello`. Queueing more than `queue_bytes` closes the link."""
         self._socket = socket
         self.peer, self.disk_id, self.session = hello.name, hello.disk_id, session
-        self.life, self.heard_s = hello.life, asyncio.get_running_loop().time()
+        self.life, self.last_received_s = hello.life, asyncio.get_running_loop().time()
         self._queue_bytes = queue_bytes
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
         self._ready = asyncio.Event()
-        self._ended = asyncio.Event()
-        self._why = ""
-        self._ended_here = False
+        self._closed = asyncio.Event()
+        self._close_reason = ""
+        self._closed_locally = False
 
     def send(self, frame: bytes) -> None:
         """Queue a frame without blocking or raising. Overflow closes the link."""
-        if self._ended.is_set():
+        if self._closed.is_set():
             return
         if self._queued_bytes + len(frame) > self._queue_bytes:
             self.close(f"send queue overflow: more than {self._queue_bytes} bytes")
@@ -59,34 +59,36 @@ class PeerLink:
 
     def close(self, why: str) -> None:
         """Close the link and send the reason to the peer. Queued frames are lost. Idempotent."""
-        self._ended_here = self._ended_here or not self._ended.is_set()
+        self._closed_locally = self._closed_locally or not self._closed.is_set()
         self._mark_closed(why)
 
-    async def run(self, received: Callable[["PeerLink", bytes], None]) -> str:
+    async def run(self, on_frame: Callable[["PeerLink", bytes], None]) -> str:
         """Exchange frames until either side closes or the heartbeat times out; return the reason.
 
-        Closing the socket takes at most `GOODBYE_S` more.
+        Closing the socket takes at most `CLOSE_TIMEOUT_S` more.
 
         Args:
-            received: called with each frame in order; must not block.
+            on_frame: called with each frame in order; must not block.
         """
         _set_tcp_user_timeout(self._socket)
         async with asyncio.TaskGroup() as group:
-            both = [group.create_task(self._send_all()), group.create_task(self._receive_all(received))]
-            await self._ended.wait()
+            both = [group.create_task(self._send_all()), group.create_task(self._receive_all(on_frame))]
+            await self._closed.wait()
             for task in both:
                 task.cancel()
         await close_socket(
-            self._socket, messages.goodbye(self.session, self._why) if self._ended_here else None, self._why
+            self._socket,
+            messages.encode_goodbye(self.session, self._close_reason) if self._closed_locally else None,
+            self._close_reason,
         )
-        return self._why
+        return self._close_reason
 
     def _mark_closed(self, why: str) -> None:
         """Record the first close reason, discard unsent frames and signal that the link has closed."""
-        if not self._ended.is_set():
-            self._why = why
+        if not self._closed.is_set():
+            self._close_reason = why
             self._queue.clear()
-            self._ended.set()
+            self._closed.set()
 
     async def _send_all(self) -> None:
         """Send frames as they are queued until the connection breaks, then mark the link closed."""
@@ -97,27 +99,27 @@ class PeerLink:
                 frame = self._queue.popleft()
                 try:
                     await self._socket.send_bytes(frame)
-                except BROKEN:
+                except CONNECTION_ERRORS:
                     self._mark_closed("the connection broke")
                     return
                 self._queued_bytes -= len(frame)  # counted until the socket has taken it
 
-    async def _receive_all(self, received: Callable[["PeerLink", bytes], None]) -> None:
-        """Pass each binary frame to `received` and update `heard_s`; anything else marks the link closed."""
+    async def _receive_all(self, on_frame: Callable[["PeerLink", bytes], None]) -> None:
+        """Pass each binary frame to `on_frame` and update `last_received_s`; anything else marks the link closed."""
         now_s = asyncio.get_running_loop().time
         while True:
             try:
                 message = await self._socket.receive()
-            except BROKEN:  # aiohttp could not answer a ping: the peer has gone since
+            except CONNECTION_ERRORS:  # aiohttp could not answer a ping: the peer has gone since
                 self._mark_closed("the connection broke")
                 return
-            if self._ended.is_set():
+            if self._closed.is_set():
                 return
             if message.type is not aiohttp.WSMsgType.BINARY:
                 self._mark_closed(close_reason(message))
                 return
-            self.heard_s = now_s()
-            received(self, message.data)
+            self.last_received_s = now_s()
+            on_frame(self, message.data)
 
 
 def close_reason(message: aiohttp.WSMessage) -> str:
@@ -132,9 +134,9 @@ def close_reason(message: aiohttp.WSMessage) -> str:
 
 
 async def close_socket(socket: Socket, last_frame: bytes | None, why: str) -> None:
-    """Send a last frame, if there is one, and close the socket, within `GOODBYE_S`; ignore a broken connection."""
-    with contextlib.suppress(*BROKEN):
-        async with asyncio.timeout(GOODBYE_S):
+    """Send a last frame, if there is one, and close the socket, within `CLOSE_TIMEOUT_S`; ignore a broken connection."""
+    with contextlib.suppress(*CONNECTION_ERRORS):
+        async with asyncio.timeout(CLOSE_TIMEOUT_S):
             if last_frame is not None:
                 await socket.send_bytes(last_frame)
             await socket.close(code=_CLOSE_CODE, message=why.encode("ascii", "replace")[:_MAX_REASON_BYTES])

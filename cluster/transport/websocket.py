@@ -25,7 +25,7 @@ from fencepost.cluster.http.aiohttp_server import redact_aiohttp_logs
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.client_certificates import certificate_subject
 from fencepost.cluster.ports import Identity, Link, Randomness
-from fencepost.cluster.transport.peer_link import BROKEN, PeerLink, Socket, close_reason, close_socket
+from fencepost.cluster.transport.peer_link import CONNECTION_ERRORS, PeerLink, Socket, close_reason, close_socket
 from fencepost.tls.faults import describe_tls_error
 
 _PORTS: Final = {"http": 80, "https": 443}
@@ -33,7 +33,7 @@ _PORTS: Final = {"http": 80, "https": 443}
 PATH: Final = "/cluster/raft"
 MAX_MESSAGE_BYTES: Final = messages.MAX_FRAME_BYTES + 1  # aiohttp refuses what *reaches* its limit
 _CLOSE_WAIT_S: Final = 0.5
-REDIAL_PAUSES_S: Final = (0.0, 0.01, 0.03, 0.1)  # delay before each probe of a disconnected peer
+PROBE_DELAYS_S: Final = (0.0, 0.01, 0.03, 0.1)  # delay before each probe of a disconnected peer
 
 _log = structlog.get_logger("cluster.websocket")
 
@@ -46,17 +46,17 @@ async def refused(url: str, within_s: float) -> bool:
     try:
         async with asyncio.timeout(within_s):
             found = await loop.getaddrinfo(parts.hostname, port, type=socket.SOCK_STREAM)
-            return all([await _refuses(family, address) for family, _, _, _, address in found])
+            return all([await _address_refuses(family, address) for family, _, _, _, address in found])
     except OSError:  # TimeoutError is one; neither proves a refusal
         return False
 
 
-async def _refuses(family: int, address: tuple[object, ...]) -> bool:
+async def _address_refuses(family: int, address: tuple[object, ...]) -> bool:
     """Whether a new TCP connection to the address is refused."""
-    with socket.socket(family, socket.SOCK_STREAM) as fresh:
-        fresh.settimeout(0)
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        probe.settimeout(0)
         try:
-            await asyncio.get_running_loop().sock_connect(fresh, address)
+            await asyncio.get_running_loop().sock_connect(probe, address)
         except ConnectionRefusedError:
             return True
         return False
@@ -119,7 +119,7 @@ class LinkTiming:
     queue_bytes: int = messages.LINK_QUEUE_BYTES
 
 
-class Refused(Exception):
+class HandshakeRejected(Exception):
     """The handshake was rejected, by this side if `here` is set."""
 
     def __init__(self, why: str, *, here: bool, peer: str = "?") -> None:
@@ -157,9 +157,9 @@ class PeerLinks:
         self._timing = timing or LinkTiming()
         self._tls = tls
         self._links: dict[str, PeerLink] = {}
-        self._ended = {peer: asyncio.Event() for peer in urls}
+        self._link_closed = {peer: asyncio.Event() for peer in urls}
         self._last_errors: dict[str, str] = {}
-        self._life = self._nonce().hex()
+        self._process_id = self._new_nonce().hex()
         self._open = False
 
     async def run(self) -> None:
@@ -189,21 +189,21 @@ class PeerLinks:
         try:
             async with asyncio.timeout(self._timing.handshake_s):
                 link = await self._handshake_incoming(socket)
-        except Refused as refused:
+        except HandshakeRejected as refused:
             await self._abort_handshake(socket, refused)
             return
-        except BROKEN:  # TimeoutError is one
-            await self._abort_handshake(socket, Refused("no hello received", here=True))
+        except CONNECTION_ERRORS:  # TimeoutError is one
+            await self._abort_handshake(socket, HandshakeRejected("no hello received", here=True))
             return
         await self._serve(link)
 
     async def _reconnect_forever(self, session: aiohttp.ClientSession, peer: str) -> None:
         """Keep a link to `peer` open, redialling with jittered exponential backoff that resets after a success."""
-        pause_s = self._timing.redial_min_s
+        delay_s = self._timing.redial_min_s
         while True:
             linked = await self._dial(session, peer)
-            pause_s = self._timing.redial_min_s if linked else min(2 * pause_s, self._timing.redial_max_s)
-            await asyncio.sleep(pause_s * (0.5 + 0.5 * self._randomness.random()))
+            delay_s = self._timing.redial_min_s if linked else min(2 * delay_s, self._timing.redial_max_s)
+            await asyncio.sleep(delay_s * (0.5 + 0.5 * self._randomness.random()))
 
     async def _probe_on_disconnect(self, peer: str) -> None:
         """Each time a peer's link ends, probe whether its address refuses connections, and tell the voter.
@@ -211,10 +211,10 @@ class PeerLinks:
         It probes more than once, since a dying process closes its sockets one after the other.
         """
         while True:
-            await self._ended[peer].wait()
-            self._ended[peer].clear()
-            for pause_s in REDIAL_PAUSES_S:
-                await asyncio.sleep(pause_s)
+            await self._link_closed[peer].wait()
+            self._link_closed[peer].clear()
+            for delay_s in PROBE_DELAYS_S:
+                await asyncio.sleep(delay_s)
                 if peer in self._links:
                     break
                 if await refused(self._urls[peer], self._timing.handshake_s):
@@ -239,7 +239,7 @@ class PeerLinks:
             ):
                 try:
                     link = await self._handshake_outgoing(socket, peer)
-                except Refused as refused:
+                except HandshakeRejected as refused:
                     await self._abort_handshake(socket, refused)
                     return False
                 limit.reschedule(None)
@@ -250,38 +250,38 @@ class PeerLinks:
         except aiohttp.WSServerHandshakeError as error:
             hint = "; check that both use the same cluster credential" if error.status in {401, 403} else ""
             self._log_failure(peer, f"its listener returned HTTP {error.status}{hint}")
-        except BROKEN as error:
+        except CONNECTION_ERRORS as error:
             self._log_failure(peer, describe_tls_error(error) or f"cannot connect ({type(error).__name__})")
         return linked
 
     async def _handshake_outgoing(self, socket: Socket, peer: str) -> PeerLink:
-        """Exchange hellos on an outgoing connection; raise `Refused` if either side rejects the other."""
-        nonce = self._nonce()
-        await socket.send_bytes(self._node.hello(nonce, self._life))
+        """Exchange hellos on an outgoing connection; raise `HandshakeRejected` if either side rejects the other."""
+        nonce = self._new_nonce()
+        await socket.send_bytes(self._node.hello(nonce, self._process_id))
         hello = await _receive_hello(socket, peer)
         why = self._node.hello_rejection(hello) or self._duplicate_disk_error(hello)
         if why is None and hello.name != peer:
             why = f"found {hello.name} at the address of {peer}"
         if why is not None:
-            raise Refused(why, here=True, peer=peer)
-        return self._link(socket, hello, messages.session_of(nonce, hello.nonce))
+            raise HandshakeRejected(why, here=True, peer=peer)
+        return self._make_link(socket, hello, messages.derive_session_id(nonce, hello.nonce))
 
     async def _handshake_incoming(self, socket: Socket) -> PeerLink:
-        """Exchange hellos on an incoming connection; raise `Refused` if either side rejects the other."""
+        """Exchange hellos on an incoming connection; raise `HandshakeRejected` if either side rejects the other."""
         hello = await _receive_hello(socket, "?")
         own, why = self._node.identity, self._node.hello_rejection(hello) or self._duplicate_disk_error(hello)
-        certified = socket.get_extra_info("peercert")
-        if why is None and certified is not None and certificate_subject(certified) != ("voter", hello.name):
-            why = f"{hello.name} presented the certificate of {' '.join(certificate_subject(certified))}"
+        peer_cert = socket.get_extra_info("peercert")
+        if why is None and peer_cert is not None and certificate_subject(peer_cert) != ("voter", hello.name):
+            why = f"{hello.name} presented the certificate of {' '.join(certificate_subject(peer_cert))}"
         if why is None and hello.name < own.name:
             why = f"{hello.name} must wait to be dialled by {own.name}, whose name sorts later"
         if why is None and not self._open:
             why = f"{own.name} is not accepting connections"
         if why is not None:
-            raise Refused(why, here=True, peer=hello.name)
-        nonce = self._nonce()
-        await socket.send_bytes(self._node.hello(nonce, self._life))
-        return self._link(socket, hello, messages.session_of(hello.nonce, nonce))
+            raise HandshakeRejected(why, here=True, peer=hello.name)
+        nonce = self._new_nonce()
+        await socket.send_bytes(self._node.hello(nonce, self._process_id))
+        return self._make_link(socket, hello, messages.derive_session_id(hello.nonce, nonce))
 
     def _duplicate_disk_error(self, hello: messages.Hello) -> str | None:
         """Return a rejection if another process with the same disk ID is connected, otherwise None.
@@ -291,14 +291,14 @@ class PeerLinks:
         linked = self._links.get(hello.name)
         if linked is None or linked.disk_id != hello.disk_id or linked.life == hello.life:
             return None
-        if asyncio.get_running_loop().time() - linked.heard_s > self._timing.twin_s:
+        if asyncio.get_running_loop().time() - linked.last_received_s > self._timing.twin_s:
             return None
         return (
             f"another process is connected with the disk ID of {hello.name}, so one data directory is a copy; stop"
             " the copy and delete its directory"
         )
 
-    def _link(self, socket: Socket, hello: messages.Hello, session: str) -> PeerLink:
+    def _make_link(self, socket: Socket, hello: messages.Hello, session: str) -> PeerLink:
         """Wrap a socket that completed its handshake, without registering or starting the link."""
         return PeerLink(socket, hello=hello, session=session, queue_bytes=self._timing.queue_bytes)
 
@@ -323,15 +323,15 @@ class PeerLinks:
         if self._links.get(link.peer) is link:
             del self._links[link.peer]
             self._node.disconnected(link)
-            if link.peer in self._ended:
-                self._ended[link.peer].set()
+            if link.peer in self._link_closed:
+                self._link_closed[link.peer].set()
 
-    async def _abort_handshake(self, socket: Socket, refused: Refused) -> None:
+    async def _abort_handshake(self, socket: Socket, refused: HandshakeRejected) -> None:
         """Log the refusal and close the socket; send our own refusal to the peer, or report theirs to the node."""
         self._log_failure(refused.peer, f"{'refused' if refused.here else 'it refused'}: {refused.why}")
         if not refused.here and refused.peer in self._urls:
             self._node.rejected_by(refused.peer, refused.why)
-        await close_socket(socket, messages.goodbye("", refused.why) if refused.here else None, refused.why)
+        await close_socket(socket, messages.encode_goodbye("", refused.why) if refused.here else None, refused.why)
 
     def _log_failure(self, peer: str, why: str) -> None:
         """Log why there is no link, once until the reason changes: peers redial several times a second."""
@@ -340,21 +340,21 @@ class PeerLinks:
             self._last_errors[peer] = why
             _log.warning("no link", peer=peer, why=why)
 
-    def _nonce(self) -> bytes:
+    def _new_nonce(self) -> bytes:
         """Draw `NONCE_BYTES` random bytes."""
         return self._randomness.getrandbits(8 * messages.NONCE_BYTES).to_bytes(messages.NONCE_BYTES, "big")
 
 
 async def _receive_hello(socket: Socket, peer: str) -> messages.Hello:
-    """Receive the peer's hello. Any other frame raises `Refused`, with the peer's reason if it sent one."""
+    """Receive the peer's hello. Any other frame raises `HandshakeRejected`, with the peer's reason if it sent one."""
     message = await socket.receive()
     if message.type is not aiohttp.WSMsgType.BINARY:
-        raise Refused(close_reason(message), here=False, peer=peer)
+        raise HandshakeRejected(close_reason(message), here=False, peer=peer)
     try:
         return messages.decode_hello(message.data)
     except messages.Malformed as fault:
-        farewell = _goodbye_reason(message.data)
-        raise Refused(farewell or str(fault), here=farewell is None, peer=peer) from None
+        peer_reason = _goodbye_reason(message.data)
+        raise HandshakeRejected(peer_reason or str(fault), here=peer_reason is None, peer=peer) from None
 
 
 def _goodbye_reason(frame: bytes) -> str | None:

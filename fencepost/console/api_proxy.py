@@ -15,8 +15,8 @@ from aiohttp import web
 from yarl import URL
 
 from fencepost.client.failover import NEXT, STALE, Response, ResponseLost
-from fencepost.cluster.http.listener import body_of, headers_of
-from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, unauthorized, unreadable
+from fencepost.cluster.http.listener import normalize_headers, read_body
+from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, malformed_request, unauthorized
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
@@ -52,9 +52,9 @@ class ApiProxy:
         """
         method = "GET" if request.method == "HEAD" else request.method
         try:
-            headers = _forwarded_headers(headers_of(request))
+            headers = _forwarded_headers(normalize_headers(request))
             _require_remote_route(method, request.rel_url)
-            body = await body_of(request, MAX_BODY_BYTES)
+            body = await read_body(request, MAX_BODY_BYTES)
             response = await self._forward(method, request.rel_url.raw_path_qs, headers, body)
         except Problem as problem:
             return _error_response(problem)
@@ -128,7 +128,7 @@ def _forwarded_headers(headers: Mapping[str, str]) -> dict[str, str]:
         raise Problem(403, "Forbidden", "The API does not accept requests from web pages.", "not_done")
     selected = {name: headers[name] for name in _REQUEST_HEADERS if name in headers}
     if not all(value.isascii() and value.isprintable() for value in selected.values()):
-        raise unreadable()
+        raise malformed_request()
     return selected
 
 
@@ -141,7 +141,7 @@ def _require_remote_route(method: str, target: URL) -> None:
     # A reverse proxy in front of a voter might decode these and resolve them to another route.
     has_dot_segments = any({".", ".."} & set(value.split("/")) for value in params.values())
     if has_dot_segments or not target.raw_path_qs.isascii():
-        raise unreadable()
+        raise malformed_request()
 
 
 def _another_voter_may_accept(response: Response) -> bool:

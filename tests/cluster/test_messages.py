@@ -3,7 +3,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fencepost.cluster.entry import NO_OP, raise_to
+from fencepost.cluster.entry import NO_OP, encode_version_raise
 from fencepost.cluster.messages import (
     HELLO_MAX_BYTES,
     MAX_COMMAND_BYTES,
@@ -29,10 +29,10 @@ from fencepost.cluster.messages import (
     check_hello,
     decode_frame,
     decode_hello,
+    derive_session_id,
     encode_frame,
+    encode_goodbye,
     encode_hello,
-    goodbye,
-    session_of,
 )
 from tests.rigs.raft import CLUSTER, identity
 
@@ -40,7 +40,7 @@ HELLO = Hello(PROTOCOL_VERSION, CLUSTER, 1, "node2", f"{2:032x}", 4, 7, bytes(16
 MESSAGES: list[Message] = [
     VoterStatus(3),
     VoterStatus(3, version=2),
-    Append(2, 5, 3, ((3, raise_to(7)),)),
+    Append(2, 5, 3, ((3, encode_version_raise(7)),)),
     Append(2, 5, 3, ((3, b"\x00work"), (4, NO_OP))),
     Append(2, 5, 3, ()),
     Matched(9),
@@ -73,7 +73,7 @@ def test_a_frame_survives_its_journey(message: Message) -> None:
         Append(2, 5, 3, ((2, b"\x00a"),)),
         Digests(((256, bytes(31)),)),
         VoterStatus(3, version=0),
-        Append(2, 5, 3, ((3, raise_to(7) + b"more"),)),
+        Append(2, 5, 3, ((3, encode_version_raise(7) + b"more"),)),
         Digests(((0, bytes(32)),)),
         Digests(tuple((index, bytes(32)) for index in range(1, 130))),
         Append(2, 1, 1, ()),
@@ -163,12 +163,12 @@ def test_who_may_speak(change: dict[str, object], word: str | None) -> None:
 
 
 def test_both_ends_of_a_link_name_it_alike_and_never_again() -> None:
-    assert session_of(bytes(16), bytes(range(16))) == session_of(bytes(16), bytes(range(16)))
-    assert session_of(bytes(16), bytes(range(16))) != session_of(bytes(range(16)), bytes(16))
-    assert len(session_of(bytes(16), bytes(16))) == 32
+    assert derive_session_id(bytes(16), bytes(range(16))) == derive_session_id(bytes(16), bytes(range(16)))
+    assert derive_session_id(bytes(16), bytes(range(16))) != derive_session_id(bytes(range(16)), bytes(16))
+    assert len(derive_session_id(bytes(16), bytes(16))) == 32
 
 
 def test_a_goodbye_is_cut_to_what_its_reader_accepts() -> None:
-    frame = decode_frame(goodbye("s1", "x" * 1000))
+    frame = decode_frame(encode_goodbye("s1", "x" * 1000))
     assert isinstance(frame.message, Goodbye)
     assert frame.message.why == "x" * 200

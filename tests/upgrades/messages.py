@@ -6,7 +6,7 @@ from typing import Any, get_args
 import msgspec
 
 from fencepost.cluster import messages as voters
-from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, raise_to
+from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, encode_version_raise
 from fencepost.worker import protocol as workers
 from fencepost.worker.protocol.slots import Places, Taken
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
@@ -16,7 +16,7 @@ from tests.rigs.worker import claim
 def between_voters() -> Iterator[voters.Message]:
     """Yield a message of each kind between voters, with an entry of each kind."""
     change = Change("node2", "d" * 32, {"node1": "a" * 32, "node2": "b" * 32})
-    entries = (REGULAR + b"command", NO_OP, raise_to(2), CONFIGURE + encode_change(change), COMPARE)
+    entries = (REGULAR + b"command", NO_OP, encode_version_raise(2), CONFIGURE + encode_change(change), COMPARE)
     digest = bytes(range(32))
     yield voters.VoterStatus(7, 1, low=True, doubts=True)
     yield voters.Append(7, 6, 2, tuple((3, entry) for entry in entries))

@@ -17,23 +17,29 @@ from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 
 
+def renamed(owner, name, released_name):
+    """Return an attribute that release 3f39708 has under another name."""
+    return getattr(owner, name if hasattr(owner, name) else released_name)
+
+
 def run(folder, cluster_id, entries, snapshot):
     folder = Path(folder)
     folder.mkdir(parents=True, exist_ok=True)
     disk = "d" * 32
     identity = Identity(cluster_id=cluster_id, generation=1, name="node1", disk_id=disk, members={"node1": disk})
     with closing(CheckpointStore(folder / "checkpoint.db", identity, Checkpoint(cluster_id))) as store:
-        assert not store.altered, "the page checksums do not match"
+        assert not renamed(store, "is_corrupt", "altered"), "the page checksums do not match"
         if snapshot is not None:
             path, index, term, size, digest = snapshot
             check_copy(Copy(Path(path), index, term, size, bytes.fromhex(digest)), identity, store.supported_version)
             store.finish_wal()
-            store.give_way()
+            renamed(store, "close_for_replacement", "give_way")()
             shutil.move(path, store.path)
             store.reopen()
         for entry in (*map(bytes.fromhex, entries), COMPARE):
             store.apply(Entry(entry, store.applied_index + 1, 1))
-        while (contents := store.reading.read_on()) is None:
+        hash_next_slice = renamed(renamed(store, "scan", "reading"), "hash_next_slice", "read_on")
+        while (contents := hash_next_slice()) is None:
             pass
         copy = make_copy(store.path, folder / "snapshot")
         return {

@@ -191,7 +191,7 @@ async def test_half_a_head_is_cut_off_and_a_request_under_way_is_not(
     async with house.serving(socket, Limits()) as url, dialled(url) as (polling, poll):
         poll.write(WHOLE)
         await house.until_inside(1)
-        monkeypatch.setattr(aiohttp_server, "HEAD_S", 0.05)
+        monkeypatch.setattr(aiohttp_server, "HEADER_TIMEOUT_S", 0.05)
         for sent in (b"", HALF_A_HEAD):
             async with dialled(url) as (reader, writer):
                 writer.write(sent)
@@ -205,7 +205,7 @@ async def test_half_a_head_is_cut_off_and_a_request_under_way_is_not(
 async def test_a_head_that_comes_byte_by_byte_gets_no_more_time(
     socket: sockets.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(aiohttp_server, "HEAD_S", 0.2)
+    monkeypatch.setattr(aiohttp_server, "HEADER_TIMEOUT_S", 0.2)
     async with House().serving(socket, Limits()) as url, dialled(url) as (reader, writer):
         writer.write(HALF_A_HEAD)
         async with asyncio.timeout(10):
@@ -240,14 +240,14 @@ def test_a_credential_that_ends_its_requests_is_forgotten() -> None:
     for n in range(100):
         with crowd.admitted(f"p{n}"):
             pass
-    assert crowd._of == {}
+    assert crowd._per_caller == {}
     with crowd.admitted("a"), pytest.raises(Problem), crowd.admitted("a"), crowd.admitted("a"):
         pass
-    assert (crowd._all, crowd._of) == (0, {})
+    assert (crowd._total, crowd._per_caller) == (0, {})
 
 
 def test_a_credential_has_so_much_at_once_and_then_its_pace_and_others_theirs() -> None:
-    allowance = RateLimiter(at_once=3)
+    allowance = RateLimiter(burst=3)
 
     def asks(name: str, mono_s: float, per_s: float = 2.0) -> int | None:
         """Return after how many seconds to come back; None if it may."""

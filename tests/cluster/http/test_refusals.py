@@ -15,7 +15,7 @@ def test_the_most_frequent_are_named_and_all_are_counted() -> None:
     for n in range(10_000):
         refusals.note(Refusal(None, f"10.0.{n % 2_000 // 250}.{n % 250}", "management"))
         refusals.note(Refusal("tina", "127.0.0.1", "POST /v1/freeze"))
-    assert max(map(len, refusals._of.values())) <= MAX_KINDS_PER_CALLER + 1
+    assert max(map(len, refusals._by_caller.values())) <= MAX_KINDS_PER_CALLER + 1
     told = refusals.take()
     assert len(told) <= MAX_UNAUTHENTICATED + 2
     assert (Refusal("tina", "127.0.0.1", "POST /v1/freeze"), 10_000) in told

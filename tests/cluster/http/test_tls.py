@@ -199,7 +199,7 @@ async def test_a_thousand_half_handshakes_hold_up_nobody(
     """No more of them are open than the listener bears: the oldest gives way, long before its time is up."""
     monkeypatch.setattr(aiohttp_server, "MAX_HANDSHAKES", shaking)
     monkeypatch.setattr(tls_protocol, "HANDSHAKE_S", 3_600)
-    monkeypatch.setattr(aiohttp_server, "HEAD_S", 3_600)
+    monkeypatch.setattr(aiohttp_server, "HEADER_TIMEOUT_S", 3_600)
     hello = ssl.MemoryBIO()
     begun = issuer.contexts("node2").client.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node1")
     with pytest.raises(ssl.SSLWantReadError):

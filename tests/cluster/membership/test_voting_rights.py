@@ -16,8 +16,8 @@ from fencepost.cluster.entry import (
 )
 from fencepost.cluster.membership.configuration import Configuration, VoterDisk, genesis_configuration
 from fencepost.cluster.membership.disk_replacement import LeaderView, replacement_error
-from fencepost.cluster.membership.voting_rights import VotingRights, entitled
-from fencepost.cluster.messages import is_command
+from fencepost.cluster.membership.voting_rights import VotingRights, has_voting_rights
+from fencepost.cluster.messages import is_valid_entry
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk, read_identity, replacement_identity
 from fencepost.cluster.storage.raft_db import LogStore
@@ -46,7 +46,7 @@ def configure(name: str, disk_id: str, before: dict[str, str] | None = None) -> 
     ],
 )
 def test_who_may_vote_stand_and_be_counted(disk: VoterDisk | None, applied_index: int, *, is_entitled: bool) -> None:
-    assert entitled(disk, disk_id=ONE, applied_index=applied_index) is is_entitled
+    assert has_voting_rights(disk, disk_id=ONE, applied_index=applied_index) is is_entitled
 
 
 # ---- the configuration
@@ -54,21 +54,21 @@ def test_who_may_vote_stand_and_be_counted(disk: VoterDisk | None, applied_index
 
 def test_a_change_replaces_one_disk_and_tells_a_disk_without_a_genesis_of_all_others() -> None:
     change = Change("node3", NEW, BEFORE)
-    ours = genesis_configuration(identity()).after(20, change)
+    ours = genesis_configuration(identity()).with_change(20, change)
     theirs = genesis_configuration(
         replacement_identity(cluster_id=CLUSTER, name="node3", disk_id=NEW, members=BEFORE)
-    ).after(20, change)
+    ).with_change(20, change)
     assert ours == theirs
     assert ours.disk_ids() == BEFORE | {"node3": NEW}
     assert ours.disk("node3") == VoterDisk(20, NEW)
     assert ours.disk("node1") == VoterDisk(INITIAL_INDEX, ONE)
-    assert [ours.retired("node3", disk_id) for disk_id in (THREE, NEW, NEWER)] == [True, False, False]
-    assert [ours.retired("node1", disk_id) for disk_id in (ONE, THREE)] == [False, False]
+    assert [ours.is_retired("node3", disk_id) for disk_id in (THREE, NEW, NEWER)] == [True, False, False]
+    assert [ours.is_retired("node1", disk_id) for disk_id in (ONE, THREE)] == [False, False]
 
 
 def test_of_two_changes_the_later_one_holds_and_what_the_first_one_said_of_others_stays() -> None:
-    configuration = genesis_configuration(identity()).after(20, Change("node3", NEW, BEFORE))
-    configuration = configuration.after(30, Change("node2", NEWER, BEFORE | {"node3": NEW}))
+    configuration = genesis_configuration(identity()).with_change(20, Change("node3", NEW, BEFORE))
+    configuration = configuration.with_change(30, Change("node2", NEWER, BEFORE | {"node3": NEW}))
     assert configuration.disk("node3") == VoterDisk(20, NEW)
     assert configuration.disk("node2") == VoterDisk(30, NEWER)
 
@@ -77,11 +77,11 @@ def test_a_disk_that_is_named_again_speaks_from_then_on_whatever_was_before() ->
     """No leader of ours writes that; but what is committed means the same to all."""
     configuration = (
         genesis_configuration(identity())
-        .after(20, Change("node3", NEW, BEFORE))
-        .after(30, Change("node3", THREE, BEFORE))
+        .with_change(20, Change("node3", NEW, BEFORE))
+        .with_change(30, Change("node3", THREE, BEFORE))
     )
     assert configuration.disk("node3") == VoterDisk(30, THREE)
-    assert configuration.retired("node3", NEW)
+    assert configuration.is_retired("node3", NEW)
 
 
 def test_a_disk_made_later_knows_nobody_before_an_entry_tells_it() -> None:
@@ -94,10 +94,10 @@ def test_a_disk_made_later_knows_nobody_before_an_entry_tells_it() -> None:
 def test_a_change_survives_its_journey_and_what_is_none_is_no_command() -> None:
     change = Change("node3", NEW, BEFORE)
     assert decode_change(encode_change(change)) == change
-    assert is_command(configure("node3", NEW))
+    assert is_valid_entry(configure("node3", NEW))
     for wrong in (b"", b"\xc0", encode_change(change)[:-1], msgspec.msgpack.encode(["node3", NEW])):
         assert not is_change(wrong)
-        assert not is_command(CONFIGURE + wrong)
+        assert not is_valid_entry(CONFIGURE + wrong)
     crowd = {f"node{rank}": f"{rank:032x}" for rank in range(65)}
     assert not is_change(encode_change(Change("node3", NEW, crowd)))
 
@@ -109,7 +109,7 @@ class Holding:
     """A log and a checkpoint, as far as voting rights need them."""
 
     def __init__(self, configuration: Configuration, applied_index: int, *configuring: Entry) -> None:
-        self.configuration, self.applied_index, self.configuring = configuration, applied_index, list(configuring)
+        self.configuration, self.applied_index, self.config_entries = configuration, applied_index, list(configuring)
 
 
 def voting_rights(holding: Holding) -> VotingRights:
@@ -119,48 +119,48 @@ def voting_rights(holding: Holding) -> VotingRights:
 def test_an_entry_in_the_log_is_in_force_before_it_is_applied_and_not_after_it_is_gone() -> None:
     holding = Holding(genesis_configuration(identity()), 19)
     mine = voting_rights(holding)
-    mine.link_up("node2", TWO)
-    assert mine.entitled
+    mine.record_peer_disk("node2", TWO)
+    assert mine.may_vote
     assert mine.counts("node2")
     assert not mine.counts("node1"), "it was not heard"
-    assert mine.named("node2")
-    holding.configuring = [Entry(configure("node2", NEW), 20, 3)]
+    assert mine.is_on_assigned_disk("node2")
+    holding.config_entries = [Entry(configure("node2", NEW), 20, 3)]
     assert not mine.counts("node2")
-    assert not mine.named("node2")
-    assert mine.entitled
-    holding.configuring.append(Entry(configure("node3", NEWER), 21, 3))
-    assert not mine.entitled
-    assert "was replaced by another" in str(mine.trouble)
-    assert mine.refusal("node2", TWO) is None, "an entry that may vanish retires nobody"
-    holding.configuring.clear()
-    assert mine.entitled
-    assert mine.trouble is None
+    assert not mine.is_on_assigned_disk("node2")
+    assert mine.may_vote
+    holding.config_entries.append(Entry(configure("node3", NEWER), 21, 3))
+    assert not mine.may_vote
+    assert "was replaced by another" in str(mine.no_vote_reason)
+    assert mine.retired_disk_error("node2", TWO) is None, "an entry that may vanish retires nobody"
+    holding.config_entries.clear()
+    assert mine.may_vote
+    assert mine.no_vote_reason is None
 
 
 def test_an_entry_that_is_applied_is_not_taken_a_second_time_from_the_log() -> None:
     configuration = (
         genesis_configuration(identity())
-        .after(20, Change("node2", NEW, BEFORE))
-        .after(30, Change("node2", NEWER, BEFORE))
+        .with_change(20, Change("node2", NEW, BEFORE))
+        .with_change(30, Change("node2", NEWER, BEFORE))
     )
     mine = voting_rights(Holding(configuration, 30, Entry(configure("node2", NEW), 20, 3)))
     assert mine.configuration.disk("node2") == VoterDisk(30, NEWER)
-    assert "was replaced by disk" in str(mine.refusal("node2", NEW))
-    assert "was replaced by disk" in str(mine.refusal("node2", TWO))
-    assert mine.refusal("node2", NEWER) is None
-    assert mine.refusal("node2", ONE) is None, "a disk that nobody has heard of may follow"
+    assert "was replaced by disk" in str(mine.retired_disk_error("node2", NEW))
+    assert "was replaced by disk" in str(mine.retired_disk_error("node2", TWO))
+    assert mine.retired_disk_error("node2", NEWER) is None
+    assert mine.retired_disk_error("node2", ONE) is None, "a disk that nobody has heard of may follow"
 
 
 def test_what_an_earlier_disk_said_of_itself_is_not_held_for_the_next_ones_word() -> None:
-    mine = voting_rights(Holding(genesis_configuration(identity()).after(20, Change("node2", NEW, BEFORE)), 19))
-    assert mine.link_up("node2", TWO)
-    mine.note_applied("node2", 99)
-    assert mine.link_up("node2", NEW)
+    mine = voting_rights(Holding(genesis_configuration(identity()).with_change(20, Change("node2", NEW, BEFORE)), 19))
+    assert mine.record_peer_disk("node2", TWO)
+    mine.record_applied_index("node2", 99)
+    assert mine.record_peer_disk("node2", NEW)
     assert not mine.counts("node2")
-    mine.note_applied("node2", 20)
-    mine.note_applied("node2", 5)
+    mine.record_applied_index("node2", 20)
+    mine.record_applied_index("node2", 5)
     assert mine.counts("node2")
-    assert not mine.link_up("node2", NEW), "the same disk again has forgotten nothing"
+    assert not mine.record_peer_disk("node2", NEW), "the same disk again has forgotten nothing"
 
 
 @pytest.mark.parametrize(
@@ -168,10 +168,10 @@ def test_what_an_earlier_disk_said_of_itself_is_not_held_for_the_next_ones_word(
     [(TWO, 99, "retired"), (NEW, 19, "catching_up"), (NEW, 20, "voter"), (NEWER, 99, "not_accepted")],
 )
 def test_what_a_linked_disk_is_worth_in_a_word(disk_id: str, told: int, word: str) -> None:
-    mine = voting_rights(Holding(genesis_configuration(identity()).after(20, Change("node2", NEW, BEFORE)), 30))
-    mine.link_up("node2", disk_id)
-    mine.note_applied("node2", told)
-    assert mine.suffrage("node2", disk_id) == word
+    mine = voting_rights(Holding(genesis_configuration(identity()).with_change(20, Change("node2", NEW, BEFORE)), 30))
+    mine.record_peer_disk("node2", disk_id)
+    mine.record_applied_index("node2", told)
+    assert mine.voting_status("node2", disk_id) == word
 
 
 # ---- on disk
@@ -184,18 +184,18 @@ def test_the_log_keeps_its_configuring_entries_at_hand_through_everything(tmp_pa
     log.set_term(3, None)
     for index in range(2, 8):
         log.append(configure("node3", f"{index:032x}") if index in {3, 5, 7} else NO_OP, index, 3)
-    assert [entry.index for entry in log.configuring] == [3, 5, 7]
+    assert [entry.index for entry in log.config_entries] == [3, 5, 7]
     log.truncate_from(7)
-    assert [entry.index for entry in log.configuring] == [3, 5]
+    assert [entry.index for entry in log.config_entries] == [3, 5]
     log.sync()
     log.close()
     log = LogStore(path)
-    assert [entry.index for entry in log.configuring] == [3, 5]
+    assert [entry.index for entry in log.config_entries] == [3, 5]
     log.record_install_intent(4, 3)
     log.start_at(4, 3)
-    assert [entry.index for entry in log.configuring] == [5]
+    assert [entry.index for entry in log.config_entries] == [5]
     log.start_at(9, 3)
-    assert log.configuring == []
+    assert log.config_entries == []
     log.close()
 
 
@@ -223,8 +223,8 @@ def test_a_joining_disk_is_made_and_read_back_as_one_that_was_not_there_at_genes
     made = replacement_identity(cluster_id=CLUSTER, name="node3", disk_id=NEW, members=BEFORE)
     create_disk(tmp_path / "disk", made)
     assert read_identity(tmp_path / "disk") == made
-    assert not made.at_genesis
-    assert identity().at_genesis
+    assert not made.is_original_disk
+    assert identity().is_original_disk
 
 
 # ---- whether it may be asked now
@@ -245,12 +245,12 @@ LEADER_VIEW = LeaderView("node1", frozenset(BEFORE), CONFIGURATION, 20, {"node2"
         ({"linked": {"node2": TWO}}, "is not connected to the leader, node1"),
         ({"linked": {"node2": TWO, "node3": NEWER}}, "is not connected to the leader, node1"),
         ({"queued": True}, "is queued"),
-        ({"configuration": CONFIGURATION.after(21, Change("node2", NEWER, BEFORE))}, "of node2 (entry 21) is in progress"),
-        ({"configuration": CONFIGURATION.after(21, Change("node3", NEW, BEFORE))}, "of node3 (entry 21) is in progress"),
-        ({"configuration": CONFIGURATION.after(20, Change("node2", TWO, BEFORE)), "counting": set()}, "node2 has not caught up yet"),
-        ({"configuration": CONFIGURATION.after(20, Change("node2", TWO, BEFORE))}, None),
-        ({"configuration": CONFIGURATION.after(20, Change("node3", NEWER, BEFORE))}, None),
-        ({"configuration": CONFIGURATION.after(19, Change("node3", NEW, BEFORE)).after(20, Change("node3", NEWER, BEFORE))}, "replaced earlier"),
+        ({"configuration": CONFIGURATION.with_change(21, Change("node2", NEWER, BEFORE))}, "of node2 (entry 21) is in progress"),
+        ({"configuration": CONFIGURATION.with_change(21, Change("node3", NEW, BEFORE))}, "of node3 (entry 21) is in progress"),
+        ({"configuration": CONFIGURATION.with_change(20, Change("node2", TWO, BEFORE)), "counting": set()}, "node2 has not caught up yet"),
+        ({"configuration": CONFIGURATION.with_change(20, Change("node2", TWO, BEFORE))}, None),
+        ({"configuration": CONFIGURATION.with_change(20, Change("node3", NEWER, BEFORE))}, None),
+        ({"configuration": CONFIGURATION.with_change(19, Change("node3", NEW, BEFORE)).with_change(20, Change("node3", NEWER, BEFORE))}, "replaced earlier"),
     ],
 )  # fmt: skip
 def test_when_a_replacement_is_refused_and_in_which_words(change: dict[str, object], words: str | None) -> None:
@@ -260,6 +260,6 @@ def test_when_a_replacement_is_refused_and_in_which_words(change: dict[str, obje
 
 def test_a_disk_that_nobody_accepted_names_the_way_also_for_when_all_are_lost() -> None:
     own = dataclasses.replace(identity("node3"), disk_id=NEW)
-    trouble = str(VotingRights(own, *[Holding(genesis_configuration(identity()), 30)] * 2).trouble)
+    trouble = str(VotingRights(own, *[Holding(genesis_configuration(identity()), 30)] * 2).no_vote_reason)
     assert f"`fencepost voter replace node3 --disk {NEW}` against another voter" in trouble
     assert "if a majority has lost its disks, restore a backup (docs/how-to/disaster-recovery.md)" in trouble

@@ -41,17 +41,17 @@ def test_a_batch_at_the_end_is_appended() -> None:
     verdict = check_append(batch(3, 1, 2, 2), Log([0, 1, 1]))
     assert isinstance(verdict, Accepted)
     assert (verdict.truncate_from, verdict.matched) == (None, 5)
-    assert [entry.index for entry in verdict.fresh] == [4, 5]
+    assert [entry.index for entry in verdict.new_entries] == [4, 5]
 
 
 def test_a_shorter_batch_sent_again_truncates_nothing() -> None:
     verdict = check_append(batch(1, 0, 1), Log([0, 1, 1, 1]))
-    assert verdict == Accepted(truncate_from=None, fresh=(), matched=2, commit_index=1)
+    assert verdict == Accepted(truncate_from=None, new_entries=(), matched=2, commit_index=1)
 
 
 def test_a_heartbeat_truncates_nothing_and_acknowledges_only_what_it_names() -> None:
     verdict = check_append(batch(2, 1, commit=4), Log([0, 1, 1, 1]))
-    assert verdict == Accepted(truncate_from=None, fresh=(), matched=2, commit_index=2)
+    assert verdict == Accepted(truncate_from=None, new_entries=(), matched=2, commit_index=2)
 
 
 def test_only_a_real_conflict_truncates_and_from_there_only() -> None:
@@ -95,7 +95,7 @@ def test_any_batch_of_any_leader_leaves_a_prefix_of_the_leaders_log(
         assert prev > len(ours) or ours[prev - 1] != leaders[prev - 1]
         return
     after = list(ours) if verdict.truncate_from is None else ours[: verdict.truncate_from - 1]
-    after += [entry.term for entry in verdict.fresh]
+    after += [entry.term for entry in verdict.new_entries]
     if prev <= shared:  # what is matched by index and term is equal up to there, as log matching promises
         assert after[: verdict.matched] == leaders[: verdict.matched]
         assert len(after) >= min(len(ours), shared), "something that matches was cut off"

@@ -25,77 +25,77 @@ def at(seconds: float, view: VoterView = LATE) -> VoterView:
 
 def test_a_voter_that_is_late_asks_before_it_stands_and_its_term_stays() -> None:
     mine = elections()
-    assert mine.tick(replace(LATE, deadline_s=100.1), may_stand=True) == ElectionStep(100.1)
-    assert mine.tick(LATE, may_stand=True) == ElectionStep(100.0 + TIMEOUT_S, PreVote(9, 3))
+    assert mine.tick(replace(LATE, deadline_s=100.1), may_campaign=True) == ElectionStep(100.1)
+    assert mine.tick(LATE, may_campaign=True) == ElectionStep(100.0 + TIMEOUT_S, PreVote(9, 3))
     waiting = replace(LATE, deadline_s=100.4)
     for backer in ("node1", "node1", "node1"):
-        mine.take(waiting, backer, 4, WouldVote(5))
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(100.4), (
+        mine.handle_message(waiting, backer, 4, WouldVote(5))
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(100.4), (
         "one backer, however often, is no majority of five"
     )
-    mine.take(waiting, "node5", 4, WouldVote(5))
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(NOW)
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(100.4), "leave is used up"
+    mine.handle_message(waiting, "node5", 4, WouldVote(5))
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(NOW)
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(100.4), "leave is used up"
 
 
 def test_leave_for_another_term_or_of_an_earlier_round_is_none() -> None:
     mine = elections()
-    mine.take(LATE, "node1", 4, WouldVote(5))
-    mine.tick(LATE, may_stand=True)
-    mine.take(LATE, "node3", 4, WouldVote(4))
-    mine.take(LATE, "node4", 4, WouldVote(6))
-    mine.take(LATE, "node5", 4, WouldVote(5))
-    assert mine.tick(replace(LATE, deadline_s=101.0), may_stand=True) == ElectionStep(101.0)
-    mine.tick(at(0.1), may_stand=True)  # asks anew
-    mine.take(at(0.1), "node4", 4, WouldVote(5))
+    mine.handle_message(LATE, "node1", 4, WouldVote(5))
+    mine.tick(LATE, may_campaign=True)
+    mine.handle_message(LATE, "node3", 4, WouldVote(4))
+    mine.handle_message(LATE, "node4", 4, WouldVote(6))
+    mine.handle_message(LATE, "node5", 4, WouldVote(5))
+    assert mine.tick(replace(LATE, deadline_s=101.0), may_campaign=True) == ElectionStep(101.0)
+    mine.tick(at(0.1), may_campaign=True)  # asks anew
+    mine.handle_message(at(0.1), "node4", 4, WouldVote(5))
     waiting = replace(at(0.1), deadline_s=101.0)
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(101.0)
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(101.0)
     later = replace(waiting, term=5)  # another candidate's term was adopted meanwhile
-    mine.take(waiting, "node5", 4, WouldVote(5))
-    assert mine.tick(later, may_stand=True) == ElectionStep(101.0)
+    mine.handle_message(waiting, "node5", 4, WouldVote(5))
+    assert mine.tick(later, may_campaign=True) == ElectionStep(101.0)
 
 
 def test_a_leader_that_speaks_ends_the_round() -> None:
     mine = elections()
-    mine.tick(LATE, may_stand=True)
-    mine.take(LATE, "node1", 4, WouldVote(5))
-    mine.take(LATE, "node3", 4, WouldVote(5))
-    mine.leader_contacted("node1", 100.0)
-    assert mine.tick(replace(LATE, deadline_s=101.0), may_stand=True) == ElectionStep(101.0)
+    mine.tick(LATE, may_campaign=True)
+    mine.handle_message(LATE, "node1", 4, WouldVote(5))
+    mine.handle_message(LATE, "node3", 4, WouldVote(5))
+    mine.record_leader_contact("node1", 100.0)
+    assert mine.tick(replace(LATE, deadline_s=101.0), may_campaign=True) == ElectionStep(101.0)
 
 
 def test_leave_that_a_candidate_had_for_the_next_term_is_void_once_it_has_won_this_one() -> None:
     """Else it would raise the term as soon as it steps down, however long after."""
     mine, waiting = elections(), replace(LATE, role="candidate")
-    assert mine.tick(waiting, may_stand=True).pre_vote is not None
+    assert mine.tick(waiting, may_campaign=True).pre_vote is not None
     for backer in ("node1", "node3"):
-        mine.take(waiting, backer, 4, WouldVote(5))
-    mine.tick(replace(LATE, role="leader"), may_stand=True)
-    assert mine.tick(replace(LATE, deadline_s=101.0), may_stand=True) == ElectionStep(101.0)
+        mine.handle_message(waiting, backer, 4, WouldVote(5))
+    mine.tick(replace(LATE, role="leader"), may_campaign=True)
+    assert mine.tick(replace(LATE, deadline_s=101.0), may_campaign=True) == ElectionStep(101.0)
 
 
 def test_a_lone_voter_needs_nobody() -> None:
-    assert elections("node1", ("node1",)).tick(LATE, may_stand=True).deadline_s == NOW
+    assert elections("node1", ("node1",)).tick(LATE, may_campaign=True).deadline_s == NOW
 
 
 def test_who_may_not_stand_asks_nobody() -> None:
-    assert elections().tick(LATE, may_stand=False) == ElectionStep(100.0 + TIMEOUT_S)
+    assert elections().tick(LATE, may_campaign=False) == ElectionStep(100.0 + TIMEOUT_S)
 
 
 def test_a_leader_never_stands() -> None:
-    assert elections().tick(replace(LATE, role="leader"), may_stand=True) == ElectionStep(100.0)
+    assert elections().tick(replace(LATE, role="leader"), may_campaign=True) == ElectionStep(100.0)
 
 
 def test_a_stall_pushes_the_own_deadline_out() -> None:
     mine = elections()
-    assert mine.tick(at(0.2), may_stand=True) == ElectionStep(100.2 + TIMEOUT_S / 2)
-    assert mine.tick(replace(at(0.3), deadline_s=100.25), may_stand=True).pre_vote is not None
+    assert mine.tick(at(0.2), may_campaign=True) == ElectionStep(100.2 + TIMEOUT_S / 2)
+    assert mine.tick(replace(at(0.3), deadline_s=100.25), may_campaign=True).pre_vote is not None
 
 
 def test_who_was_not_due_before_has_not_stalled() -> None:
     late = replace(at(0.29), deadline_s=100.2)
-    assert elections().tick(late, may_stand=True, rest_s=0.15).pre_vote is not None
-    assert elections().tick(late, may_stand=True, rest_s=0.1).pre_vote is None
+    assert elections().tick(late, may_campaign=True, interval_s=0.15).pre_vote is not None
+    assert elections().tick(late, may_campaign=True, interval_s=0.1).pre_vote is None
 
 
 # ---- whom it would let win
@@ -115,25 +115,25 @@ def test_who_was_not_due_before_has_not_stalled() -> None:
 def test_the_answer_to_a_pre_vote_is_what_the_vote_would_be(
     asking: PreVote, term: int, answer: tuple[object, ...]
 ) -> None:
-    assert elections().take(LATE, "node1", term, asking) == answer
+    assert elections().handle_message(LATE, "node1", term, asking) == answer
 
 
 def test_a_voter_sticks_to_the_leader_that_it_hears() -> None:
     mine = elections()
-    mine.leader_contacted("node1", 100.0)
+    mine.record_leader_contact("node1", 100.0)
     for request in (RequestVote(99, 4), RequestVote(99, 4, by_leader_transfer=False)):
-        assert mine.answer_candidate(at(0.29), "node3", 5, request, None) is None
-    assert mine.take(at(0.29), "node3", 4, PreVote(99, 4)) == ()
-    assert mine.answer_candidate(at(0.29), "node3", 5, RequestVote(99, 4, by_leader_transfer=True), None) == Vote()
-    assert mine.answer_candidate(at(0.31), "node3", 5, RequestVote(99, 4), None) == Vote()
-    assert mine.take(at(0.31), "node3", 4, PreVote(99, 4)) == (WouldVote(5),)
+        assert mine.decide_vote(at(0.29), "node3", 5, request, None) is None
+    assert mine.handle_message(at(0.29), "node3", 4, PreVote(99, 4)) == ()
+    assert mine.decide_vote(at(0.29), "node3", 5, RequestVote(99, 4, by_leader_transfer=True), None) == Vote()
+    assert mine.decide_vote(at(0.31), "node3", 5, RequestVote(99, 4), None) == Vote()
+    assert mine.handle_message(at(0.31), "node3", 4, PreVote(99, 4)) == (WouldVote(5),)
 
 
 def test_a_leader_sticks_to_itself_while_a_majority_answers() -> None:
     fresh, stale = 100.0, 99.0
     leading = replace(LATE, role="leader")
-    assert elections().keeps_leader(replace(leading, answered_s=(fresh, fresh, stale, stale)))
-    assert not elections().keeps_leader(replace(leading, answered_s=(fresh, stale, stale, stale)))
+    assert elections().has_live_leader(replace(leading, answered_s=(fresh, fresh, stale, stale)))
+    assert not elections().has_live_leader(replace(leading, answered_s=(fresh, stale, stale, stale)))
 
 
 @pytest.mark.parametrize(
@@ -151,7 +151,7 @@ def test_a_leader_sticks_to_itself_while_a_majority_answers() -> None:
 def test_one_vote_a_term_for_a_log_that_lacks_nothing(
     term: int, voted_for: str | None, asking: RequestVote, verdict: Vote | Alive
 ) -> None:
-    assert elections().answer_candidate(LATE, "node3", term, asking, voted_for) == verdict
+    assert elections().decide_vote(LATE, "node3", term, asking, voted_for) == verdict
 
 
 # ---- a leader that is gone
@@ -159,13 +159,13 @@ def test_one_vote_a_term_for_a_log_that_lacks_nothing(
 
 def test_stickiness_lapses_on_own_evidence_about_the_own_leader_only() -> None:
     mine = elections()
-    mine.leader_contacted("node1", 100.0)
-    assert mine.leader_gone("node3", at(0.1)) is None
-    assert mine.keeps_leader(at(0.1))
-    assert mine.leader_gone("node1", at(0.1)) == 100.0, "a deadline that has passed is not put off"
-    assert not mine.keeps_leader(at(0.1))
-    mine.leader_contacted("node1", 100.1)
-    assert mine.keeps_leader(at(0.1)), "it speaks: it is not gone"
+    mine.record_leader_contact("node1", 100.0)
+    assert mine.record_leader_gone("node3", at(0.1)) is None
+    assert mine.has_live_leader(at(0.1))
+    assert mine.record_leader_gone("node1", at(0.1)) == 100.0, "a deadline that has passed is not put off"
+    assert not mine.has_live_leader(at(0.1))
+    mine.record_leader_contact("node1", 100.1)
+    assert mine.has_live_leader(at(0.1)), "it speaks: it is not gone"
 
 
 def test_those_that_see_the_same_leader_gone_stand_one_after_the_other() -> None:
@@ -173,29 +173,29 @@ def test_those_that_see_the_same_leader_gone_stand_one_after_the_other() -> None
     starts = []
     for name in FIVE[1:]:
         mine = elections(name)
-        mine.leader_contacted("node1", 100.0)
-        starts.append(mine.leader_gone("node1", waiting))
+        mine.record_leader_contact("node1", 100.0)
+        starts.append(mine.record_leader_gone("node1", waiting))
     assert starts == [100.0 + rank * STAGGER_S for rank in range(4)]
     first = elections("node1")
-    first.leader_contacted("node3", 100.0)
-    assert first.leader_gone("node3", waiting) == 100.0
+    first.record_leader_contact("node3", 100.0)
+    assert first.record_leader_gone("node3", waiting) == 100.0
 
 
 def test_a_leader_does_not_stand_because_the_one_it_followed_before_is_gone() -> None:
     mine = elections()
-    mine.leader_contacted("node1", 100.0)
-    assert mine.leader_gone("node1", replace(LATE, role="leader")) is None
+    mine.record_leader_contact("node1", 100.0)
+    assert mine.record_leader_gone("node1", replace(LATE, role="leader")) is None
 
 
 def test_who_knows_the_leader_gone_asks_again_soon_but_not_for_ever() -> None:
     mine = elections("node1")
-    mine.leader_contacted("node3", 100.0)
-    mine.leader_gone("node3", LATE)
-    assert mine.tick(LATE, may_stand=True).deadline_s == 100.0 + PRE_VOTE_RETRY_S
-    mine.tick(at(0.1, replace(LATE, deadline_s=200.0)), may_stand=True)
-    mine.tick(at(0.2, replace(LATE, deadline_s=200.0)), may_stand=True)
+    mine.record_leader_contact("node3", 100.0)
+    mine.record_leader_gone("node3", LATE)
+    assert mine.tick(LATE, may_campaign=True).deadline_s == 100.0 + PRE_VOTE_RETRY_S
+    mine.tick(at(0.1, replace(LATE, deadline_s=200.0)), may_campaign=True)
+    mine.tick(at(0.2, replace(LATE, deadline_s=200.0)), may_campaign=True)
     for step in range(3, 7):
-        again = mine.tick(at(step / 10), may_stand=True)
+        again = mine.tick(at(step / 10), may_campaign=True)
     assert again.deadline_s == pytest.approx(100.6 + TIMEOUT_S)
 
 
@@ -204,20 +204,20 @@ def test_who_knows_the_leader_gone_asks_again_soon_but_not_for_ever() -> None:
 
 def test_a_bidden_voter_stands_at_once_and_says_so_once() -> None:
     mine, waiting = elections(), replace(LATE, deadline_s=101.0)
-    mine.leader_contacted("node1", 100.0)
-    mine.take(waiting, "node1", 4, TimeoutNow())
-    mine.leader_contacted("node1", 100.0)  # a heartbeat that was on its way
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(NOW, by_leader_transfer=True)
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(101.0)
+    mine.record_leader_contact("node1", 100.0)
+    mine.handle_message(waiting, "node1", 4, TimeoutNow())
+    mine.record_leader_contact("node1", 100.0)  # a heartbeat that was on its way
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(NOW, by_leader_transfer=True)
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(101.0)
 
 
 def test_a_bid_is_void_once_another_term_has_begun() -> None:
     mine = elections()
-    mine.leader_contacted("node1", 100.0)
-    mine.take(LATE, "node1", 4, TimeoutNow())
-    mine.leader_contacted("node3", 100.0)
+    mine.record_leader_contact("node1", 100.0)
+    mine.handle_message(LATE, "node1", 4, TimeoutNow())
+    mine.record_leader_contact("node3", 100.0)
     next_term = replace(LATE, term=5, deadline_s=101.0)
-    assert mine.tick(next_term, may_stand=True) == ElectionStep(101.0)
+    assert mine.tick(next_term, may_campaign=True) == ElectionStep(101.0)
 
 
 @pytest.mark.parametrize(
@@ -225,9 +225,9 @@ def test_a_bid_is_void_once_another_term_has_begun() -> None:
 )
 def test_only_the_leader_of_this_term_bids(peer: str, term: int, role: str) -> None:
     mine, waiting = elections(), replace(LATE, deadline_s=101.0, role=role)
-    mine.leader_contacted("node1", 100.0)
-    mine.take(waiting, peer, term, TimeoutNow())
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(101.0)
+    mine.record_leader_contact("node1", 100.0)
+    mine.handle_message(waiting, peer, term, TimeoutNow())
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(101.0)
 
 
 def test_votes_of_another_term_are_not_counted_together() -> None:
@@ -240,52 +240,52 @@ def test_votes_of_another_term_are_not_counted_together() -> None:
 # ---- without a say
 
 
-MUTE = replace(LATE, entitled=False)
+MUTE = replace(LATE, may_vote=False)
 
 
 @pytest.mark.parametrize(("term", "by_leader_transfer"), [(4, False), (5, False), (5, True)])
 def test_who_has_no_say_votes_for_nobody_but_adopts_the_term(term: int, *, by_leader_transfer: bool) -> None:
     request = RequestVote(99, 4, by_leader_transfer)
-    assert elections().answer_candidate(LATE, "node3", term, request, None) == Vote()
-    assert elections().answer_candidate(MUTE, "node3", term, request, None) == Alive()
+    assert elections().decide_vote(LATE, "node3", term, request, None) == Vote()
+    assert elections().decide_vote(MUTE, "node3", term, request, None) == Alive()
 
 
 def test_who_has_no_say_still_sticks_to_its_leader() -> None:
     mine = elections()
-    mine.leader_contacted("node1", 100.0)
-    assert mine.answer_candidate(at(0.1, MUTE), "node3", 5, RequestVote(99, 4), None) is None
+    mine.record_leader_contact("node1", 100.0)
+    assert mine.decide_vote(at(0.1, MUTE), "node3", 5, RequestVote(99, 4), None) is None
 
 
 def test_who_has_no_say_does_not_say_that_it_would_vote_but_tells_its_term() -> None:
-    assert elections().take(MUTE, "node1", 4, PreVote(99, 4)) == ()
-    assert elections().take(MUTE, "node1", 3, PreVote(99, 4)) == (Alive(),)
+    assert elections().handle_message(MUTE, "node1", 4, PreVote(99, 4)) == ()
+    assert elections().handle_message(MUTE, "node1", 3, PreVote(99, 4)) == (Alive(),)
 
 
 def test_who_has_no_say_stands_neither_late_nor_with_leave_nor_when_its_leader_is_gone() -> None:
     mine = elections("node1")
-    mine.leader_contacted("node3", 100.0)
-    mine.leader_gone("node3", MUTE)
-    assert mine.tick(MUTE, may_stand=True) == ElectionStep(100.0 + TIMEOUT_S)
+    mine.record_leader_contact("node3", 100.0)
+    mine.record_leader_gone("node3", MUTE)
+    assert mine.tick(MUTE, may_campaign=True) == ElectionStep(100.0 + TIMEOUT_S)
     asked = elections()
-    asked.tick(LATE, may_stand=True)
-    asked.take(LATE, "node1", 4, WouldVote(5))
-    asked.take(LATE, "node3", 4, WouldVote(5))
-    assert asked.tick(MUTE, may_stand=True) == ElectionStep(100.0 + TIMEOUT_S)
-    assert asked.tick(replace(LATE, deadline_s=101.0), may_stand=True) == ElectionStep(101.0), (
+    asked.tick(LATE, may_campaign=True)
+    asked.handle_message(LATE, "node1", 4, WouldVote(5))
+    asked.handle_message(LATE, "node3", 4, WouldVote(5))
+    assert asked.tick(MUTE, may_campaign=True) == ElectionStep(100.0 + TIMEOUT_S)
+    assert asked.tick(replace(LATE, deadline_s=101.0), may_campaign=True) == ElectionStep(101.0), (
         "leave does not wait for a say"
     )
 
 
 def test_a_bid_to_who_has_no_say_is_void_also_once_it_has_one() -> None:
     mine, waiting = elections(), replace(LATE, deadline_s=101.0)
-    mine.leader_contacted("node1", 100.0)
-    mine.take(replace(waiting, entitled=False), "node1", 4, TimeoutNow())
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(101.0)
+    mine.record_leader_contact("node1", 100.0)
+    mine.handle_message(replace(waiting, may_vote=False), "node1", 4, TimeoutNow())
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(101.0)
 
 
 def test_a_bid_is_void_if_the_say_is_lost_before_it_is_heeded() -> None:
     mine, waiting = elections(), replace(LATE, deadline_s=101.0)
-    mine.leader_contacted("node1", 100.0)
-    mine.take(waiting, "node1", 4, TimeoutNow())
-    assert mine.tick(replace(waiting, entitled=False), may_stand=True) == ElectionStep(101.0)
-    assert mine.tick(waiting, may_stand=True) == ElectionStep(101.0)
+    mine.record_leader_contact("node1", 100.0)
+    mine.handle_message(waiting, "node1", 4, TimeoutNow())
+    assert mine.tick(replace(waiting, may_vote=False), may_campaign=True) == ElectionStep(101.0)
+    assert mine.tick(waiting, may_campaign=True) == ElectionStep(101.0)

@@ -28,7 +28,7 @@ from fencepost.cluster.messages import (
     RequestVote,
     Vote,
     VoterStatus,
-    decode_frame_of,
+    decode_session_frame,
     encode_frame,
     encode_hello,
 )
@@ -109,7 +109,7 @@ def come_in(bench: Bench, raw: bytes, peer: str = "node2") -> None:
 
 def is_form_right(raw: bytes) -> bool:
     try:
-        decode_frame_of("s1", raw)
+        decode_session_frame("s1", raw)
     except Malformed:
         return False
     return True

@@ -28,7 +28,7 @@ class Desk:
 
     def offer(self, *commands: bytes) -> None:
         for command in commands:
-            self.proposals.offer(command, lambda outcome, command=command: self.heard.update({command: outcome}))
+            self.proposals.enqueue(command, lambda outcome, command=command: self.heard.update({command: outcome}))
 
     def append(self) -> list[bytes]:
         """Let one tick append; return the commands in the log behind what is applied."""
@@ -38,9 +38,9 @@ class Desk:
     def apply(self, count: int = 100) -> None:
         self.log.sync()
         for entry in self.log.after(self.checkpoint.applied_index, count):
-            self.proposals.applied(entry, self.checkpoint.apply(entry))
+            self.proposals.mark_applied(entry, self.checkpoint.apply(entry))
         self.checkpoint.commit()
-        self.proposals.settle()
+        self.proposals.deliver_outcomes()
 
 
 @pytest.fixture
@@ -115,8 +115,8 @@ def test_what_is_the_clusters_own_takes_effect_with_its_commit(desk: Desk) -> No
     desk.machine.version = 2
     named = Change("node2", "d" * 32, {})
     desk.offer(b"a")
-    desk.proposals.offer(encode_change(named), lambda _: None, kind=CONFIGURE)
-    desk.proposals.offer_raise(2)
+    desk.proposals.enqueue(encode_change(named), lambda _: None, kind=CONFIGURE)
+    desk.proposals.enqueue_version_raise(2)
     desk.offer(b"b")
     desk.append()
     assert (desk.checkpoint.cluster_version, desk.checkpoint.configuration.disk("node2")) == (
@@ -148,7 +148,7 @@ def test_one_batch_is_under_way_at_a_time_and_leaves_the_state_that_the_next_one
     assert desk.append() == [b"rival1"]
     desk.offer(b"rival2", b"c")
     assert desk.append() == [b"rival1"]
-    assert not desk.proposals.queued, "only an acknowledgement helps; ticking at once would spin"
+    assert not desk.proposals.has_ready, "only an acknowledgement helps; ticking at once would spin"
     desk.apply()
     assert desk.append() == [b"c"], "two rivals in a row"
 
@@ -156,10 +156,10 @@ def test_one_batch_is_under_way_at_a_time_and_leaves_the_state_that_the_next_one
 def test_a_no_op_waits_for_no_batch_unless_others_wait_who_would_wait_for_it(desk: Desk) -> None:
     desk.offer(b"a")
     desk.append()
-    desk.proposals.offer_barrier(lambda _: None)
+    desk.proposals.enqueue_barrier(lambda _: None)
     desk.append()
     assert desk.log.entry(3).command == NO_OP
-    desk.proposals.offer_barrier(lambda _: None)
+    desk.proposals.enqueue_barrier(lambda _: None)
     desk.offer(b"b")
     desk.append()
     assert desk.log.last_index == 3
@@ -176,9 +176,9 @@ def test_what_waits_for_a_batch_is_refused_when_leadership_ends_and_the_batch_is
     desk.append()
     desk.offer(b"b")
     desk.append()
-    desk.proposals.leadership_lost()
-    desk.proposals.refuse(Why.NOT_LEADER)
-    desk.proposals.settle()
+    desk.proposals.mark_pending_unknown()
+    desk.proposals.reject_queued(Why.NOT_LEADER)
+    desk.proposals.deliver_outcomes()
     assert isinstance(desk.heard[b"a"], OutcomeUnknown)
     assert isinstance(desk.heard[b"b"], NotApplied)
 
@@ -190,7 +190,7 @@ def test_a_wal_that_is_to_be_emptied_gets_its_turn_between_two_batches(desk: Des
     desk.apply()
     desk.offer(b"b")
     assert desk.append() == []
-    assert desk.proposals.queued, "the next tick empties the WAL first, and need not wait for anybody"
+    assert desk.proposals.has_ready, "the next tick empties the WAL first, and need not wait for anybody"
     assert desk.checkpoint.request_idle()
     assert desk.checkpoint.finish_wal()
     assert desk.checkpoint.durable_index == 2

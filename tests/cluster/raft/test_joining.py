@@ -93,15 +93,15 @@ def test_what_the_lost_disk_had_acknowledged_is_neither_held_nor_asked_of_the_ne
     term, last, followers = lead(bench), bench.log.last_index, bench.replica._voter.followers
     bench.link("node3")
     bench.hear("node3", term, Matched(last))
-    assert followers["node3"].counted == last
+    assert followers["node3"].quorum_match_index == last
     bench.link("node3", "s3", NEW)
     bench.replica.tick()
     assert followers["node3"].matched == 0
     bench.hear("node3", term, Matched(last - 1))
-    assert followers["node3"].counted == last - 1
+    assert followers["node3"].quorum_match_indices == last - 1
     bench.link("node3", "s4", NEW)
     bench.hear("node3", term, Matched(last - 2))
-    assert followers["node3"].counted == 0, "the same disk again has gone back, and must match what it had"
+    assert followers["node3"].quorum_match_indices == 0, "the same disk again has gone back, and must match what it had"
 
 
 @pytest.mark.parametrize(("later", "committed"), [(0, True), (1, False)])

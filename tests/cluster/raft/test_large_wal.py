@@ -67,7 +67,7 @@ def test_a_crash_between_steps_loses_nothing(follower, tmp_path, later):
     shutil.copytree(follower.home, tmp_path / "crashed", ignore=shutil.ignore_patterns("*-shm"))
     restarted = Bench(tmp_path / "crashed")
     with closing(restarted.replica):
-        assert (restarted.replica.trouble, restarted.checkpoint.believed) == (None, False)
+        assert (restarted.replica.trouble, restarted.checkpoint.is_unverified) == (None, False)
         assert restarted.log.entries == follower.log.entries
         assert restarted.replica.read(appended) == [command[1:].decode() for command in BULK + later]
 
@@ -95,7 +95,7 @@ def test_a_scan_postpones_the_checkpoint_of_the_wal_that_it_pins(follower):
     assert follower.executor.waiting == 1, "only the scan's slice"
     for _ in range(20):
         run_maintenance(follower)
-    assert follower.replica._trust.digests().contents
+    assert follower.replica._integrity.digests().contents
     assert follower.checkpoint.durable_index == follower.log.last_index
 
 

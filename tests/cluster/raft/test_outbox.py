@@ -17,9 +17,9 @@ def test_batches_leave_early_unless_something_older_waits_for_the_same_peer() ->
     for peer in ("node2", "node3"):
         outbox.post(peer, 4, BATCH)
     outbox.post("node3", 4, Matched(3))
-    outbox.release_early(7)
+    outbox.send_appends_early(7)
     assert (kinds(two), kinds(three)) == ([], ["Append"])
-    outbox.release(9)
+    outbox.send_all(9)
     assert (kinds(two), kinds(three)) == (["Vote", "Append"], ["Append", "Matched"])
     assert [frame.applied_index for frame in three.frames] == [7, 9]
 
@@ -29,7 +29,7 @@ def test_a_frame_carries_the_term_in_which_its_message_was_written() -> None:
     outbox = Outbox({"node2": two}, ManualClock())
     outbox.post("node2", 4, Matched(3))
     outbox.post("node2", 5, Vote())
-    outbox.release(1)
+    outbox.send_all(1)
     assert [(frame.term, frame.session, frame.wall_ms) for frame in two.frames] == [
         (4, "s1", 1_700_000_000_000),
         (5, "s1", 1_700_000_000_000),
@@ -43,5 +43,5 @@ def test_a_message_never_moves_to_another_connection() -> None:
     outbox.post("node2", 4, VoterStatus(1))
     outbox.post("node3", 4, VoterStatus(1))
     links["node2"] = newer
-    outbox.release(1)
+    outbox.send_all(1)
     assert kinds(older) == kinds(newer) == []

@@ -11,7 +11,7 @@ def linked() -> Peers:
 
 
 def say(peers: Peers, peer: str, message: Message) -> None:
-    peers.note_frame(peer, Frame("s1", 4, 5, 1, message), 100.0)
+    peers.record_frame(peer, Frame("s1", 4, 5, 1, message), 100.0)
 
 
 def test_able_are_the_linked_peers_whose_last_answer_was_not_for_want_of_space() -> None:

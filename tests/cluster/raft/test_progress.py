@@ -11,8 +11,8 @@ def acknowledged(progress: Progress, *indices: int) -> list[tuple[int, int]]:
     """Let these come in; return, after each, what is matched and how much of it counts."""
     seen = []
     for index in indices:
-        progress.acknowledged(index)
-        seen.append((progress.matched, progress.counted))
+        progress.record_ack(index)
+        seen.append((progress.matched, progress.quorum_match_index))
     return seen
 
 
@@ -22,18 +22,18 @@ def test_an_acknowledgement_that_comes_late_takes_nothing_back() -> None:
 
 def test_on_a_new_link_nothing_counts_until_all_that_is_remembered_has_been_matched() -> None:
     progress = Progress()
-    progress.linked(20)
+    progress.on_connect(20)
     assert progress.next_index == 21, "nothing is remembered: where the own log ends"
     acknowledged(progress, 9)
-    progress.unlinked()
-    assert progress.counted == 0, "nor before there is a new one"
-    progress.linked(20)
+    progress.on_disconnect()
+    assert progress.quorum_match_index == 0, "nor before there is a new one"
+    progress.on_connect(20)
     assert (progress.matched, progress.next_index) == (0, 10), "it is asked first whether it still has that"
     progress.handle_conflict(3)
     assert progress.next_index == 3, "where to send from may go back to the beginning"
     assert acknowledged(progress, 4, 8) == [(4, 0), (8, 0)]
-    progress.unlinked()
-    progress.linked(20)
+    progress.on_disconnect()
+    progress.on_connect(20)
     assert progress.next_index == 10, "a cut on the way does not lower what is remembered"
     assert acknowledged(progress, 8, 9, 12) == [(8, 0), (9, 9), (12, 12)]
 
@@ -41,8 +41,8 @@ def test_on_a_new_link_nothing_counts_until_all_that_is_remembered_has_been_matc
 def test_another_disk_or_leadership_remembers_nothing() -> None:
     progress = Progress()
     acknowledged(progress, 9)
-    progress.unlinked()
-    progress.lead(20)
+    progress.on_disconnect()
+    progress.reset(20)
     assert acknowledged(progress, 4) == [(4, 4)]
 
 

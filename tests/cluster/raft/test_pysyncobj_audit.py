@@ -22,7 +22,7 @@ def test_a_changed_file_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_missing_name_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    for names, name in (("CALLED", "_SyncObj__gone"), ("FIELDS", "_SyncObj__lost"), ("BORROWED", "absent")):
+    for names, name in (("CALLED", "_SyncObj__gone"), ("FIELDS", "_SyncObj__lost"), ("PATCHED_GLOBALS", "absent")):
         with monkeypatch.context() as patch:
             patch.setattr(pysyncobj_audit, names, {name})
             with pytest.raises(Unfit, match=name):

@@ -599,7 +599,7 @@ def test_a_closed_voter_answers_everybody_and_refuses_the_rest(bench: Bench) -> 
 def test_only_a_voter_with_an_intact_checkpoint_starts_an_election(bench: Bench, corruption: str | None) -> None:
     gather(bench)
     follow(bench)
-    bench.log.set_doubt(corruption)
+    bench.log.set_corruption(corruption)
     bench.wait(3.0)
     assert bool(bench.links["node3"].sent(PreVote)) is (corruption is None)
 

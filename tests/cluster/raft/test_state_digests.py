@@ -75,7 +75,7 @@ def test_what_was_said_over_an_ended_link_no_longer_counts() -> None:
     digests = DigestComparison("node1", NAMES[:3])
     digests.compare("node2", [(300, B)], None)
     digests.compare("node3", [(300, B)], None)
-    digests.forget("node2")
+    digests.drop_digests("node2")
     digests.compare("node1", [(300, A)], None)
     assert "node3" in str(digests.dispute)
 

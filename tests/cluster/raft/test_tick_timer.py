@@ -23,8 +23,8 @@ NEVER = float("inf")
 )
 def test_a_rest_ends_with_the_first_instant_to_come(instants: tuple[float, ...], length_s: float) -> None:
     rest = TickTimer(TIMING, 0.0)
-    rest.begin(100.0, instants)
-    assert (rest.until_mono_s, rest.length_s) == pytest.approx((100.0 + length_s, length_s))
+    rest.schedule(100.0, instants)
+    assert (rest.until_mono_s, rest.interval_s) == pytest.approx((100.0 + length_s, length_s))
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@ import pytest
 
 from fencepost.cluster.entry import Entry
 from fencepost.cluster.raft import progress
-from fencepost.cluster.raft.progress import Window
+from fencepost.cluster.raft.progress import InFlightWindow
 
 
 @pytest.fixture(autouse=True)
@@ -16,30 +16,30 @@ def entries(*sizes: int) -> list[Entry]:
 
 
 def test_a_batch_ends_at_its_bound() -> None:
-    assert len(Window().fit(entries(40, 40, 40))) == 2
-    assert len(Window().fit(entries(50, 50, 1 + 16))) == 2
+    assert len(InFlightWindow().next_batch(entries(40, 40, 40))) == 2
+    assert len(InFlightWindow().next_batch(entries(50, 50, 1 + 16))) == 2
 
 
 def test_one_entry_always_fits() -> None:
-    assert len(Window().fit(entries(500, 20))) == 1
-    assert Window().fit([]) == []
+    assert len(InFlightWindow().next_batch(entries(500, 20))) == 1
+    assert InFlightWindow().next_batch([]) == []
 
 
 def test_a_full_window_waits_for_acknowledgements() -> None:
-    flow = Window()
+    flow = InFlightWindow()
     waiting = entries(90, 90, 90, 90)
     for start in range(3):
-        batch = flow.fit(waiting[start:])
+        batch = flow.next_batch(waiting[start:])
         assert len(batch) == 1
-        flow.sent(batch)
-    assert not flow.fit(waiting[3:])
-    flow.acknowledged(5)
-    assert len(flow.fit(waiting[3:])) == 1
+        flow.record_sent(batch)
+    assert not flow.next_batch(waiting[3:])
+    flow.record_ack(5)
+    assert len(flow.next_batch(waiting[3:])) == 1
 
 
 def test_a_new_link_starts_empty() -> None:
-    flow = Window()
-    flow.sent(entries(500))
-    assert not flow.fit(entries(20))
+    flow = InFlightWindow()
+    flow.record_sent(entries(500))
+    assert not flow.next_batch(entries(20))
     flow.clear()
-    assert flow.fit(entries(20))
+    assert flow.next_batch(entries(20))

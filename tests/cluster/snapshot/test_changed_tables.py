@@ -76,7 +76,7 @@ def test_a_start_that_was_cut_short_while_the_file_gave_way_goes_on_from_there(t
         if leftover is not None:
             (tmp_path / "checkpoint.db").write_bytes(leftover)
         bench.open()
-        assert bench.checkpoint.void
+        assert bench.checkpoint.is_placeholder
         bench.replica.close()
 
 
@@ -145,7 +145,7 @@ def test_a_doubt_that_comes_up_when_a_copy_is_there_already_ends_with_it(tmp_pat
     bench.hear("node2", 1, Append(1, 1, 0, ()))
     bench.hear("node2", 1, Piece(copy.index, copy.term, copy.digest, copy.total, 0, zlib.crc32(content), content))
     bench.executor.run_all()
-    bench.replica._trust.mark_corrupt("it cannot be read")
+    bench.replica._integrity.mark_corrupt("it cannot be read")
     bench.replica.tick()
     assert (bench.replica.status().trouble, bench.replica.read(appended)) == (None, ["a", "b"])
     for each in (ahead, bench):

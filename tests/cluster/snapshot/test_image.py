@@ -159,7 +159,7 @@ def test_tables_of_another_version_are_refused(source: sqlite3.Connection) -> No
 
 
 def test_tables_that_are_not_there_make_no_image(source: sqlite3.Connection) -> None:
-    checkpoint_db_schema.make_void(source, 77, 3)
+    checkpoint_db_schema.mark_placeholder(source, 77, 3)
     with pytest.raises(InvalidCopy, match="back up another voter"):
         written(source)
 

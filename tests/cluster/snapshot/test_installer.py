@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.entry import Entry, raise_to
+from fencepost.cluster.entry import Entry, encode_version_raise
 from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot import copy as snapshot_copy
@@ -89,7 +89,7 @@ def test_an_installed_snapshot_keeps_the_checksums_from_its_verification(tmp_pat
     close(stores)
     stores = opened(tmp_path / "follower")
     close(stores)
-    assert (stores[1].altered, stores[1].believed) == (is_damaged, False)
+    assert (stores[1].is_corrupt, stores[1].is_unverified) == (is_damaged, False)
 
 
 @pytest.mark.parametrize("steps", range(STEPS + 1))
@@ -239,7 +239,7 @@ def test_a_copy_that_is_not_what_was_announced_is_refused(tmp_path: Path, copy: 
 
 def test_an_installed_copy_brings_digest_term_and_cluster_version_with_it(tmp_path: Path) -> None:
     log, checkpoint = voter(tmp_path / "leader", 30, 35)
-    log.append(raise_to(2), 36, 3)
+    log.append(encode_version_raise(2), 36, 3)
     machine = checkpoint._machine = Appends()
     machine.version = 2
     for entry in log.after(30, 6):
@@ -300,11 +300,11 @@ def test_a_log_that_went_back_starts_at_what_its_checkpoint_holds(tmp_path: Path
 
 def test_a_start_that_dies_before_the_log_starts_there_does_so_next_time(tmp_path: Path) -> None:
     log, checkpoint = went_back(tmp_path)
-    log.settle()
+    log.persist_startup_state()
     close((log, checkpoint))
     log, checkpoint = opened(tmp_path)
     recover_stores(log, checkpoint)
-    assert (log.first_index, log.last_index, log.entitled) == (20, 20, False)
+    assert (log.first_index, log.last_index, log.may_vote) == (20, 20, False)
     close((log, checkpoint))
 
 
@@ -362,10 +362,10 @@ def test_an_altered_entry_that_is_applied_is_left_behind_and_nothing_is_lost(
     for _ in range(2):
         assert [entry.index for entry in log.entries] == [5, 6, 7, 8]
         assert [entry.command for entry in log.entries[1:]] == [b"\x00op%d" % each for each in (6, 7, 8)]
-        assert log.entitled
+        assert log.may_vote
         close((log, checkpoint))
         log, checkpoint = opened(tmp_path)
-        assert not log.altered
+        assert not log.corrupt_indices
     close((log, checkpoint))
 
 
@@ -377,7 +377,7 @@ def test_an_altered_entry_that_is_not_applied_ends_the_log_and_the_say_of_its_vo
         assert (log.last_index, log.commit_index, log.floor) == (6, min(log.commit_index, 6), (term, 8))
         close((log, checkpoint))
         log, checkpoint = opened(tmp_path)
-        assert not log.altered
+        assert not log.corrupt_indices
     close((log, checkpoint))
 
 
@@ -387,5 +387,5 @@ def test_a_lone_voter_that_lost_an_entry_for_good_does_not_start_and_says_which(
         recover_stores(log, checkpoint, alone=True)
     close((log, checkpoint))
     log, checkpoint = opened(tmp_path)
-    assert log.altered == {7}, "nothing was changed"
+    assert log.corrupt_indices == {7}, "nothing was changed"
     close((log, checkpoint))

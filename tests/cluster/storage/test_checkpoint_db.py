@@ -5,7 +5,7 @@ from zlib import crc32
 
 import pytest
 
-from fencepost.cluster.entry import NO_OP, Entry, raise_to
+from fencepost.cluster.entry import NO_OP, Entry, encode_version_raise
 from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
@@ -149,14 +149,14 @@ class Later(Appends):
 def test_the_cluster_version_is_kept_never_falls_and_keeps_older_programs_out(path: Path) -> None:
     store = opened(path, Later())
     assert (store.cluster_version, store.supported_version) == (1, 3)
-    results = [store.apply(Entry(raise_to(version), index, 1)) for index, version in ((2, 3), (3, 2))]
+    results = [store.apply(Entry(encode_version_raise(version), index, 1)) for index, version in ((2, 3), (3, 2))]
     assert results == [3, 3]
     store.commit()
     store.close()
     again = opened(path, Later())
     assert again.cluster_version == 3
     with pytest.raises(FailStop, match="version 4 is required"):
-        again.apply(Entry(raise_to(4), 4, 1))
+        again.apply(Entry(encode_version_raise(4), 4, 1))
     again.close()
     with pytest.raises(Unfit, match="cluster version is 3, but this release supports only 1"):
         opened(path)

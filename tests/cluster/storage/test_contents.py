@@ -25,7 +25,7 @@ def made(path: Path, rows: list[tuple[object, ...]]) -> Path:
 
 def digest(path: Path) -> bytes:
     reading = ContentsScan(path, 9)
-    while (read := reading.read_on()) is None:
+    while (read := reading.hash_next_slice()) is None:
         pass
     reading.stop()
     assert read[0] == 9
@@ -57,12 +57,12 @@ def test_a_reading_sees_the_state_in_which_it_began_and_may_be_stopped(tmp_path:
     reading = ContentsScan(path, 2)
     db = sqlite3.connect(path, isolation_level=None)
     db.execute("DELETE FROM wide")
-    while (read := reading.read_on()) is None:
+    while (read := reading.hash_next_slice()) is None:
         pass
     assert read == (2, whole)
     assert db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0] == 1, "it still holds the WAL"
     reading.stop()
-    assert reading.read_on() is None
+    assert reading.hash_next_slice() is None
     assert db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0] == 0
     db.close()
 

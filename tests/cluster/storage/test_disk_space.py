@@ -58,8 +58,8 @@ def test_what_the_tables_have_free_within_their_file_is_space_for_more_of_them()
 
 
 def test_the_trouble_says_how_much_is_free_and_how_much_is_needed() -> None:
-    assert DiskSpace(unlimited_space).trouble is None
-    words = str(DiskSpace(Free(3 << 20)).trouble)
+    assert DiskSpace(unlimited_space).problem is None
+    words = str(DiskSpace(Free(3 << 20)).problem)
     assert "3 MiB free" in words
     assert "40 MiB required" in words
 

@@ -125,7 +125,7 @@ def test_a_start_makes_durable_what_it_found_before_it_is_built_on(path: Path, m
     monkeypatch.setattr(fsync, "sync_file", lambda path: done.append((path.name, 0)))
     log = LogStore(path, lambda path: Watched(path, done))
     assert done == [("raft.db-wal", 0)]
-    log.settle()
+    log.persist_startup_state()
     assert done[1:] == [("write", 1), ("sync", 1)]
     log.close()
 
@@ -137,8 +137,8 @@ def test_a_file_that_went_back_keeps_the_term_gives_no_vote_in_it_and_has_no_say
     gone_back(path)
     log = LogStore(path)
     assert (log.term, log.voted_for, log.last_index, log.floor) == (3, "node1", 2, Floor(3, 4))
-    assert not log.entitled
-    assert "entry 4 in term 3" in str(log.trouble)
+    assert not log.may_vote
+    assert "entry 4 in term 3" in str(log.problem)
     with pytest.raises(FailStop):
         log.set_term(3, "node3")
     log.close()
@@ -185,9 +185,9 @@ def test_a_start_that_dies_at_any_act_leaves_the_loss_to_be_found_again(path: Pa
     log = LogStore(path, lambda path: Watched(path, done, acts))
     if acts < 4:
         with pytest.raises(FailStop):
-            log.settle()
+            log.persist_startup_state()
     else:
-        log.settle()
+        log.persist_startup_state()
         assert done == [("write", 1), ("sync", 1), ("write", 3), ("sync", 3)]
     log.close()
     log = LogStore(path)
@@ -197,7 +197,7 @@ def test_a_start_that_dies_at_any_act_leaves_the_loss_to_be_found_again(path: Pa
 
 def settled(path: Path) -> LogStore:
     log = LogStore(path)
-    log.settle()
+    log.persist_startup_state()
     return log
 
 
@@ -209,17 +209,17 @@ def test_what_was_lost_is_remembered_over_starts_until_a_leader_has_made_it_good
     log.append(b"\x00old", 3, 1)
     log.append(b"\x00old", 4, 3)
     log.append(b"\x01", 5, 4)
-    log.note_matched(4, 4, 4)
+    log.clear_floor_if_recovered(4, 4, 4)
     log.sync()
     log.close()
     log = settled(path)
     assert log.floor == Floor(3, 4), "its last entry is of an earlier term than the leader"
-    log.note_matched(4, 5, 4)
-    assert log.entitled
+    log.clear_floor_if_recovered(4, 5, 4)
+    assert log.may_vote
     log.sync()
     log.close()
     log = settled(path)
-    assert (log.entitled, log.trouble) == (True, None)
+    assert (log.may_vote, log.problem) == (True, None)
     log.close()
 
 
@@ -227,9 +227,9 @@ def test_the_end_of_a_loss_is_durable_with_the_tick_that_found_it(path: Path) ->
     gone_back(path)
     done: list[tuple[str, int]] = []
     log = LogStore(path, lambda path: Watched(path, done))
-    log.settle()
+    log.persist_startup_state()
     grow(log, 3, 2)
-    log.note_matched(3, 4, 4)
+    log.clear_floor_if_recovered(3, 4, 4)
     del done[:]
     log.sync()
     assert done == [("write", 5), ("sync", 5)]
@@ -240,10 +240,10 @@ def test_what_is_compacted_away_makes_nothing_good(path: Path) -> None:
     gone_back(path)
     log = settled(path)
     log.start_at(9, 3)
-    log.note_matched(3, 8, 4)
-    assert not log.entitled
-    log.note_matched(3, 9, 9)
-    assert log.entitled
+    log.clear_floor_if_recovered(3, 8, 4)
+    assert not log.may_vote
+    log.clear_floor_if_recovered(3, 9, 9)
+    assert log.may_vote
     log.close()
 
 

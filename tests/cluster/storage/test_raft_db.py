@@ -73,7 +73,7 @@ def test_what_is_written_and_not_flushed_counts_for_nothing(path: Path) -> None:
     assert log.write()
     assert (log.synced_index, log.synced_term, log.term_or_vote_unsynced) == (1, 0, True)
     log.flush()
-    log.flushed()
+    log.mark_flushed()
     assert (log.synced_index, log.synced_term, log.term_or_vote_unsynced) == (2, 1, False)
     assert not log.write()
     log.close()
@@ -196,7 +196,7 @@ def test_an_entry_that_is_not_as_it_was_written_is_known_by_its_sum(path: Path, 
     db.commit()
     db.close()
     log = LogStore(path)
-    assert log.altered == {3}
+    assert log.corrupt_indices == {3}
     log.close()
 
 
@@ -244,7 +244,7 @@ def test_a_wal_that_a_killed_process_left_is_synced_before_the_log_is_read(
 
 def test_a_detected_checkpoint_corruption_survives_a_restart(path: Path) -> None:
     log = LogStore(path)
-    log.set_doubt("checksum mismatch")
+    log.set_corruption("checksum mismatch")
     log.sync()
     log = reopened(log, path)
     assert log.doubt == "checksum mismatch"
@@ -257,5 +257,5 @@ def test_an_unapplied_configuration_entry_is_found_after_a_restart(path: Path) -
     log.append(command, 3, 1)
     log.sync()
     log = reopened(log, path)
-    assert log.configuring == [Entry(command, 3, 1)]
+    assert log.config_entries == [Entry(command, 3, 1)]
     log.close()

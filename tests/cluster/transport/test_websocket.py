@@ -198,7 +198,7 @@ async def test_a_newer_connection_of_a_peer_takes_the_place_of_the_older() -> No
     async with serving(one) as url, _dialled(url) as older, _dialled(url) as newer:
         own = await _greet(older, "node2", b"a" * 16)
         first = await one.seen("connected")
-        assert first.decode() == messages.session_of(b"a" * 16, own.nonce)
+        assert first.decode() == messages.derive_session_id(b"a" * 16, own.nonce)
         await _greet(newer, "node2", b"b" * 16)
         assert await one.seen("disconnected") == first
         second = await one.seen("connected")

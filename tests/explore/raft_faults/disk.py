@@ -145,7 +145,7 @@ class Checkpoint(CheckpointStore):
 
     def _open(self, void_at: tuple[int, int] | None = None, known=None) -> None:
         super()._open(void_at, known)
-        if self.altered:
+        if self.is_corrupt:
             return  # it gives way at once
         self._disk.history.tell(StateFound(self._disk.voter, state_view(self._db)))
 

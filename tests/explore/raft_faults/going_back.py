@@ -87,7 +87,7 @@ def _noticed(folder: Path) -> bool:
     except Unfit:
         return False
     else:
-        noticed = not log.entitled and log._unsynced and _applied(copy / STATE) >= log.first_index
+        noticed = not log.may_vote and log._unsynced and _applied(copy / STATE) >= log.first_index
         log.close()
         return noticed
     finally:

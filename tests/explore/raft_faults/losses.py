@@ -92,7 +92,7 @@ class Losses:
         if leader is None:
             return False
         in_force = leader.checkpoint.configuration.disk_ids().get(name) == self._disk_id(name)
-        return in_force and (leader.name == name or name in leader.replica._voter.followers.counting)
+        return in_force and (leader.name == name or name in leader.replica._voter.followers.voting_peers)
 
     def settle(self, within_s: float) -> bool:
         """Restore the correct disks and finish all replacements. Other faults must already be healed."""

@@ -21,7 +21,7 @@ from fencepost.cluster.messages import (
     decode_frame,
     decode_hello,
 )
-from fencepost.cluster.storage.checkpoint_db_schema import VOID
+from fencepost.cluster.storage.checkpoint_db_schema import PLACEHOLDER_DIGEST
 from tests.explore.raft_faults.recording import (
     CHECKPOINT,
     CHECKPOINT_WAL,
@@ -127,7 +127,9 @@ class Order:
             disk.log, disk.renamed = log, None
 
     def _state_found(self, voter: str, disk: Disk, state: StateView) -> None:
-        if disk.swapped or state.digest == VOID:  # one of the two files may have gone back without the other
+        if (
+            disk.swapped or state.digest == PLACEHOLDER_DIGEST
+        ):  # one of the two files may have gone back without the other
             disk.applied = disk.applied_for_certain = state.applied
             disk.swapped = disk.lost_power = False
             return

@@ -34,7 +34,7 @@ def test_dying_anywhere_leaves_what_was_synced_and_nothing_that_was_not_written(
 
 @pytest.mark.slow
 def test_a_log_that_is_not_flushed_is_found_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(LogStore, "flush", lambda log: log._put_mark(durably=False))
+    monkeypatch.setattr(LogStore, "flush", lambda log: log._write_high_water_mark(durably=False))
     assert found_wrong("its disk is in 0")  # whose term the high-water mark keeps
 
 

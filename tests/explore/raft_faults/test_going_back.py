@@ -20,7 +20,7 @@ def acknowledged(world: World, leader: Process, count: int) -> list[str]:
 
 
 def without_a_say(world: World, name: str) -> bool:
-    return not world.live[name].log.entitled
+    return not world.live[name].log.may_vote
 
 
 def start(world: World, name: str) -> Process:
@@ -49,7 +49,7 @@ def test_a_voter_whose_store_went_back_has_no_say_until_its_leader_has_given_it_
     assert process.replica.leadership.role == "follower", "late as it is, it does not stand"
     assert f"it had reached entry {end}" in str(process.replica.status().trouble)
     world.connect_all()
-    assert world.run_until(lambda: process.log.entitled, 2.0)
+    assert world.run_until(lambda: process.log.may_vote, 2.0)
     assert world.run_until(world.converged, 2.0)
     assert process.replica.status().trouble is None
     world.kill(leader.name)
@@ -72,7 +72,7 @@ def test_transactions_lost_from_the_end_of_the_wal_are_missed(
     process = start(world, back)
     assert process.log.floor == Floor(leader.log.term, end)
     heal(world)
-    assert process.log.entitled
+    assert process.log.may_vote
     assert process.replica.read(appended) == ops
 
 
@@ -153,7 +153,7 @@ def test_it_never_votes_twice_in_one_term(tmp_path: Path) -> None:
     process = start(world, back)
     assert (process.log.term, process.log.voted_for) == (term, back)
     world.connect_all()
-    assert world.run_until(lambda: process.log.entitled, 5.0)
+    assert world.run_until(lambda: process.log.may_vote, 5.0)
     link = process.replica._peers.links[third]
     request = Frame(link.session, term, 0, 1, RequestVote(1 << 20, term, by_leader_transfer=True))
     process.replica.received(link, encode_frame(request))
@@ -178,7 +178,7 @@ def test_a_leader_whose_store_went_back_gives_way_to_one_with_a_shorter_log(tmp_
     assert process.log.floor == Floor(old.log.term, end)
     assert world.run_until(lambda: world.leader() is not None, 5.0)
     world.connect_all()
-    assert world.run_until(lambda: process.log.entitled, 5.0)
+    assert world.run_until(lambda: process.log.may_vote, 5.0)
     assert process.log.last_index < end
     heal(world)
     assert process.replica.read(appended) == ops
@@ -228,7 +228,7 @@ def test_a_power_loss_that_takes_the_newest_marks_is_no_alarm(tmp_path: Path, se
     for name in world.names:
         world.kill(name, power=True)
     for name in world.names:
-        assert start(world, name).log.entitled
+        assert start(world, name).log.may_vote
     heal(world)
     assert next(iter(world.live.values())).replica.read(appended) == ops
 
@@ -249,7 +249,7 @@ def test_a_mark_that_missed_the_last_entries_still_keeps_its_voter_quiet_until_i
     assert process.log.floor is not None
     assert process.log.floor.last_index < leader.log.last_index - 20
     world.connect(leader.name, back)
-    assert world.run_until(lambda: process.log.entitled, 2.0)
+    assert world.run_until(lambda: process.log.may_vote, 2.0)
     assert process.log.last_index >= leader.log.commit_index > process.log.first_index
     world.kill(leader.name)
     world.run(3.0)

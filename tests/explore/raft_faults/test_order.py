@@ -132,18 +132,18 @@ def test_it_sees_a_log_that_is_never_synced(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_it_sees_a_log_that_commits_without_a_flush(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(LogStore, "flush", lambda log: log._put_mark(durably=False))
+    monkeypatch.setattr(LogStore, "flush", lambda log: log._write_high_water_mark(durably=False))
     assert "its disk is in 0" in seen(lives_a_while(tmp_path))
 
 
 def test_it_sees_what_is_released_early(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Outbox, "release_early", Outbox.release)
+    monkeypatch.setattr(Outbox, "send_appends_early", Outbox.send_all)
     assert "acknowledges" in seen(lives_a_while(tmp_path))
 
 
 def test_it_sees_a_batch_that_leaves_in_a_term_not_on_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LogStore, "term_or_vote_unsynced", False)
-    monkeypatch.setattr(Outbox, "release_early", Outbox.release)
+    monkeypatch.setattr(Outbox, "send_appends_early", Outbox.send_all)
     assert "speaks in term" in seen(lives_a_while(tmp_path))
 
 
@@ -151,7 +151,7 @@ def test_it_sees_entries_applied_that_are_not_on_disk(tmp_path: Path, monkeypatc
     def apply_all(voter: Voter) -> None:
         for entry in voter._log.after(voter.applied_index, 100):
             if entry.index <= voter.commit_index:
-                voter._proposals.applied(entry, voter._checkpoint.apply(entry))
+                voter._proposals.mark_applied(entry, voter._checkpoint.apply(entry))
                 voter.applied_index = entry.index
 
     world, leader = cluster(tmp_path)
@@ -179,9 +179,9 @@ def test_it_sees_a_leader_that_counts_itself_too_early(tmp_path: Path, monkeypat
 
 def test_it_sees_an_answer_before_readers_could_see_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def answer_first(voter: Voter) -> None:
-        for entry in voter.applying.due(follows=voter._follows):
-            voter._proposals.applied(entry, None)
-            voter._proposals.settle()
+        for entry in voter.apply_scheduler.due(follows=voter._follows_leader):
+            voter._proposals.mark_applied(entry, None)
+            voter._proposals.deliver_outcomes()
             voter._checkpoint.apply(entry)
             voter.applied_index = entry.index
 

@@ -180,7 +180,7 @@ def test_the_next_disk_may_be_lost_as_soon_as_the_new_one_counts(tmp_path: Path,
     world.prepare(lost)
     join(world, lost)
     world.replace(leader.name, lost)
-    assert world.run_until(lambda: lost in leader.replica._voter.followers.counting, 3.0)
+    assert world.run_until(lambda: lost in leader.replica._voter.followers.voting_peers, 3.0)
     for name in (lost, other) if site else ():
         world.kill(name, power=True)
     world.prepare(leader.name)
@@ -210,8 +210,8 @@ def test_a_replacement_whose_majority_dies_hangs_until_it_is_back_and_the_new_di
     world.network.silence(leader.name, other)
     answers = world.replace(leader.name, lost)
     world.run(0.5)
-    assert leader.log.configuring
-    assert leader.log.configuring[0].index > leader.log.commit_index
+    assert leader.log.config_entries
+    assert leader.log.config_entries[0].index > leader.log.commit_index
     world.run(5.0)
     assert world.leader() in {None, world.live[other]}, "it leads by the word of the disk that it asks about"
     assert [type(outcome) for outcome in answers] == [OutcomeUnknown]
@@ -253,7 +253,7 @@ def test_all_voters_can_be_replaced_one_after_the_other(tmp_path: Path) -> None:
         assert world.run_until(lambda name=name: suffrage(led(world), name) == "voter", 3.0)
     disks = led(world).checkpoint.configuration.disk_ids()
     assert disks == {name: process.disk_id for name, process in world.live.items()}
-    assert not any(process.replica.identity.at_genesis for process in world.live.values())
+    assert not any(process.replica.identity.is_original_disk for process in world.live.values())
     for name in world.names:
         world.kill(name, power=True)
     sound_at_end(world)
@@ -270,7 +270,7 @@ def test_a_new_disk_that_dies_before_it_has_caught_up_is_replaced_again(tmp_path
     world.prepare(lost)
     join(world, lost)
     replaced(world, lost)
-    assert led(world).checkpoint.configuration.retired(lost, first)
+    assert led(world).checkpoint.configuration.is_retired(lost, first)
     sound_at_end(world)
 
 
@@ -365,8 +365,8 @@ def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_
         world.network.silence(leader.name, name)
     answers = world.replace(leader.name, lost)
     world.tick(leader)
-    assert not leader.replica._voting_rights.configuration.retired(lost, "")
-    assert leader.replica._voting_rights.configuration.disk_ids()[lost] == world.live[lost].disk_id
+    assert not leader.replica._rights.configuration.is_retired(lost, "")
+    assert leader.replica._rights.configuration.disk_ids()[lost] == world.live[lost].disk_id
     world.kill(leader.name)
     world.kill(lost)
     world.disks[lost] = old
@@ -376,7 +376,7 @@ def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_
     assert [type(outcome) for outcome in answers] in ([], [OutcomeUnknown])
     sound_at_end(world)
     assert led(world).checkpoint.configuration.disk_ids()[lost] == world.live[lost].disk_id
-    assert all(not process.log.configuring for process in world.live.values())
+    assert all(not process.log.config_entries for process in world.live.values())
 
 
 @pytest.mark.parametrize("place", range(1, 40, 2))
@@ -436,10 +436,10 @@ def test_who_learns_from_the_disk_itself_that_it_is_accepted_counts_it_though_th
     answers = world.replace(leader.name, lost)
     while not answers:
         world.step(0.005)
-        if leader.log.configuring and leader.log.commit_index >= leader.log.configuring[0].index:
+        if leader.log.config_entries and leader.log.commit_index >= leader.log.config_entries[0].index:
             world.network.silence(leader.name, other)
-    assert world.run_until(lambda: world.live[lost].replica._voting_rights.entitled, 2.0)
-    entry = leader.log.configuring[0].index
+    assert world.run_until(lambda: world.live[lost].replica._rights.may_vote, 2.0)
+    entry = leader.log.config_entries[0].index
     assert world.live[other].log.last_index >= entry > world.live[other].checkpoint.applied_index
     world.kill(leader.name, power=True)
     assert world.run_until(lambda: world.leader() is not None, 5.0)
@@ -479,7 +479,7 @@ def test_a_voter_that_missed_a_replacement_follows_the_new_disk_as_its_leader(tm
     world.connect(lagging, leader.name)
     replaced(world, lost)
     world.network.disconnect(lagging, leader.name)
-    assert world.run_until(lambda: world.live[lost].replica._voting_rights.entitled, 2.0)
+    assert world.run_until(lambda: world.live[lost].replica._rights.may_vote, 2.0)
     world.live[leader.name].replica.transfer_leadership()
     assert world.run_until(lambda: world.leader() is world.live[lost], 5.0)
     world.kill(lagging)

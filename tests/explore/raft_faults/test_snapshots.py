@@ -238,7 +238,7 @@ def test_no_snapshot_decides_whose_state_is_right(tmp_path: Path, monkeypatch: p
     world.kill(late)
     compacted_beyond(world, leader, late)
     come_back(world, late)
-    digests = world.live[late if whose == "receiver" else leader.name].replica._trust.comparison
+    digests = world.live[late if whose == "receiver" else leader.name].replica._integrity.comparison
     monkeypatch.setattr(digests, "_check_divergence", lambda _: None)
     digests.dispute = "not decided yet"
     world.run(2.0)
@@ -255,7 +255,7 @@ def test_a_voter_that_never_takes_its_snapshot_does_not_hold_up_the_log(
     world.kill(late)
     compacted_beyond(world, leader, late)
     come_back(world, late)
-    digests = world.live[late].replica._trust.comparison
+    digests = world.live[late].replica._integrity.comparison
     monkeypatch.setattr(digests, "_check_divergence", lambda _: None)
     digests.dispute = "not decided yet"
     first = leader.log.first_index
@@ -274,7 +274,7 @@ def test_what_a_voter_said_of_its_state_does_not_outlive_an_installation(tmp_pat
     world.network.disconnect(leader.name, late)
     third = next(name for name in world.names if name not in {late, leader.name})
     world.network.disconnect(third, late)
-    checkpoint, digests = world.live[late].checkpoint, world.live[late].replica._trust.comparison
+    checkpoint, digests = world.live[late].checkpoint, world.live[late].replica._integrity.comparison
     checkpoint.kept_digests.append((2, b"x" * 32))  # a bit of it was wrong, and nobody has compared it yet
     compacted_beyond(world, leader, late)
     world.connect_all()

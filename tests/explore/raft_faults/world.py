@@ -413,9 +413,9 @@ class World:
     def check(self, process: Process) -> None:
         """After each tick: one entry per index, equal digests at equal index, one leader per term."""
         name, applied = process.name, process.checkpoint.applied_index
-        if process.log.entitled and process.log.doubt is None:
+        if process.log.may_vote and process.log.doubt is None:
             self.gone_back.discard(name)
-        if process.checkpoint.void:  # the voter has marked its tables invalid
+        if process.checkpoint.is_placeholder:  # the voter has marked its tables invalid
             if not self.disks[name].changed:
                 self.violations.append(f"{name} does not believe its tables, and nobody has changed them")
             return
@@ -432,7 +432,7 @@ class World:
         leadership = process.replica.leadership
         if leadership.role == "leader" and self.leaders.setdefault(leadership.term, process) is not process:
             self.violations.append(f"term {leadership.term} has two leaders, {name} is one")
-        if leadership.role == "leader" and not process.replica._voting_rights.entitled:
+        if leadership.role == "leader" and not process.replica._rights.may_vote:
             self.violations.append(f"{name} leads from a disk that nobody has accepted")
 
     def _read(self, process: Process) -> None:

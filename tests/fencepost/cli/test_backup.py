@@ -257,7 +257,7 @@ def test_a_stopped_voters_folder_is_read_and_what_speaks_against_it_is_said(
 ) -> None:
     data_dir, into = disk(tmp_path), tmp_path / "new"
     log = LogStore(data_dir / "raft.db")
-    log.set_doubt(doubt)
+    log.set_corruption(doubt)
     log.sync()
     CheckpointStore(data_dir / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
     log.close()

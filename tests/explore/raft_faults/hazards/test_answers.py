@@ -5,7 +5,7 @@ from typing import NoReturn
 
 import pytest
 
-from fencepost.cluster.entry import raise_to
+from fencepost.cluster.entry import encode_version_raise
 from fencepost.cluster.errors import Applied, FailStop, NotApplied
 from fencepost.cluster.messages import Append, Frame, encode_frame
 from fencepost.cluster.raft.proposals import Outcome
@@ -176,7 +176,7 @@ def test_hazard_20_v_ours_stops_before_a_version_that_it_does_not_know(ours: New
     follower = rig.process(TWO)
     link = follower.replica._peers.links[ONE]
     last, term = rig.log(TWO)[-1]
-    entries = ((term, raise_to(9)), (term, b"\x00op2 "))
+    entries = ((term, encode_version_raise(9)), (term, b"\x00op2 "))
     batch = Append(last + 2, last, term, entries)
     follower.replica.received(link, encode_frame(Frame(link.session, term, 0, 1, batch)))
     follower.replica.tick()  # it stores the two, and applies nothing that is not on disk
