@@ -53,7 +53,8 @@ def add_declared(commands: Commands, parent: str = "") -> None:
 def add_subject(parser: Parser, subject: Subject) -> None:
     """Add the positional argument that names an object of this kind."""
     name, metavar, description = _POSITIONALS[subject]
-    parser.add_argument(name, metavar=metavar, type=text_argument, help=description)
+    is_validated_later = subject in {Subject.SCHEDULE, Subject.ENDPOINT}  # with a more specific message
+    parser.add_argument(name, metavar=metavar, type=str if is_validated_later else text_argument, help=description)
 
 
 def _send_mutation(command: CliCommand, arguments: Namespace, shell: Shell) -> Exit:
