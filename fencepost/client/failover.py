@@ -20,8 +20,8 @@ from fencepost.models.calls import Call, Change, Read
 
 T = TypeVar("T")
 
-STALE: Final = "fencepost-stale"
-NEXT: Final = "fencepost-next"
+STALE_HEADER: Final = "fencepost-stale"
+NEXT_PAGE_HEADER: Final = "fencepost-next"
 RELAYED_HEADER: Final = "fencepost-relayed"
 READ_TIMEOUT_S: Final = 20.0
 RETRY_TIMEOUT_S: Final = 10.0
@@ -87,7 +87,11 @@ class Response:
         """Return the error as one printable line that names the voter."""
         problem = self.problem
         detail = problem.detail or problem.title or http.client.responses.get(self.status, "no details")
-        stale = f", stale: local state at applied index {self.headers[STALE]}" if STALE in self.headers else ""
+        stale = (
+            f", stale: local state at applied index {self.headers[STALE_HEADER]}"
+            if STALE_HEADER in self.headers
+            else ""
+        )
         line = f"{detail} (HTTP {self.status} from {voter}{stale})"
         return "".join(char if char.isprintable() else " " for char in line)
 
@@ -195,7 +199,7 @@ def parse_result(call: Call[T], response: Response, invalid: Exception) -> Resul
         body = _parse_json(response.body)
     except ValueError:
         raise invalid from None
-    return Result(body, call.model, response.headers.get(STALE), response.headers.get(NEXT))
+    return Result(body, call.model, response.headers.get(STALE_HEADER), response.headers.get(NEXT_PAGE_HEADER))
 
 
 def _parse_json(body: bytes) -> object:
@@ -231,4 +235,4 @@ def _is_transient(response: Response) -> bool:
 
 def _is_stale_not_found(response: Response) -> bool:
     """Return whether this is a 404 from a voter that could not reach the owner, and so may lag behind."""
-    return response.status == HTTPStatus.NOT_FOUND and STALE in response.headers
+    return response.status == HTTPStatus.NOT_FOUND and STALE_HEADER in response.headers

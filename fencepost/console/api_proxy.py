@@ -14,7 +14,7 @@ import aiohttp
 from aiohttp import web
 from yarl import URL
 
-from fencepost.client.failover import NEXT, STALE, Response, ResponseLost
+from fencepost.client.failover import NEXT_PAGE_HEADER, STALE_HEADER, Response, ResponseLost
 from fencepost.cluster.http.listener import normalize_headers, read_body
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, malformed_request, unauthorized
 from fencepost.cluster.http.routing import RouteTable
@@ -29,7 +29,7 @@ MAX_CONNECTIONS: Final = 512
 
 _ROUTES: Final = RouteTable((method, path, access) for (method, path), access in MANAGEMENT.items())
 _REQUEST_HEADERS: Final = ("authorization", "content-type", "idempotency-key")
-_RESPONSE_HEADERS: Final = ("content-type", "retry-after", "www-authenticate", STALE, NEXT)
+_RESPONSE_HEADERS: Final = ("content-type", "retry-after", "www-authenticate", STALE_HEADER, NEXT_PAGE_HEADER)
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +146,7 @@ def _require_remote_route(method: str, target: URL) -> None:
 
 def _another_voter_may_accept(response: Response) -> bool:
     """Return whether the voter definitely did nothing because it lags behind or cannot reach the owner."""
-    is_stale_miss = response.status == HTTPStatus.NOT_FOUND and STALE in response.headers
+    is_stale_miss = response.status == HTTPStatus.NOT_FOUND and STALE_HEADER in response.headers
     is_local_fault = is_stale_miss or response.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.SERVICE_UNAVAILABLE}
     return is_local_fault and response.problem.certainty == "not_done"
 

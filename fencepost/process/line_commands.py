@@ -17,7 +17,7 @@ from fencepost.cli import output
 from fencepost.cli.commands import parser
 from fencepost.cli.parser import Help, Parser
 from fencepost.cli.shell import Shell
-from fencepost.client.failover import NEXT, STALE, Response
+from fencepost.client.failover import NEXT_PAGE_HEADER, STALE_HEADER, Response
 from fencepost.client.sync import Client, Connect, Exchange
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.problem import Certainty
@@ -223,7 +223,7 @@ def _connect_recording(connect: Connect, reply: LineResponse, bearer: Mapping[st
 
 def _record_response(reply: LineResponse, response: Response) -> None:
     """Copy a response's paging cursor, stale index and error into `reply`; the last response wins."""
-    cursor, stale = response.headers.get(NEXT), response.headers.get(STALE)
+    cursor, stale = response.headers.get(NEXT_PAGE_HEADER), response.headers.get(STALE_HEADER)
     reply.more = None if cursor is None else {"before": cursor}
     reply.stale_index = reply.stale_index if stale is None else int(stale)
     if response.status >= 400:  # noqa: PLR2004  # what HTTP calls an error

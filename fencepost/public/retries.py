@@ -13,7 +13,7 @@ from http import HTTPStatus
 from typing import Final, Generic, TypeVar
 
 from fencepost.client import failover
-from fencepost.client.failover import RELAYED_HEADER, STALE, Request, Response, ResponseLost, Steps
+from fencepost.client.failover import RELAYED_HEADER, STALE_HEADER, Request, Response, ResponseLost, Steps
 from fencepost.client.results import Result, UnexpectedResponse
 from fencepost.models.calls import Call, Change
 from fencepost.models.uuid7 import uuid7_ms
@@ -62,7 +62,7 @@ class _Tries(Generic[T]):
 
         A stale response is retried. An unreadable or uncertain one makes a change count as possibly done.
         """
-        if STALE in response.headers:
+        if STALE_HEADER in response.headers:
             self.cause = Unavailable(f"{url} cannot reach the owner, so its data may be out of date")
         elif response.status >= HTTPStatus.MULTIPLE_CHOICES:
             self._record_error(url, response)
@@ -191,7 +191,7 @@ class Retrier:
 
     def _rank(self, url: str, response: Response | None) -> None:
         """Order an address for later tries: the owner first, then relaying voters in turn, then recent failures."""
-        if response is None or response.status >= HTTPStatus.INTERNAL_SERVER_ERROR or STALE in response.headers:
+        if response is None or response.status >= HTTPStatus.INTERNAL_SERVER_ERROR or STALE_HEADER in response.headers:
             self._avoid_until_s[url] = self.mono_s() + AVOID_S
         elif RELAYED_HEADER in response.headers:
             self._avoid_until_s[url] = self.mono_s()
