@@ -49,7 +49,7 @@ class Product:
         self._voters = voters
         self._target = tomllib.loads(target)
         self._names = (f"s{n}" for n in count())
-        self._apply_s = 0.0006  # per schedule; an estimate until measured
+        self._apply_s = 0.0012  # per schedule; an estimate until measured
         self._offered = 0
         self._stored_before_steady: tuple[int, int] | None = None
         config = voters.cluster / "worker.toml"
@@ -176,9 +176,9 @@ class Product:
         return names
 
     def apply_schedules(self, schedules: Sequence[Mapping[str, object]]) -> None:
-        """Apply schedules through the API in batches of `APPLY_BATCH`."""
+        """Apply schedules through the API in batches of `APPLY_BATCH`, even if their `at` passes meanwhile."""
         for first in range(0, len(schedules), APPLY_BATCH):
-            self._voters.post("/v1/apply", {"schedules": schedules[first : first + APPLY_BATCH]})
+            self._voters.post("/v1/apply?force=true", {"schedules": schedules[first : first + APPLY_BATCH]})
 
     def apply(self, tables: Sequence[str]) -> None:
         """Write each batch of `APPLY_BATCH` TOML tables to bench.toml and run `fencepost apply` on it."""
