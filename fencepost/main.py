@@ -18,7 +18,7 @@ from fencepost.commands.host import (
     run_doctor,
 )
 from fencepost.commands.offline import import_jobs, print_calendar, print_completion, print_schema, validate_files
-from fencepost.commands.remote import run_api_command
+from fencepost.commands.remote import run_api_command, tune_for_long_lists
 from fencepost.commands.servers import serve, serve_mcp
 from fencepost.commands.stdio import (
     warn,
@@ -38,7 +38,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # a terminal without UTF-8 is no reason to fail
     try:
-        return _dispatch(sys.argv[1:] if argv is None else argv, os.environ)
+        return _dispatch(sys.argv[1:] if argv is None else argv, os.environ, owns_process=argv is None)
     except InputError as error:
         for line in error.lines:
             warn(line)
@@ -55,8 +55,11 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _fail("interrupted", INTERRUPTED)
 
 
-def _dispatch(words: Sequence[str], environ: Mapping[str, str]) -> int:
-    """Parse the command line, run the command or print its help, and return the exit code."""
+def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process: bool) -> int:
+    """Parse the command line, run the command or print its help, and return the exit code.
+
+    With `owns_process`, an API command also changes interpreter settings.
+    """
     try:
         arguments = parser().parse_words(words)
     except Help as help_text:
@@ -72,6 +75,8 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str]) -> int:
         case "voter" if arguments.action == "prepare":
             return prepare_voter(arguments)
         case _:
+            if owns_process:
+                tune_for_long_lists()
             return run_api_command(arguments, environ)
 
 

@@ -5,9 +5,11 @@ import hmac
 import http.client
 import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from threading import Thread
 from typing import Final, Protocol, TypeVar
 from urllib.parse import urlsplit
 
@@ -87,6 +89,7 @@ class Client:
         download_backup: streams a voter's database to a sink and returns the headers; None if unsupported.
         is_retry: an earlier change went unanswered; try the voters in reverse, because the first may hang.
         page: `limit` and `after`; if given, `read_all` returns only that page.
+        prefetch: `read_pages` requests the next page in a thread while the caller processes the current one.
     """
 
     voters: Mapping[str, Connect]
@@ -95,6 +98,7 @@ class Client:
     download_backup: Callable[[FileSink], Result[dict[str, str]]] | None = None
     is_retry: bool = False
     page: Mapping[str, str] | None = None
+    prefetch: bool = False
 
     def read(self, call: Read[T], key: str | None = None) -> Result[T]:
         """Send a query or dry run. A dry run may carry the idempotency key of the change that follows it."""
@@ -117,12 +121,14 @@ class Client:
         return Result(rows, call.model, stale_index)
 
     def read_pages(self, call: Read[list[T]]) -> Iterator[Result[list[T]]]:
-        """Fetch the pages of a list that is paged with `after`, each on demand; only `self.page` if that is set."""
+        """Fetch the pages of a list that is paged with `after`, on demand unless `prefetch`; only `self.page` if set."""
         page = self.read(call.with_query(**(self.page or {})))
-        yield page
         while page.next_page is not None and not self.page:
-            page = self.read(call.with_query(after=page.next_page))
+            read_next = partial(self.read, call.with_query(after=page.next_page))
+            pending = _call_in_background(read_next) if self.prefetch else None
             yield page
+            page = read_next() if pending is None else pending.result()
+        yield page
 
     def full_status(self) -> Result[StatusForm]:
         """Return a voter's status, adding the worker fields from the owner if it is reachable."""
@@ -161,6 +167,21 @@ class Client:
         except StopIteration as stop:
             result: T = stop.value
             return result
+
+
+def _call_in_background(function: Callable[[], T]) -> Future[T]:
+    """Start `function` in a daemon thread, which unlike an executor's does not delay exit after Ctrl-C."""
+    future = Future[T]()
+
+    def run() -> None:
+        """Call `function` and store its result or exception in `future`."""
+        try:
+            future.set_result(function())
+        except BaseException as error:  # noqa: BLE001 - `future.result` raises it
+            future.set_exception(error)
+
+    Thread(target=run, daemon=True).start()
+    return future
 
 
 def http_client(

@@ -7,6 +7,7 @@ import sys
 import time
 from argparse import Namespace
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -24,10 +25,12 @@ ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
 """The Debian package's directories for a voter and a worker."""
 GC_THRESHOLD = 100_000
 """Allocations between cycle collections. At Python's default, a long list's rows are scanned many times."""
+SWITCH_INTERVAL_S = 0.0001
+"""At Python's default of 5 ms, a prefetching thread would send its request only after the current page is printed."""
 
 
 def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
-    """Run an API command with this process's streams, clock and configuration, collecting garbage less often."""
+    """Run an API command with this process's streams, clock and configuration."""
     shell = Shell(
         connect=cache(lambda: _client_from_config(find_config(arguments, environ))),
         write=lambda text, _: write_stdout(text),
@@ -42,13 +45,14 @@ def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
         pipes=redirected_streams,
         recovery_config=lambda: sibling_recovery_config(find_config(arguments, environ)),
     )
-    thresholds = gc.get_threshold()
-    gc.set_threshold(GC_THRESHOLD)
-    try:
-        exit_code: Exit = arguments.do(arguments, shell)
-    finally:
-        gc.set_threshold(*thresholds)
+    exit_code: Exit = arguments.do(arguments, shell)
     return exit_code
+
+
+def tune_for_long_lists() -> None:
+    """Set the process's garbage collection threshold and thread switch interval."""
+    gc.set_threshold(GC_THRESHOLD)
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
 
 
 def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
@@ -85,6 +89,7 @@ def _is_loopback_only(config: ClientConfig) -> bool:
 
 
 def _client_from_config(path: Path) -> Client:
-    """Return a retrying HTTP client for the configuration file at `path`."""
+    """Return a retrying, prefetching HTTP client for the configuration file at `path`."""
     config = load_client(path)
-    return http_client(config, RetryPolicy(mono_s=time.monotonic, sleep=time.sleep), config.tls)
+    client = http_client(config, RetryPolicy(mono_s=time.monotonic, sleep=time.sleep), config.tls)
+    return replace(client, prefetch=True)

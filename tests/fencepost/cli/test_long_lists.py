@@ -2,18 +2,19 @@
 
 import json
 from argparse import Namespace
+from queue import SimpleQueue
 
 import pytest
 
 from fencepost.cli.output import Table, as_json
 from fencepost.cli.shell import Shell
-from fencepost.client.failover import Response, ResponseLost
+from fencepost.client.failover import Response, ResponseLost, parse_result
 from fencepost.client.sync import Client, RetryPolicy
 from fencepost.errors import NoResponse
 from fencepost.models.calls import Read
 
 
-def show(pages, log, *, streams=True, as_document=False, headers=()):
+def show(pages, log, *, streams=True, as_document=False, headers=(), prefetch=False):
     """Serve `pages` (None loses the response) to `show_all`, logging requests, output and warnings in order."""
 
     def exchange(_method, target, _body, _headers):
@@ -27,7 +28,7 @@ def show(pages, log, *, streams=True, as_document=False, headers=()):
     def format_page(names):
         return [Table(("NAME", "N"), [(name, len(name)) for name in names], empty="None."), "", "Frozen."]
 
-    client = Client({"voter": lambda: exchange}, RetryPolicy(float, print))
+    client = Client({"voter": lambda: exchange}, RetryPolicy(float, print), prefetch=prefetch)
     shell = Shell(lambda: client, lambda text, _: log.append(text), log.append, log.append, int, streams=streams)
     shell.show_all(Namespace(json=as_document, local=False), Read("/list", list[str]), format_page)
     return log
@@ -50,9 +51,27 @@ def test_stale_pages_warn_once():
     assert sum(line.startswith("stale") for line in show([["a"], ["b"]], [], headers={"fencepost-stale": "7"})) == 1
 
 
-def test_a_lost_page_fails_the_command():
+@pytest.mark.parametrize("prefetch", [False, True])
+def test_a_lost_page_fails_the_command_after_the_earlier_pages(prefetch):
+    log = []
     with pytest.raises(NoResponse):
-        show([["a"], None], [])
+        show([["a"], ["b"], None], log, prefetch=prefetch)
+    assert [line for line in log if not line.startswith("/")] == ["NAME  N\na     1", "b     1"]
+
+
+def test_prefetching_requests_the_next_page_before_it_is_needed():
+    targets = SimpleQueue()
+
+    def exchange(_method, target, _body, _headers):
+        targets.put(target)
+        return Response(200, {"fencepost-next": "a"} if target == "/list" else {}, json.dumps([target]).encode())
+
+    client = Client({"voter": lambda: exchange}, RetryPolicy(float, print), prefetch=True)
+    pages = client.read_pages(Read("/list", list[str]))
+    assert next(pages).value == [targets.get()] == ["/list"]
+    assert targets.get(timeout=60) == "/list?after=a"
+    assert [page.value for page in pages] == [["/list?after=a"]]
+    assert targets.empty()
 
 
 def test_json_and_single_response_shells_get_one_document():
@@ -61,5 +80,6 @@ def test_json_and_single_response_shells_get_one_document():
 
 
 @pytest.mark.parametrize("value", [{"a": [[], {}, None, 1e22, 10**30, 'é\n"😀']}, [float("nan")], ["\ud800"], "", []])
-def test_json_output_matches_the_standard_library(value):
-    assert as_json(value) == json.dumps(value, indent=2)
+def test_json_parsing_and_output_match_the_standard_library(value):
+    result = parse_result(Read("/list", object), Response(200, {}, json.dumps(value).encode()), ValueError())
+    assert as_json(result.json) == json.dumps(value, indent=2)
