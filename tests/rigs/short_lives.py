@@ -9,8 +9,8 @@ from fencepost.tls.authority import Authority
 
 LIFE_S = 9
 
-assert Authority.issue.__kwdefaults__ is not None
-Authority.issue.__kwdefaults__["life"] = timedelta(seconds=LIFE_S)
+assert "lifetime" in Authority.issue.__kwdefaults__
+Authority.issue.__kwdefaults__["lifetime"] = timedelta(seconds=LIFE_S)
 renewal.CHECK_INTERVAL_S = 0.3  # type: ignore[misc] - a year is too long for a test
 
 if __name__ == "__main__":
