@@ -16,7 +16,7 @@ NAME: Final = re.compile(NAME_PATTERN)
 """Valid names for namespaces, schedules, endpoints, secrets, pools, voters, workers and principals."""
 WORKER: Final = re.compile(rf"(?=.{{1,64}}\Z){NAME_PATTERN}(/{COPY_PATTERN})?")
 """A worker name: `CREDENTIAL`, or `CREDENTIAL/INSTANCE` if several share the credential."""
-LATEST_INSTANT_MS: Final = 253_402_300_799_999
+MAX_TIMESTAMP_MS: Final = 253_402_300_799_999
 """9999-12-31T23:59:59.999Z. Later times cannot be formatted, so they are never stored."""
 MIN_TIMESTAMP_MS: Final = -62_135_596_800_000
 """0001-01-01T00:00:00Z."""
@@ -36,7 +36,7 @@ def run_id(cluster_id: str, schedule_id: str, occurrence: str, at_ms: int) -> st
     Args:
         cluster_id: a lower-case UUID.
         schedule_id: a lower-case UUID.
-        occurrence: from `instant_text` or `manual_occurrence`.
+        occurrence: from `format_timestamp` or `manual_occurrence`.
         at_ms: the scheduled Unix time, or a manual run's trigger time, in [0, 2**48).
     """
     digest = hashlib.sha256(f"{cluster_id}{schedule_id}{occurrence}".encode()).digest()
@@ -77,7 +77,7 @@ def notification_occurrence(notification_id: str) -> str:
 
 
 @lru_cache(maxsize=1_024)  # many runs share a timestamp
-def instant_text(ms: int) -> str:
+def format_timestamp(ms: int) -> str:
     """Format a timestamp canonically, for display, JSON and hashes: `YYYY-MM-DDTHH:MM:SS[.ffffff]Z`.
 
     Raises:

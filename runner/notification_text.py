@@ -8,7 +8,7 @@ import msgspec
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.tables.notifications import SUBJECT_TYPES, Draft, subject_key
-from fencepost.runner.ids import instant_text, is_job
+from fencepost.runner.ids import format_timestamp, is_job
 
 TYPES: Final[dict[str, str]] = {
     "failed": "schedule.run.failed",
@@ -116,7 +116,7 @@ def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, obje
         "summary": _headline_and_advice(event)[0],
         "source": event.subject,
         "severity": "info" if event.kind == "test" else "error",
-        "timestamp": instant_text(event.at_ms),
+        "timestamp": format_timestamp(event.at_ms),
         "class": _ALL_TYPES[event.kind],
         "custom_details": _event_json(event),
     }
@@ -139,11 +139,11 @@ def _overflow_lines(draft: Draft) -> list[str]:
 
 def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
     """Fill in the headline and advice templates for an event's kind and reason. The advice may be empty."""
-    at = "" if event.planned_ms is None else instant_text(event.planned_ms)
+    at = "" if event.planned_ms is None else format_timestamp(event.planned_ms)
     runs = (
         f"its run at {at}"
         if event.until_ms is None
-        else f"{event.count} runs from {at} to {instant_text(event.until_ms)}"
+        else f"{event.count} runs from {at} to {format_timestamp(event.until_ms)}"
     )
     variant = "over" if event.is_over else "job" if is_job(event.of) else event.reason
     headline, advice = _TEXTS.get(f"{event.kind}:{variant}", _TEXTS[event.kind])
@@ -167,12 +167,12 @@ def _event_json(event: NotificationEvent) -> dict[str, object]:
     subject_type = SUBJECT_TYPES.get(event.kind, "schedule")
     fields: dict[str, object] = {
         "type": _ALL_TYPES[event.kind],
-        "at": instant_text(event.at_ms),
+        "at": format_timestamp(event.at_ms),
         "namespace": event.namespace or None,
         subject_type: event.of,
         "run_id": event.run_id,
-        "scheduled_for": None if event.planned_ms is None else instant_text(event.planned_ms),
-        "scheduled_until": None if event.until_ms is None else instant_text(event.until_ms),
+        "scheduled_for": None if event.planned_ms is None else format_timestamp(event.planned_ms),
+        "scheduled_until": None if event.until_ms is None else format_timestamp(event.until_ms),
         "count": None if event.count == 1 else event.count,
         "reason": event.reason,
         "exit_code": event.exit_code,

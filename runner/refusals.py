@@ -25,7 +25,7 @@ class Owner(Protocol):
     """The part of `fencepost.runner.runner.Runner` that auditing needs."""
 
     @property
-    def drives(self) -> bool:
+    def is_owner(self) -> bool:
         """Whether this voter is the owner."""
         ...
 
@@ -82,7 +82,7 @@ class RefusalAuditor:
         """Submit the audit note as owner or send it to the owner; return whether that was confirmed."""
         owner = self._owner.owner()
         try:
-            if self._owner.drives:
+            if self._owner.is_owner:
                 await self._owner.submit(note)
                 return True
             return owner is not None and await self._send_summary(owner, msgspec.msgpack.encode(note))

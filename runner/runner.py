@@ -71,7 +71,7 @@ class Runner:
         return self._loop.owned
 
     @property
-    def drives(self) -> bool:
+    def is_owner(self) -> bool:
         """Whether this voter believes that it is the owner."""
         return self._loop.owned is not None
 
@@ -83,7 +83,7 @@ class Runner:
 
     def owner(self) -> str | None:
         """Return the likely owner: this voter, its leader, or None. It is only a hint for redirecting callers."""
-        if self.drives:
+        if self.is_owner:
             return self._name
         leader = self._node.status().leader
         return None if leader == self._name else leader

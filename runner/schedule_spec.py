@@ -7,7 +7,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap
 from fencepost.models.params import Param
-from fencepost.runner.ids import LATEST_INSTANT_MS
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.worker.protocol import CommandTarget, Endpoint, RemoteTarget, Target, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.slots import Kind
 from fencepost.worker.protocol.targets import PodTarget
@@ -50,7 +50,7 @@ class Every(Struct, frozen=True, tag="every"):
 class At(Struct, frozen=True, tag="at"):
     """One-off times, in strictly ascending order."""
 
-    instants_ms: Annotated[tuple[Annotated[int, Meta(ge=0, le=LATEST_INSTANT_MS)], ...], Meta(min_length=1)]
+    instants_ms: Annotated[tuple[Annotated[int, Meta(ge=0, le=MAX_TIMESTAMP_MS)], ...], Meta(min_length=1)]
 
 
 class AnyOf(Struct, frozen=True, tag="any_of"):

@@ -16,7 +16,7 @@ import msgspec
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.apply.schedules import NO_DIGEST
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, SUCCEEDED
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.ledger.legacy import reports_live_processes
 from fencepost.worker.protocol import CommandTarget
@@ -153,6 +153,6 @@ def _skip_events(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
 
 def _skip_event_columns(row: Row, events: dict[str, tuple[int, int]]) -> Row:
     """Return the columns that link a skip range to its audit event, if any, so that retention prunes both."""
-    first = instant_text(row["first_ms"]).replace("000Z", "Z")  # that release wrote three fractional digits
+    first = format_timestamp(row["first_ms"]).replace("000Z", "Z")  # that release wrote three fractional digits
     revision, ordinal = events.get(f"{row['reason']} {row['namespace']}/{row['schedule']} {first}", _NO_EVENT)
     return {"line_revision": revision, "line_ordinal": ordinal}

@@ -31,7 +31,7 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import events, queries, schema
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 MAX_SKEW_MS: Final = 3_600_000
 """How far ahead an old voter's clock is still trusted, so that occurrences it ran do not become due again."""
@@ -244,7 +244,7 @@ def _check_origin(request: RestoreRequest, origin: image.Origin, node: NodeConfi
     if origin.cluster_version > VERSION:
         raise Failure(f"{request.backup}: a later version of fencepost wrote it; restore it with that version")
     if now_ms < origin.taken_ms:
-        taken, now = instant_text(origin.taken_ms), instant_text(now_ms)
+        taken, now = format_timestamp(origin.taken_ms), format_timestamp(now_ms)
         raise Failure(f"{request.backup}: taken at {taken}, and by this host's clock it is {now}; set the clock first")
 
 
@@ -303,10 +303,10 @@ def next_steps(restored: Restored) -> str:
     """Return the summary and instructions printed after `restore`."""
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
     lines = [
-        f"restored the backup of {instant_text(restored.taken_ms)} as generation {restored.generation}",
-        f"  schedules: {restored.schedules}; newest change: {instant_text(restored.changed_ms)}",
+        f"restored the backup of {format_timestamp(restored.taken_ms)} as generation {restored.generation}",
+        f"  schedules: {restored.schedules}; newest change: {format_timestamp(restored.changed_ms)}",
         f"  unfinished runs: {runs}",
-        f"  commands due between the backup and {instant_text(restored.restored_ms)} may have run, and are skipped",
+        f"  commands due between the backup and {format_timestamp(restored.restored_ms)} may have run, and are skipped",
         *(f"  moved aside: {old}" for old in restored.aside),
         "next (do not restore on another host: voters from separate restores cannot elect a leader):",
         *(f"  move {restored.data_dirs[name]} to the host of {name}" for name in restored.elsewhere),

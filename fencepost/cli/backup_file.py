@@ -30,7 +30,7 @@ from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 _TEMP_PREFIX, _TEMP_SUFFIX = ".fencepost-", ".part"
 _ABANDONED_S: Final = 6 * 3600
@@ -60,7 +60,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
     if arguments.keep is not None and is_sound:  # otherwise an older backup may be better
         _delete_older(path, _name_prefix(origin), arguments.keep, shell)
     done = {"file": str(path), "voter": origin.voter, "applied_index": origin.applied_index}
-    message = Good(f"{path}: verified backup of {origin.voter} as of {instant_text(origin.taken_ms)}")
+    message = Good(f"{path}: verified backup of {origin.voter} as of {format_timestamp(origin.taken_ms)}")
     try:
         shell.show_local(arguments, done, [message])
     except OutputError as error:
@@ -249,7 +249,7 @@ def summarize(backup: IO[bytes]) -> dict[str, Any]:
     for record in image.read(backup):
         match record:
             case image.Origin():
-                summary = {**msgspec.structs.asdict(record), "taken": instant_text(record.taken_ms)}
+                summary = {**msgspec.structs.asdict(record), "taken": format_timestamp(record.taken_ms)}
                 del summary["taken_ms"]
             case image.Table():
                 table = record
@@ -257,7 +257,7 @@ def summarize(backup: IO[bytes]) -> dict[str, Any]:
                 summary |= {"schedules": sorted(schedules), "rows": rows}
             case list() if table.name == "head":
                 head = dict(zip(table.columns, record[0], strict=True))
-                summary |= {"revision": head["revision"], "now": instant_text(head["now_ms"])}
+                summary |= {"revision": head["revision"], "now": format_timestamp(head["now_ms"])}
             case list() if table.name == "schedules":
                 named = (dict(zip(table.columns, row, strict=True)) for row in record)
                 schedules += [f"{each['namespace']}/{each['name']}" for each in named if each["deleted_ms"] is None]

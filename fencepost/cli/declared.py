@@ -17,7 +17,7 @@ from fencepost.models.calls import Subject
 from fencepost.models.commands import CliCommand
 from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.calendar.timestamps import parse_utc_ms
-from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, uuid7_ms
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, uuid7_ms
 
 COMMANDS: Final = (*schedules.COMMANDS, *runs.COMMANDS, *jobs.COMMANDS, *deliveries.COMMANDS, *cluster.COMMANDS)
 
@@ -103,8 +103,8 @@ def _future_time(text: str, flag: str, from_ms: int) -> str:
     if at_ms is None:
         with suppress(BadDuration):
             at_ms = from_ms + parse_duration_ms(text)
-    if at_ms is None or at_ms > LATEST_INSTANT_MS:
+    if at_ms is None or at_ms > MAX_TIMESTAMP_MS:
         raise InputError(
             f"{flag} {quoted(text)} is not a valid timestamp or duration; write 2026-03-29T01:00:00Z or 2h"
         )
-    return instant_text(at_ms)
+    return format_timestamp(at_ms)

@@ -18,7 +18,7 @@ from fencepost.errors import Exit, Failure, Forbidden, InputError
 from fencepost.models.commands import Group
 from fencepost.models.common import Fold, Gap
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.ids import NAME, instant_text
+from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.schedules.file_text import file_text
 
 PAGE: Final = 1_000
@@ -180,7 +180,7 @@ def _show_definition(arguments: Namespace, shell: Shell) -> Exit:
 
 def _query_time(text: str | None, now_ms: int, option: str) -> str | None:
     """Resolve an absolute or relative time option to an API timestamp; raises InputError."""
-    return None if text is None else instant_text(query_time_ms(text, now_ms, option))
+    return None if text is None else format_timestamp(query_time_ms(text, now_ms, option))
 
 
 def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
@@ -200,7 +200,7 @@ def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
     call = api.why(
         full_name(arguments.schedule),
         first=_query_time(arguments.first, now_ms, "--from"),
-        last=_query_time(arguments.last, now_ms, "--to") or instant_text(now_ms),
+        last=_query_time(arguments.last, now_ms, "--to") or format_timestamp(now_ms),
     )
     return shell.show(arguments, shell.client.read(call), schedule_text.why)
 

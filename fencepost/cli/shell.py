@@ -22,7 +22,7 @@ from fencepost.models.calls import Change, Read
 from fencepost.models.commands import Group
 from fencepost.models.common import ScheduleName
 from fencepost.models.jobs import JobName
-from fencepost.runner.ids import NAME, instant_text, is_job, job_id, job_name, uuid7, uuid7_ms
+from fencepost.runner.ids import NAME, format_timestamp, is_job, job_id, job_name, uuid7, uuid7_ms
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
@@ -235,7 +235,7 @@ def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
 
 def time_argument(text: str, option: str) -> str:
     """Convert an option's ISO 8601 value to an API timestamp; raises InputError."""
-    return instant_text(parse_time_ms(text, option))
+    return format_timestamp(parse_time_ms(text, option))
 
 
 def full_name(text: str, kind: str = "schedule") -> str:

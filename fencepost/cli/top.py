@@ -19,7 +19,7 @@ from fencepost.errors import Exit, InputError
 from fencepost.models.cluster import StatusForm
 from fencepost.models.commands import Group
 from fencepost.models.schedules import ScheduleForm
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 SCHEDULES_MS: Final = 30_000
 """Refresh interval of the schedule list, for which the server evaluates every trigger."""
@@ -81,7 +81,7 @@ def screen(snapshot: Snapshot | None, error: str | None, now_ms: int, rows: int)
         return [Bad(error) if error else "Loading …", "", "Press q to quit."]
     age = format_duration((now_ms - snapshot.at_ms) / 1_000)
     page: list[Part] = [Bad(f"Last updated {age} ago: {error}")] if error else []
-    page += [f"{instant_text(now_ms // 1_000 * 1_000)}. Press q to quit.", *headline(snapshot.status)]
+    page += [f"{format_timestamp(now_ms // 1_000 * 1_000)}. Press q to quit.", *headline(snapshot.status)]
     for table in _tables(snapshot, now_ms):
         page += ["", replace(table, rows=table.rows[:rows])]
     return page

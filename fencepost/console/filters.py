@@ -8,7 +8,7 @@ from typing import Final
 from fencepost.client import api
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 CANCELLABLE: Final = ("Pending", "Active")
 RERUNNABLE: Final = ("Failed", "Cancelled", "Quiesced")
@@ -48,5 +48,5 @@ async def resolve_schedule(ctx: PageContext) -> tuple[Mapping[str, str], Sequenc
 def to_utc(text: str, zone: str | None) -> str:
     """Convert a local time to an API timestamp. Invalid input is returned unchanged, for the server to reject."""
     with suppress(BadExpression):
-        return instant_text(parse_timestamp_ms(text, zone or "UTC"))
+        return format_timestamp(parse_timestamp_ms(text, zone or "UTC"))
     return text

@@ -8,7 +8,7 @@ from typing import Final, Literal
 from fencepost.client import health
 from fencepost.console.account import Fetched
 from fencepost.models.cluster import StatusForm
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 LIVE_S: Final = 3.0
 """Data older than this is marked as not live."""
@@ -79,7 +79,7 @@ def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
     age_s = max(0.0, now.timestamp() - status.at_ms / 1_000)
     starts = "no, there is no owner" if view.owner is None else "yes" if view.frozen is None else "no, frozen"
     starts = starts if age_s < LIVE_S else "unknown"
-    fetched_at = instant_text(status.at_ms // 1_000 * 1_000)
+    fetched_at = format_timestamp(status.at_ms // 1_000 * 1_000)
     banners = tuple(_banners(view, status, posts, age_s))
     return Frame(
         view.node,

@@ -20,7 +20,7 @@ from fencepost.models.calls import Change
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
-from fencepost.runner.ids import instant_text, uuid7
+from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
 
@@ -66,7 +66,7 @@ class ScheduleFollower:
         self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
         self._file_versions: dict[Path, tuple[int, ...] | None] = {}
         self._last_error = ""
-        self._since = self._last_event_at = instant_text(now_ms())
+        self._since = self._last_event_at = format_timestamp(now_ms())
         self._reported: set[str] = set()
         self._reported_unrunnable: set[str] = set()
 

@@ -19,7 +19,7 @@ from fencepost.models.definitions import ApplyBody, EndpointBody, NotifyBody, Po
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
-from fencepost.runner.management.definitions.policies import MAX_INTEGER, BadPolicy
+from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.spelling import FILE_KEYS, Normalizer
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -102,7 +102,7 @@ class _Loader:
         After an error, the offending key is removed and the entry checked again, so one error does not hide the next.
 
         Args:
-            check: the voter's own validation; raises BadPolicy.
+            check: the voter's own validation; raises InvalidDefinition.
         """
         bodies: list[B] = []
         for index, entry in enumerate(self._file.table.get(kind, ())):
@@ -128,12 +128,12 @@ class _Loader:
             self._check_misplaced_keys(entry, context)
         try:
             value = self._normalizer.normalize(entry, struct, context.at)
-        except BadPolicy as error:
+        except InvalidDefinition as error:
             raise self._error(error.keys, str(error)) from error
         body = self._file.convert(struct, partial(_entry_label, self._file), value=value, context=context)
         try:
             check(body)
-        except BadPolicy as error:
+        except InvalidDefinition as error:
             is_user_key = error.keys[:-1] in _STRING_MAP_PATHS
             keys = error.keys if is_user_key else tuple(FILE_KEYS.get(str(key), key) for key in error.keys)
             raise self._error((*context.at, *keys), str(error)) from error
@@ -171,9 +171,9 @@ class _Loader:
 
 
 def _check_pool(body: PoolBody) -> None:
-    """Raise BadPolicy if the pool's limit exceeds the maximum."""
+    """Raise InvalidDefinition if the pool's limit exceeds the maximum."""
     if body.limit > MAX_INTEGER:
-        raise BadPolicy(("limit",), f"{body.limit} is too large; the maximum is {MAX_INTEGER}")
+        raise InvalidDefinition(("limit",), f"{body.limit} is too large; the maximum is {MAX_INTEGER}")
 
 
 def _check_schedule(calendars: Calendars, body: ScheduleBody) -> None:
@@ -181,7 +181,7 @@ def _check_schedule(calendars: Calendars, body: ScheduleBody) -> None:
     triggers = (body.cron, body.every_s, body.at, body.triggers, body.after, body.manual or None)
     if sum(each is not None for each in triggers) != 1:
         choices = 'cron = "…", every = "…", at = "…" and after = "…", or several [[schedule.trigger]], or manual = true'
-        raise BadPolicy((), f"write exactly one of {choices}")
+        raise InvalidDefinition((), f"write exactly one of {choices}")
     spec_of(body, calendars, "")
 
 

@@ -9,8 +9,8 @@ from fencepost.errors import InputError
 from fencepost.models.definitions import ApplyBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
 from fencepost.runner.calendar.local_clock import format_local_time
-from fencepost.runner.ids import instant_text
-from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
@@ -47,7 +47,7 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
     calendars = Calendars.of(body.calendars)
     try:
         specs = [spec_of(each, calendars, "") for each in body.schedules]
-    except BadPolicy as error:
+    except InvalidDefinition as error:
         raise InputError(str(error)) from error
     rows = [_next_occurrence(spec, now_ms) for spec in specs]
     _check_cycles(rows)
@@ -67,7 +67,7 @@ def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
         return NextOccurrence(name, after=f"{spec.namespace}/{spec.trigger.schedule}")
     timing = timing_of(spec, now_ms // 1000 * 1000)
     if upcoming := next_run(timing, now_ms):
-        return NextOccurrence(name, instant_text(upcoming.at_ms), format_local_time(upcoming.at_ms, timing.zone))
+        return NextOccurrence(name, format_timestamp(upcoming.at_ms), format_local_time(upcoming.at_ms, timing.zone))
     if timing.is_within_end(now_ms):  # a finished schedule stays valid, or files would start to fail as they age
         try:
             check_timing(timing, now_ms)

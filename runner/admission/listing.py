@@ -173,7 +173,7 @@ def _build_claim(
     return Claim(
         binding=binding_of(head, run, attempt),
         schedule=run.schedule,
-        scheduled_for=ids.instant_text(at_ms),
+        scheduled_for=ids.format_timestamp(at_ms),
         idempotency_key=ids.idempotency_key(run.schedule_id, run.occurrence),
         target=target,
         not_before_ms=run.not_before_ms,

@@ -160,7 +160,7 @@ class Admission:
 
     async def fences(self, principal: Principal, message: Fences) -> Answers | NotOwner:
         """Rule out permits for the listed attempts, unless granted. Idempotent; raises as `Runner.submit_all`."""
-        if not self._runner.drives:
+        if not self._runner.is_owner:
             return self._not_owner()
         await self._check_lineage(message)
         with self._reserve_queue(principal, len(message.items)):
@@ -169,7 +169,7 @@ class Admission:
 
     async def reports(self, principal: Principal, message: Reports) -> Answers | NotOwner:
         """Record a worker's reports. Blocks and raises as `Runner.submit_all`. Idempotent."""
-        if not self._runner.drives:
+        if not self._runner.is_owner:
             return self._not_owner()
         await self._check_lineage(message)
         with self._reserve_queue(principal, len(message.items)):

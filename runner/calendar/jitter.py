@@ -8,7 +8,7 @@ import hashlib
 from typing import Final
 
 from fencepost.runner.calendar.errors import BadExpression
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 MAX_JITTER_MS: Final = 86_400_000
 
@@ -38,5 +38,5 @@ def jittered_start_ms(
 
 def _occurrence_hash(schedule_id: str, scheduled_for_ms: int) -> int:
     """Hash an occurrence to 256 bits, which makes modulo bias negligible."""
-    text = f"jitter/{schedule_id}/{instant_text(scheduled_for_ms)}"
+    text = f"jitter/{schedule_id}/{format_timestamp(scheduled_for_ms)}"
     return int.from_bytes(hashlib.sha256(text.encode()).digest(), "big")

@@ -14,7 +14,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.text_template import fill, parse
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 EVENT_WHY: Final = {
     "acquired": "epoch {epoch}",
@@ -247,8 +247,8 @@ def notification_env(news: Sequence[NotificationEvent], count: int) -> dict[str,
 
 def _notification_sentence(event: NotificationEvent) -> str:
     """Return the version 1 sentence for a notification event."""
-    planned = "" if event.planned_ms is None else instant_text(event.planned_ms)
-    more = "" if event.until_ms is None else f" to {instant_text(event.until_ms)}, {event.count} times"
+    planned = "" if event.planned_ms is None else format_timestamp(event.planned_ms)
+    more = "" if event.until_ms is None else f" to {format_timestamp(event.until_ms)}, {event.count} times"
     template = _TEXTS.get(f"{event.kind}, {'over' if event.is_over else event.reason}", _TEXTS[event.kind])
     return template.format(
         name=event.subject, why=_notification_cause(event), planned=planned, more=more, run_id=event.run_id
@@ -272,12 +272,12 @@ def _notification_json(event: NotificationEvent) -> dict[str, object]:
     subject_type = _SUBJECT_TYPES.get(event.kind, "schedule")
     fields: dict[str, object] = {
         "type": _TYPES[event.kind],
-        "at": instant_text(event.at_ms),
+        "at": format_timestamp(event.at_ms),
         "namespace": event.namespace or None,
         subject_type: event.of,
         "run_id": event.run_id,
-        "scheduled_for": None if event.planned_ms is None else instant_text(event.planned_ms),
-        "scheduled_until": None if event.until_ms is None else instant_text(event.until_ms),
+        "scheduled_for": None if event.planned_ms is None else format_timestamp(event.planned_ms),
+        "scheduled_until": None if event.until_ms is None else format_timestamp(event.until_ms),
         "count": None if event.count == 1 else event.count,
         "reason": event.reason,
         "exit_code": event.exit_code,

@@ -228,17 +228,17 @@ class Loop:
         for schedule_id, error in update_epoch(owned, view, self._timing, check_deadlines=check_deadlines):
             _log.error("schedule cannot be planned", schedule_id=schedule_id, fault=error)
         status = self._node.status()
-        now = TurnContext(
+        context = TurnContext(
             now_ms=estimate.now_ms,
             stepped=estimate.stepped,
             queue_empty=drained,
             budget=query.budget,
             check_deadlines=check_deadlines,
             can_transfer=can_transfer(status),
-            has_room=self._check_disk_space(status),
+            has_disk_space=self._check_disk_space(status),
             unreachable=tuple(each.name for each in status.voters if not each.connected),
         )
-        return plan_turn(entries, view, owned, now, self._timing)
+        return plan_turn(entries, view, owned, context, self._timing)
 
     def _check_disk_space(self, status: Status) -> bool:
         """Return whether there is disk space for new work, and log when that changes."""

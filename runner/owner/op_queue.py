@@ -184,16 +184,16 @@ async def await_results(entries: Sequence[QueuedOp]) -> tuple[OpResult, ...]:
         NotApplied: for at least one, with none unknown. Others may have been applied; all are idempotent.
     """
     try:
-        answers = [await entry.outcome for entry in entries]
+        outcomes = [await entry.outcome for entry in entries]
     except asyncio.CancelledError:
         for entry in entries:
             entry.outcome.cancel()
         raise
     for kind in (OutcomeUnknown, NotApplied):
-        for error in _errors_of_type(answers, kind):
+        for error in _errors_of_type(outcomes, kind):
             raise error
-    return tuple(result for result in answers if isinstance(result, OpResult))
+    return tuple(result for result in outcomes if isinstance(result, OpResult))
 
 
-def _errors_of_type(answers: Iterable[Outcome], kind: type[NotApplied | OutcomeUnknown]) -> Iterator[Exception]:
-    return (result for result in answers if isinstance(result, kind))
+def _errors_of_type(outcomes: Iterable[Outcome], kind: type[NotApplied | OutcomeUnknown]) -> Iterator[Exception]:
+    return (result for result in outcomes if isinstance(result, kind))

@@ -56,7 +56,7 @@ class Proposer:
         self._timing = timing
         self._before_each = before_each
 
-    async def propose(self, owned: OwnedEpoch, slots: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
+    async def propose(self, owned: OwnedEpoch, items: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
         """Commit ops in order, answer callers and return applied results; bisect to reject or quarantine bad ops.
 
         Raises:
@@ -64,7 +64,7 @@ class Proposer:
             NotApplied: the node accepts no commands now; unanswered operations were not proposed.
             OutcomeUnknown: for the last command. Callers of later operations get `NotApplied`.
         """
-        parts, done = [_supported_ops(slots, self._node.cluster_version)], list[tuple[Op, OpResult]]()
+        parts, done = [_supported_ops(items, self._node.cluster_version)], list[tuple[Op, OpResult]]()
         refused, unrecorded = 0, set[str]()
         try:
             while parts:
@@ -83,14 +83,14 @@ class Proposer:
                         parts.append(part)
                         return done
         finally:
-            unproposed = [slot for part in parts for slot in part]
+            unproposed = [item for part in parts for item in part]
             answer_all(
                 _caller_entries(unproposed),
                 NotApplied(Why.QUEUE_FULL, "the owner's turn finished before this was proposed"),
             )
         return done
 
-    async def _commit(self, owned: OwnedEpoch, slots: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
+    async def _commit(self, owned: OwnedEpoch, items: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
         """Propose one compare-and-set and deliver its results; raise `Overtaken` if it is stale.
 
         Success advances `owned.revision` and `owned.now_ms`. Callers of a stale command get `NotApplied`.
@@ -103,65 +103,65 @@ class Proposer:
             expect_revision=owned.revision,
             now_ms=now_ms,
             actor=self._name,
-            ops=tuple(slot.op for slot in slots),
+            ops=tuple(item.op for item in items),
         )
         applied = await self._node.propose(ops.encode(command), self._timing.propose_s, version)
         result = result_of(applied.result)
         if result.verdict != "applied":
-            answer_all(_caller_entries(slots), _overtaken_error())
+            answer_all(_caller_entries(items), _overtaken_error())
             raise Overtaken(f"{result.verdict}: the checkpoint is at epoch {result.epoch}, revision {result.revision}")
         owned.revision, owned.now_ms = result.revision, result.now_ms
-        for slot, answer in zip(slots, result.results, strict=True):
-            if slot.entry is not None:
-                slot.entry.answer(answer)
-        return [(slot.op, answer) for slot, answer in zip(slots, result.results, strict=True)]
+        for item, op_result in zip(items, result.results, strict=True):
+            if item.entry is not None:
+                item.entry.answer(op_result)
+        return [(item.op, op_result) for item, op_result in zip(items, result.results, strict=True)]
 
 
-def _supported_ops(slots: Sequence[BatchItem], version: int) -> list[BatchItem]:
+def _supported_ops(items: Sequence[BatchItem], version: int) -> list[BatchItem]:
     """Return the operations that the cluster version supports, and reject callers' unsupported ones.
 
     Fields that an older version can do without are removed first.
     """
     if version == ops.VERSION:
-        return list(slots)
-    slots = [BatchItem(downgrade(slot.op, version), slot.entry, slot.needs) for slot in slots]
-    unsupported = [slot for slot in slots if required_version(slot.op) > version]
-    for slot in unsupported:
-        _refuse(slot, NotApplied(Why.NOT_YET, _UPGRADING))
-    return [slot for slot in slots if slot not in unsupported]
+        return list(items)
+    items = [BatchItem(downgrade(item.op, version), item.entry, item.needs) for item in items]
+    unsupported = [item for item in items if required_version(item.op) > version]
+    for item in unsupported:
+        _refuse(item, NotApplied(Why.NOT_YET, _UPGRADING))
+    return [item for item in items if item not in unsupported]
 
 
-def _without_blocked_edits(slots: Sequence[BatchItem], unrecorded: set[str]) -> list[BatchItem]:
+def _without_blocked_edits(items: Sequence[BatchItem], unrecorded: set[str]) -> list[BatchItem]:
     """Reject edits of schedules whose due occurrences could not be recorded, and would be lost; return the rest."""
-    blocked = [slot for slot in slots if slot.needs & unrecorded]
+    blocked = [item for item in items if item.needs & unrecorded]
     answer_all(
         _caller_entries(blocked), NotApplied(Why.FAILED_TRIAL, "the schedule's due occurrences could not be recorded")
     )
-    return [slot for slot in slots if not slot.needs & unrecorded]
+    return [item for item in items if not item.needs & unrecorded]
 
 
-def _reject_or_quarantine(slot: BatchItem, owned: OwnedEpoch, error: NotApplied) -> set[str]:
+def _reject_or_quarantine(item: BatchItem, owned: OwnedEpoch, error: NotApplied) -> set[str]:
     """Reject a caller's failing operation or quarantine the owner's; return any schedule left unrecorded."""
-    if slot.entry is not None:
-        _refuse(slot, error)
+    if item.entry is not None:
+        _refuse(item, error)
         return set()
-    subject = quarantine_key(slot.op)
+    subject = quarantine_key(item.op)
     if owned.quarantine.put(subject, owned.served.served_s):
         _log.error(
             "operation quarantined", op=subject[0], of=".".join(subject[1:]), for_s=QUARANTINE_S, fault=str(error)
         )
-    return {slot.op.schedule_id} if isinstance(slot.op, Materialise) else set()
+    return {item.op.schedule_id} if isinstance(item.op, Materialise) else set()
 
 
-def _refuse(slot: BatchItem, error: NotApplied) -> None:
+def _refuse(item: BatchItem, error: NotApplied) -> None:
     """Fail an operation. A worker gets a denial instead of an error, so the rest of its batch keeps its results."""
-    if slot.entry is not None:
-        slot.entry.answer(error if isinstance(slot.op, ops.Change) else OpResult("denied", CANNOT_BE_APPLIED))
+    if item.entry is not None:
+        item.entry.answer(error if isinstance(item.op, ops.Change) else OpResult("denied", CANNOT_BE_APPLIED))
 
 
-def _caller_entries(slots: Iterable[BatchItem]) -> list[QueuedOp]:
+def _caller_entries(items: Iterable[BatchItem]) -> list[QueuedOp]:
     """Return the queued ops in a batch, leaving out the ops that the owner generated itself."""
-    return [slot.entry for slot in slots if slot.entry is not None]
+    return [item.entry for item in items if item.entry is not None]
 
 
 def _overtaken_error() -> NotApplied:

@@ -14,7 +14,7 @@ from enum import Enum
 from typing import Final
 
 from fencepost.cluster.ports import PeerClock
-from fencepost.runner.ids import LATEST_INSTANT_MS
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.settings import Timing
 
 MAX_TRUSTED_STEP_MS: Final = 3_600_000
@@ -128,7 +128,7 @@ def _credible_at_takeover(committed_ms: int, unstepped_ms: int, voters: int) -> 
     voter accepts any outage: it may be a personal machine, and has no other clock to consult.
     """
     if committed_ms == 0:
-        return LATEST_INSTANT_MS
+        return MAX_TIMESTAMP_MS
     credible_ms = max(committed_ms, unstepped_ms) + MAX_TRUSTED_STEP_MS
     return credible_ms if voters == 1 else min(credible_ms, committed_ms + MAX_TRUSTED_OUTAGE_MS)
 

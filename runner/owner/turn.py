@@ -147,7 +147,7 @@ def _defer_planning_until_reported(owned: OwnedEpoch, view: TurnView) -> None:
     """After takeover, delay planning a schedule until the worker of its open run has reported.
 
     The run may have finished during the failover, and would otherwise wrongly count as an overlap.
-    This updates `owned.untold` and briefly quarantines those schedules; it does not block.
+    This updates `owned.unreported_runs` and briefly quarantines those schedules; it does not block.
     """
     for attempt in view.attempts:  # a lost attempt leaves the view but stays in the set: it may still be reported
         (
@@ -198,7 +198,7 @@ class TurnContext:
         budget: the limit on the owner's own operations.
         can_transfer: another voter could become the owner.
         check_deadlines: check the deadlines of open attempts.
-        has_room: there is disk space for planning and claiming.
+        has_disk_space: there is disk space for planning and claiming.
         unreachable: disconnected voters.
     """
 
@@ -208,7 +208,7 @@ class TurnContext:
     budget: int
     can_transfer: bool
     check_deadlines: bool = True
-    has_room: bool = True
+    has_disk_space: bool = True
     unreachable: tuple[str, ...] = ()
 
 
@@ -224,7 +224,7 @@ def _attested_runs(op: Op) -> Iterable[str]:
 
 
 def plan_turn(
-    entries: Sequence[QueuedOp], view: TurnView, owned: OwnedEpoch, now: TurnContext, timing: Timing
+    entries: Sequence[QueuedOp], view: TurnView, owned: OwnedEpoch, context: TurnContext, timing: Timing
 ) -> TurnBatch:
     """Choose this turn's operations, without I/O.
 
@@ -242,7 +242,7 @@ def plan_turn(
             batch.items.append(BatchItem(entry.op, entry))
         elif (batch.put_back or batch.toggles_freeze) and edited_schedules(entry.op):
             batch.put_back.append(entry)  # edits keep their order, and stay on their side of a freeze
-        elif _plan_before_edit(batch, entry, view, owned, caught_up, now.now_ms):
+        elif _plan_before_edit(batch, entry, view, owned, caught_up, context.now_ms):
             edited = (view.edited.get(name) for name in edited_schedules(entry.op))
             needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
             batch.items.append(BatchItem(_with_worker_contact(entry.op, view, owned, timing), entry, frozenset(needs)))
@@ -250,38 +250,44 @@ def plan_turn(
         else:
             batch.put_back.append(entry)
     batch.should_transfer = (
-        now.check_deadlines
-        and now.can_transfer
+        context.check_deadlines
+        and context.can_transfer
         and is_mass_silence(owned.workers, view.attempts, served_s=owned.served.served_s, timing=timing)
     )
-    deadlines = _deadline_ops(view, owned, now, timing, lose_silent=now.queue_empty and not batch.should_transfer)
-    batch.items += islice(_unquarantined(deadlines, owned), now.budget)  # separate, so that they cannot starve launches
-    batch.items += _unquarantined(_owner_ops(batch, view, owned, caught_up, now, timing), owned)
+    deadlines = _deadline_ops(
+        view, owned, context, timing, lose_silent=context.queue_empty and not batch.should_transfer
+    )
+    batch.items += islice(
+        _unquarantined(deadlines, owned), context.budget
+    )  # separate, so that they cannot starve launches
+    batch.items += _unquarantined(_owner_ops(batch, view, owned, caught_up, context, timing), owned)
     batch.items = with_notifications(batch.items, view.drafts)
     return batch
 
 
-def _unquarantined(own: Iterable[Op], owned: OwnedEpoch) -> Iterator[BatchItem]:
+def _unquarantined(owner_ops: Iterable[Op], owned: OwnedEpoch) -> Iterator[BatchItem]:
     """Yield a batch item for each of the owner's operations that is not quarantined."""
     if owned.quarantine.is_empty:
-        return map(BatchItem, own)
-    return (BatchItem(op) for op in own if not owned.quarantine.contains(quarantine_key(op), owned.served.served_s))
+        return map(BatchItem, owner_ops)
+    return (
+        BatchItem(op) for op in owner_ops if not owned.quarantine.contains(quarantine_key(op), owned.served.served_s)
+    )
 
 
 def _with_worker_contact(op: Op, view: TurnView, owned: OwnedEpoch, timing: Timing) -> Op:
     """Attach to an attestation or rerun any recent worker contact suggesting that the work is still running."""
-    workers, served_s, heard = owned.workers, owned.served.served_s, None
+    workers, served_s, evidence = owned.workers, owned.served.served_s, None
     match op:
         case AttestOp():
-            doubtful = [each for each in view.attested_runs[op.run_id] if each.n == op.attempt]
+            attempts = [each for each in view.attested_runs[op.run_id] if each.n == op.attempt]
         case Rerun():
-            doubtful = [each for each in view.attested_runs[op.run_id] if each.state is AttemptState.QUIESCED]
+            attempts = [each for each in view.attested_runs[op.run_id] if each.state is AttemptState.QUIESCED]
         case AttestIncarnationOp():
-            heard = liveness.describe_last_contact(workers, op.worker, op.incarnation, served_s, timing)
-            doubtful = [each for row in op.attempts for each in view.attested_runs[row.run_id] if each.n == row.attempt]
+            evidence = liveness.describe_last_contact(workers, op.worker, op.incarnation, served_s, timing)
+            attempts = [each for row in op.attempts for each in view.attested_runs[row.run_id] if each.n == row.attempt]
         case _:
             return op
-    return structs.replace(op, heard=heard or liveness.sign_of_life(workers, doubtful, served_s, timing))
+    return structs.replace(op, heard=evidence or liveness.why_any_may_be_running(workers, attempts, served_s, timing))
 
 
 def _plan_before_edit(
@@ -313,11 +319,11 @@ def _plan_before_edit(
 
 
 def _deadline_ops(
-    view: TurnView, owned: OwnedEpoch, now: TurnContext, timing: Timing, *, lose_silent: bool
+    view: TurnView, owned: OwnedEpoch, context: TurnContext, timing: Timing, *, lose_silent: bool
 ) -> Iterator[Op]:
     """Yield the operations for expired attempts, runs, expectations and pauses."""
     contacts, served_s = owned.workers, owned.served.served_s
-    if now.check_deadlines:
+    if context.check_deadlines:
         yield from overdue_attempt_ops(
             view.attempts,
             owned.attempt_timers,
@@ -325,56 +331,56 @@ def _deadline_ops(
             contacts.get,
             epoch=owned.epoch,
             served_s=served_s,
-            now_ms=now.now_ms,
+            now_ms=context.now_ms,
             timing=timing,
             lose_silent=lose_silent,
         )
-    if not now.stepped:
+    if not context.stepped:
         yield from (CloseOp(run_id) for run_id in view.closing)
         yield from (Overdue(schedule_id) for schedule_id in view.overdue)
         yield from map(EndPause, view.resuming)
 
 
 def _owner_ops(
-    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, caught_up: set[str], now: TurnContext, timing: Timing
+    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, caught_up: set[str], context: TurnContext, timing: Timing
 ) -> Iterator[Op]:
     """Yield health, job, planning, claim and prune ops; record fire times, claims and leftover work in `batch`."""
     served_s = owned.served.served_s
     if view.health is not None:
-        yield from _health_ops(view.health, owned, now, timing)
+        yield from _health_ops(view.health, owned, context, timing)
     planned: list[Materialise] = []
-    begins = now.has_room and not owned.winding_down
-    plans = begins and not now.stepped and not view.head.frozen
+    may_start = context.has_disk_space and not owned.winding_down
+    plans = may_start and not context.stepped and not view.head.frozen
     yield from view.jobs.ops(may_start=plans, may_prune=owned.may_prune)
     if plans:
-        pins = due_schedules.zone_pins(view.schedules, view.head, now.now_ms, owned.cluster_version)
+        pins = due_schedules.zone_pins(view.schedules, view.head, context.now_ms, owned.cluster_version)
         yield from pins.values()
-        planned = _plan_due(batch, view, owned, caught_up | pins.keys(), now)
+        planned = _plan_due(batch, view, owned, caught_up | pins.keys(), context)
         yield from planned
     if served_s >= owned.prune_keys_at_s:
-        yield ForgetOperations(now.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS)
-    if begins:
-        yield from _claim_ready(batch, view, owned, planned, now)
+        yield ForgetOperations(context.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS)
+    if may_start:
+        yield from _claim_ready(batch, view, owned, planned, context)
     if owned.may_prune:
-        before_ms = now.now_ms - round(timing.linger_s * 1000)
+        before_ms = context.now_ms - round(timing.linger_s * 1000)
         yield from owned.retention.due_prunes(
             served_s, before_ms, lambda one: owned.quarantine.contains(prune_key(one), served_s)
         )
 
 
 def _plan_due(
-    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, handled: set[str], now: TurnContext
+    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, handled: set[str], context: TurnContext
 ) -> list[Materialise]:
     """Plan due schedules other than `handled`; record their fire times and the namespaces left behind in `batch`."""
     fire_times, is_quarantined = owned.fire_times, owned.is_plan_quarantined
     rows = [row for row in view.schedules if row.schedule_id not in handled and not is_quarantined(row.schedule_id)]
-    claims = {} if _is_planning_overdue(owned, now.now_ms) else _claim_costs(view)
-    limit = _planning_limit(owned, now.now_ms, now.budget)
+    claims = {} if _is_planning_overdue(owned, context.now_ms) else _claim_costs(view)
+    limit = _planning_limit(owned, context.now_ms, context.budget)
     contention = Contention(claims, owned.deferred_since_ms, owned.cluster_version)
-    plans = plan_due(rows, fire_times.known, now.now_ms, limit, restore_cutoffs(view.head), contention=contention)
+    plans = plan_due(rows, fire_times.known, context.now_ms, limit, restore_cutoffs(view.head), contention=contention)
     batch.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
     batch.unplanned = fire_times.unplanned_namespaces(
-        now.now_ms, is_quarantined, handled | {op.schedule_id for op, _ in plans}
+        context.now_ms, is_quarantined, handled | {op.schedule_id for op, _ in plans}
     )
     batch.unplanned.update(name for name, blocked in fire_times.postponed.items() if len(blocked) >= MANY_SKIPS)
     return [op for op, _ in plans]
@@ -390,15 +396,15 @@ def _claim_costs(view: TurnView) -> Counter[str]:
 
 
 def _claim_ready(
-    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, planned: Sequence[Materialise], now: TurnContext
+    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, planned: Sequence[Materialise], context: TurnContext
 ) -> list[ClaimOp]:
     """Return claims for existing and just planned runs; record them and the namespaces left waiting in `batch`."""
     rows, served_s = {row.schedule_id: row for row in view.schedules}, owned.served.served_s
-    created = predict_new_runs(planned, rows, view.head.cluster_id, now.now_ms) if view.capacities else ()
+    created = predict_new_runs(planned, rows, view.head.cluster_id, context.now_ms) if view.capacities else ()
     offered = [one for one in (*view.claimable, *created) if not owned.quarantine.contains(claim_key(one), served_s)]
     if not offered:
         return []
-    limit = max(now.budget - len({op.schedule_id for op in planned}), now.budget // 2)
+    limit = max(context.budget - len({op.schedule_id for op in planned}), context.budget // 2)
     demand = slot_demand(view.planned, view.attempts, owned.workers.get)
     batch.claimed = assign_runs(offered, view.capacities, view.pools, owned.last_claims, demand, limit=limit)
     if len(batch.claimed) == limit:
@@ -407,10 +413,15 @@ def _claim_ready(
     return [each.op for each in batch.claimed]
 
 
-def _health_ops(view: ClusterView, owned: OwnedEpoch, now: TurnContext, timing: Timing) -> Iterator[Op]:
-    """Detect cluster problems, update `owned.troubles`, and return the ops that record changes in health."""
+def _health_ops(view: ClusterView, owned: OwnedEpoch, context: TurnContext, timing: Timing) -> Iterator[Op]:
+    """Detect cluster problems, update `owned.health`, and return the ops that record changes in health."""
     served_s = owned.served.served_s
     problems = find_problems(
-        now.unreachable, view.waiting, tuple(owned.workers), view.drained, served_s=served_s, contact_s=timing.contact_s
+        context.unreachable,
+        view.waiting,
+        tuple(owned.workers),
+        view.drained,
+        served_s=served_s,
+        contact_s=timing.contact_s,
     )
     return owned.health.update(problems, view.recorded_problems, served_s)

@@ -279,18 +279,18 @@ def _consecutive_plans(
     for _ in range(max_plans):
         try:
             timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
-            look = _plan_once(row, timing, watermark_ms, now_ms, skip_cutoffs)
-            delayed = jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), look.due)
+            step = _plan_once(row, timing, watermark_ms, now_ms, skip_cutoffs)
+            delayed = jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), step.due)
         except BadExpression:
             return plans, True  # reported through its fire time; allow the edit that fixes it
-        if look.missed or look.due or watermark_ms < look.until_ms < now_ms:
-            planned = (watermark_ms, look.until_ms, look.missed, look.due, look.caught_up, delayed)
+        if step.missed or step.due or watermark_ms < step.until_ms < now_ms:
+            planned = (watermark_ms, step.until_ms, step.missed, step.due, step.caught_up, delayed)
             op = Materialise(row.schedule_id, row.definition_revision, *planned)
             # Only the row knows how many count toward `max_runs`. A partial plan does not know the next occurrence,
             # and a fire time with nothing due would keep the schedule ahead of all others until it next fires.
-            unknown = row.spec.max_runs is not None or look.next_ms == look.until_ms
-            plans.append(Planned(op, None if unknown else _fire_time(row, look.until_ms, look.next_ms)))
-        watermark_ms = look.until_ms
+            unknown = row.spec.max_runs is not None or step.next_ms == step.until_ms
+            plans.append(Planned(op, None if unknown else _fire_time(row, step.until_ms, step.next_ms)))
+        watermark_ms = step.until_ms
         if watermark_ms >= now_ms:
             return plans, True
     return plans, False
@@ -301,14 +301,14 @@ def _plan_once(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, sk
 
     A restore skips no webhooks: receivers deduplicate them, and their deadline restarts at the restore.
     """
-    delivers, restored_ms = isinstance(row.spec.target, WebhookTarget), None
-    for bar in skip_cutoffs:
-        if delivers and bar.reason == "restored":
-            restored_ms = bar.until_ms
-        elif bar.until_ms > watermark_ms:
-            return plan_skipped(timing, watermark_ms, min(bar.until_ms, now_ms), bar.reason)
+    is_webhook, restored_ms = isinstance(row.spec.target, WebhookTarget), None
+    for cutoff in skip_cutoffs:
+        if is_webhook and cutoff.reason == "restored":
+            restored_ms = cutoff.until_ms
+        elif cutoff.until_ms > watermark_ms:
+            return plan_skipped(timing, watermark_ms, min(cutoff.until_ms, now_ms), cutoff.reason)
     if row.spec.shadow:
         return plan_shadow(timing, watermark_ms, now_ms)
-    if delivers:
+    if is_webhook:
         return plan_all(timing, max_lateness_ms(row.spec), watermark_ms, now_ms, restored_ms)
     return plan(timing, row.spec.catch_up, watermark_ms, now_ms)

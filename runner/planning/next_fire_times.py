@@ -128,25 +128,27 @@ class NextFireTimes:
             self._timers[fire_time.namespace].set(schedule_id, fire_time.next_ms)
 
     def schedules_to_read(
-        self, now_ms: int, is_aside: Callable[[str], bool] = lambda _: False, limit: int = MAX_DUE
+        self, now_ms: int, is_quarantined: Callable[[str], bool] = lambda _: False, limit: int = MAX_DUE
     ) -> tuple[str, ...]:
         """Return the schedules to read in this turn: up to `limit` due ones, then queued ones.
 
         Namespaces take turns in both parts, and each offers its most overdue schedule first.
 
         Args:
-            is_aside: whether a schedule is quarantined. Those do not count toward the limit.
+            is_quarantined: whether a schedule is quarantined. Those do not count toward the limit.
         """
-        due = round_robin(self._due_in(name, now_ms, is_aside) for name in self.due_namespaces(now_ms))
+        due = round_robin(self._due_in(name, now_ms, is_quarantined) for name in self.due_namespaces(now_ms))
         queued = round_robin(islice(self._queues.values(), MAX_COMPUTED))
         return tuple(dict.fromkeys((*islice(due, min(limit, MAX_DUE)), *islice(queued, MAX_COMPUTED))))
 
-    def unplanned_namespaces(self, now_ms: int, is_aside: Callable[[str], bool], planned: Collection[str]) -> set[str]:
-        """Return the namespaces with a due schedule that is neither quarantined (`is_aside`) nor in `planned`."""
+    def unplanned_namespaces(
+        self, now_ms: int, is_quarantined: Callable[[str], bool], planned: Collection[str]
+    ) -> set[str]:
+        """Return the namespaces with a due schedule that is neither quarantined (`is_quarantined`) nor in `planned`."""
         return {
             name
             for name in self.due_namespaces(now_ms)
-            if any(each not in planned for each in self._due_in(name, now_ms, is_aside))
+            if any(each not in planned for each in self._due_in(name, now_ms, is_quarantined))
         }
 
     def compute(self, rows: Iterable[Schedule]) -> list[tuple[str, str]]:
@@ -175,9 +177,9 @@ class NextFireTimes:
         known = self.known.get(row.schedule_id)
         return known is not None and is_current(known, row)
 
-    def _due_in(self, namespace: str, now_ms: int, is_aside: Callable[[str], bool]) -> Iterator[str]:
-        """Yield a namespace's due schedules, most overdue first, except quarantined ones (`is_aside`)."""
-        return (each for _, each in self._timers[namespace].expiring(now_ms) if not is_aside(each))
+    def _due_in(self, namespace: str, now_ms: int, is_quarantined: Callable[[str], bool]) -> Iterator[str]:
+        """Yield a namespace's due schedules, most overdue first, except quarantined ones (`is_quarantined`)."""
+        return (each for _, each in self._timers[namespace].expiring(now_ms) if not is_quarantined(each))
 
     def _set_timer(self, schedule_id: str, namespace: str, at_ms: int | None) -> None:
         """Set or remove a schedule's timer, and move its namespace to the back of the rotation."""

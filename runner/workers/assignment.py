@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
-from fencepost.runner.ids import instant_text, run_id
+from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import required_capability
 from fencepost.runner.workers.registry import Contact
@@ -123,7 +123,7 @@ def predict_new_runs(
         needs, extensions = required_capability(target), extensions_of(target)
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
             if start_ms <= now_ms:
-                new_run_id = run_id(cluster_id, op.schedule_id, instant_text(at_ms), at_ms)
+                new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)
                 predicted.append(
                     Claimable(new_run_id, row.spec.namespace, row.spec.pool, 1, needs, call, extensions=extensions)
                 )
@@ -184,8 +184,8 @@ def _choose_worker(
         for each in remaining
         if each.free > 0 and _can_run(each.contact, candidate) and (free := each.free_for(kind, pool)) > 0
     ]
-    most, chosen = max(eligible, key=lambda one: one[0], default=(0, None))
-    if most != 1:
+    max_free, chosen = max(eligible, key=lambda one: one[0], default=(0, None))
+    if max_free != 1:
         return chosen
     trackers = [workers.holders_for(each.contact, kind, pool) for _, each in eligible]  # each has exactly one free slot
     return next(

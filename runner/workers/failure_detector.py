@@ -17,7 +17,7 @@ from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequest
 
 ContactOf = Callable[[str], Contact | None]
 
-HANDED_OVER_MS: Final = 600_000
+HANDOVER_TIMEOUT_MS: Final = 600_000
 """How long a gracefully stopped worker may be down before the attempts that it left running are lost."""
 MIN_SILENT_WORKERS: Final = 2
 """Minimum silent workers for a leadership transfer. A single one is assumed to be at fault itself."""
@@ -76,7 +76,7 @@ def overdue_attempt_ops(
         contact = contact_of(attempt.worker)
         if contact is not None and served_s - contact.served_s < silence_s and _is_running(attempt, contact):
             continue  # the common case, possibly thousands
-        if _is_awaited(attempt, contact, now_ms):
+        if _is_exempt_from_loss(attempt, contact, now_ms):
             continue
         waited_s = served_s - timers[key].since_s
         match attempt.state:
@@ -128,7 +128,7 @@ def _may_still_send(attempt: Attempt, contact: Contact | None, served_s: float, 
     return contact is None or (not contact.complete if row is None else row.phase != "ended")
 
 
-def _is_awaited(attempt: Attempt, contact: Contact | None, now_ms: int) -> bool:
+def _is_exempt_from_loss(attempt: Attempt, contact: Contact | None, now_ms: int) -> bool:
     """Whether an attempt is exempt from loss detection.
 
     That applies while a gracefully stopped worker may still return, and to webhook attempts, which have their own
@@ -139,7 +139,7 @@ def _is_awaited(attempt: Attempt, contact: Contact | None, now_ms: int) -> bool:
     return (
         attempt.handed_ms is not None
         and is_handed_over(attempt, contact)
-        and now_ms < attempt.handed_ms + HANDED_OVER_MS
+        and now_ms < attempt.handed_ms + HANDOVER_TIMEOUT_MS
     )
 
 

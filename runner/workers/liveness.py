@@ -7,7 +7,9 @@ from fencepost.runner.settings import Timing
 from fencepost.runner.workers.registry import WorkerRegistry
 
 
-def sign_of_life(workers: WorkerRegistry, attempts: Iterable[Attempt], served_s: float, timing: Timing) -> str | None:
+def why_any_may_be_running(
+    workers: WorkerRegistry, attempts: Iterable[Attempt], served_s: float, timing: Timing
+) -> str | None:
     """Describe why one of these attempts may still be running, judging by its worker's polls, or return None.
 
     Only the process that launched or resumed an attempt can observe it. A restarted worker reports its host's
@@ -20,9 +22,11 @@ def _why_may_be_running(workers: WorkerRegistry, attempt: Attempt, served_s: flo
     """Describe why the worker's polls, or a recent failover, suggest the attempt may still run; else None."""
     worker, contact = attempt.worker, workers.get(attempt.worker)
     if contact is None:
-        heard_in_s = timing.contact_s - served_s
-        soon = f"worker {worker} has not polled the new owner yet; if it is running, it will within {heard_in_s:.0f} s"
-        return soon if worker and heard_in_s > 0 else None
+        poll_due_in_s = timing.contact_s - served_s
+        soon = (
+            f"worker {worker} has not polled the new owner yet; if it is running, it will within {poll_due_in_s:.0f} s"
+        )
+        return soon if worker and poll_due_in_s > 0 else None
     row, ago_s = contact.held.get((attempt.run_id, attempt.n)), served_s - contact.served_s
     if row is None and not contact.complete and ago_s < timing.contact_s:
         return f"worker {worker} has not listed all of its attempts yet"

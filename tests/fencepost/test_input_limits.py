@@ -24,7 +24,7 @@ from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.calendar.duration import BadDuration, format_duration, parse_duration_ms
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.spelling import FILE_KEYS, decode_apply
 from fencepost.schedules.schedule_file import MAX_ERRORS, load_schedules
 
@@ -125,7 +125,7 @@ def test_any_timestamp_is_rejected_or_round_trips(local, offset):
         parsed = parse_timestamp_ms(f"{local}{offset}", "Pacific/Apia")
     except BadExpression:
         return
-    assert parse_timestamp_ms(instant_text(parsed), "UTC") == parsed
+    assert parse_timestamp_ms(format_timestamp(parsed), "UTC") == parsed
 
 
 @given(st.lists(joined("*|?|0|1|7|6-2|/2|,|L|W|#1|H|H(1-3)|~|mon|2027", 2), min_size=5, max_size=7))

@@ -63,13 +63,13 @@ def access() -> str:
 
 def _outcome(state: State | None, row: attempt.Rule) -> tuple[str, str]:
     match row:
-        case attempt.Move(to, unless):
+        case attempt.Transition(to, unless):
             return _becomes(state, to), _words(unless)
         case attempt.Regrant(unless):
             return "unchanged: returns the same permit", _words(unless)
-        case attempt.Answer(Denied(reason)):
+        case attempt.FixedDecision(Denied(reason)):
             return f"unchanged: denied, `{reason.value}`", ""
-        case attempt.Answer():
+        case attempt.FixedDecision():
             return "unchanged: `permit_exists`", ""
         case attempt.KeepAsEvidence():
             return "unchanged: kept as evidence", ""

@@ -193,7 +193,7 @@ class FakeOwner:
     writing: set[str] = field(default_factory=set)
 
     @property
-    def drives(self) -> bool:
+    def is_owner(self) -> bool:
         return self.owned_by == self.name
 
     def owner(self) -> str | None:

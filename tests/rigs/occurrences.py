@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseO
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Prune
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor, find_claimable
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.due_schedules import plan_before_edit
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import Finish
@@ -23,7 +23,7 @@ REPORT = NAME | {"name": "report", "after": "tick", "command": {"argv": ["report
 
 
 def at(hour):
-    return instant_text(NOW_MS + round(hour * HOUR_MS))
+    return format_timestamp(NOW_MS + round(hour * HOUR_MS))
 
 
 def hour_of(text):

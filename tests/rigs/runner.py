@@ -78,7 +78,7 @@ class Voter:
     async def driving(self) -> None:
         """Wait until this voter owns the checkpoint."""
         async with asyncio.timeout(30):
-            while not self.runner.drives:  # noqa: ASYNC110 -- virtual time: the runner has no hook only for tests
+            while not self.runner.is_owner:  # noqa: ASYNC110 -- virtual time: the runner has no hook only for tests
                 await asyncio.sleep(0.001)
 
 

@@ -24,7 +24,7 @@ class Voter:
         self.fails = False
 
     @property
-    def drives(self) -> bool:
+    def is_owner(self) -> bool:
         return self.owned_by == self.name
 
     def owner(self) -> str | None:

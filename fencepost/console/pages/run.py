@@ -13,7 +13,7 @@ from fencepost.console.filters import RERUNNABLE
 from fencepost.console.timeline import timeline, typical_duration
 from fencepost.models.cluster import WorkersForm
 from fencepost.models.runs import ShowForm
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 DURATION_SAMPLES: Final = 20
 DURATION_REFRESH_S: Final = 60.0
@@ -85,7 +85,7 @@ def _last_contact(workers: Fetched[WorkersForm], run: ShowForm) -> str | None:
     if workers.value is None or workers.at_ms is None or not run.attempts:
         return None
     worker = next((each for each in workers.value.workers if each.name == run.attempts[-1].worker), None)
-    return None if worker is None else instant_text(workers.at_ms - round(worker.last_contact_s * 1_000))
+    return None if worker is None else format_timestamp(workers.at_ms - round(worker.last_contact_s * 1_000))
 
 
 def _parse_number(text: str | None) -> int | None:

@@ -9,7 +9,7 @@ from typing import Final
 from fencepost.models.definitions import TriggerBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.fields import DAY, WEEKDAY, expand_field
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.schedules.importing.job import Untranslatable
 
 _NAMED: Final = {
@@ -80,7 +80,7 @@ def parse_calendar(text: str) -> Calendar:
         Untranslatable: the expression is invalid or has no equivalent.
     """
     if epoch := re.fullmatch(r"@([0-9]{1,10})(?i: UTC)?", text):
-        return Calendar(TriggerBody(at=instant_text(int(epoch[1]) * 1000)), None)
+        return Calendar(TriggerBody(at=format_timestamp(int(epoch[1]) * 1000)), None)
     words = text.split() or ["?"]
     timezone = words.pop() if len(words) > 1 and words[-1][0].isalpha() else None
     if timezone and timezone.upper() == "UTC":

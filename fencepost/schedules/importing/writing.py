@@ -15,7 +15,7 @@ from fencepost.errors import InputError
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
-from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.spelling import FILE_KEYS
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -169,7 +169,7 @@ def _validation_error(schedule: ScheduleBody, now_ms: int) -> str | None:
         check_timing(timing, now_ms)
     except (msgspec.ValidationError, BadExpression) as error:
         return str(error)
-    except BadPolicy as error:
+    except InvalidDefinition as error:
         key = ".".join(FILE_KEYS.get(str(each), str(each)) for each in error.keys if isinstance(each, str))
         return str(error) if str(error).startswith(key) else f"{key}: {error}"
     return None if next_run(timing, now_ms) else "the schedule has no future occurrence"

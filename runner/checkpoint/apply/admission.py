@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notices
+from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, FenceOp
@@ -61,7 +61,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     if endpoint is None and run.endpoint is not None:
         return OpResult("denied", "no_such_endpoint")
     assert commit.head.owner is not None, "the machine applies nothing before an Acquire"
-    notification = notices.target_for_claim(commit, run, op)
+    notification = notifications.target_for_claim(commit, run, op)
     if isinstance(notification, OpResult):
         return notification
     command = commands.Claim(
@@ -92,10 +92,10 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     after, status = run_states.step(history, run_states.Start(claimed), now_ms=commit.now_ms)
     assert status is not None, "a Pending run can start"
     if not run.holds_slot and not run.beside:
-        commit.take_slot(run.schedule_id, run.run_id)
+        commit.set_slot_holder(run.schedule_id, run.run_id)
         run = replace(run, holds_slot=True)
     if notification is not None:
-        run = notices.finalize_target(commit, run, notification)
+        run = notifications.finalize_target(commit, run, notification)
     if endpoint is not None:
         commit.cache.put_endpoint(endpoint_states.after_claim(endpoint, commit.now_ms))
         run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))
@@ -118,7 +118,7 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
         return OpResult("denied", commands.Reason.WORKER_DIFFERS.value)
     counter = commit.head.token_counter + 1
     command = commands.Admit(
-        asked=op.binding,
+        requested=op.binding,
         stored=binding_of(commit.head, run, attempt),
         reservation=op.reservation,
         token=fencing_token(commit.head.generation, counter),
@@ -126,7 +126,7 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
         namespaces=_optional_set(op.namespaces),
     )
     retired = commit.cache.is_retired(attempt.worker, attempt.incarnation)
-    frozen = commit.head.frozen and not run.is_notice
+    frozen = commit.head.frozen and not run.is_notification
     facts = commands.Facts(run_state=run.state, due_ms=run.not_before_ms, retired=retired, frozen=frozen)
     admitted, decision = attempt_states.step(attempt, command, facts, now_ms=commit.now_ms)
     if not isinstance(decision, Granted):
@@ -178,7 +178,7 @@ def _claim_facts(
         endpoint=None if endpoint is None else endpoint_states.denial_reason(endpoint, commit.now_ms),
         closing_ms=run_states.expiry_ms(history),
         retired=commit.cache.is_retired(op.worker, op.incarnation),
-        frozen=commit.head.frozen and not run.is_notice,
+        frozen=commit.head.frozen and not run.is_notification,
     )
 
 
@@ -194,7 +194,7 @@ def _may_take_slot(commit: Commit, run: Run) -> bool:
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     has_slot = schedule.slot_run_id in {None, run.run_id}
-    return has_slot and commit.cache.line(run.schedule_id).beside < concurrency_limit(schedule.spec)
+    return has_slot and commit.cache.queue_counts(run.schedule_id).beside < concurrency_limit(schedule.spec)
 
 
 def _optional_set(names: tuple[str, ...] | None) -> frozenset[str] | None:

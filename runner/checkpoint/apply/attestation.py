@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.evidence import ALIVE, attestation_fact, liveness_detail
 from fencepost.runner.checkpoint.tables import attestable, coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 MAX_ATTESTATION_CHARS: Final = 4096
 
@@ -43,7 +43,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
         if settled.reason is commands.Reason.STILL_ALIVE:
             detail |= liveness_detail(commit.version, op.heard, [attempt])
         if settled.reason is commands.Reason.PERMIT_UNUSED:
-            detail["after"] = instant_text(permit_expiry_ms(attempt))
+            detail["after"] = format_timestamp(permit_expiry_ms(attempt))
         return OpResult("refused", settled.reason.value, detail=detail)
     detail = {"run_id": op.run_id, "attempt": op.attempt, "state": "Quiesced"}
     return OpResult("done", detail={**detail, "run_state": settled.value, **_skipped_while_open(commit, [run])})
@@ -87,7 +87,7 @@ def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object
     for run in sorted(oldest.values(), key=lambda run: (run.namespace, run.schedule)):
         first_ms, last_ms, count = coverage.skipped_since(commit.tables, commit.head, run)
         if count:
-            span = {"from": instant_text(first_ms), "to": instant_text(last_ms), "count": count}
+            span = {"from": format_timestamp(first_ms), "to": format_timestamp(last_ms), "count": count}
             skipped.append({"schedule": f"{run.namespace}/{run.schedule}", **span})
     return {"skipped": skipped} if skipped else {}
 
@@ -128,7 +128,7 @@ def _check_permits_expired(commit: Commit, op: AttestIncarnationOp) -> OpResult 
     until_ms = max(map(permit_expiry_ms, rows))
     if commit.now_ms > until_ms:
         return None
-    return OpResult("refused", commands.Reason.PERMIT_UNUSED.value, detail={"after": instant_text(until_ms)})
+    return OpResult("refused", commands.Reason.PERMIT_UNUSED.value, detail={"after": format_timestamp(until_ms)})
 
 
 def _check_not_alive(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:

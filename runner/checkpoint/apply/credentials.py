@@ -14,10 +14,10 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     RotateCredential,
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Credential, Invited
+from fencepost.runner.checkpoint.records import Credential, InvitationState
 from fencepost.runner.checkpoint.tables import credentials
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import NAME, instant_text
+from fencepost.runner.ids import NAME, format_timestamp
 
 MAX_CREDENTIALS: Final = 1_000
 INVITATION_TTL_MS: Final = 3_600_000
@@ -45,7 +45,7 @@ def add(commit: Commit, op: AddCredential) -> OpResult:
         added_ms=commit.now_ms,
         added_by=op.operation.principal,
         invitation=op.invitation,
-        invited=Invited.OPEN,
+        invited=InvitationState.OPEN,
         invited_by=op.operation.principal,
         invited_until_ms=commit.now_ms + INVITATION_TTL_MS,
     )
@@ -57,13 +57,13 @@ def rotate(commit: Commit, op: RotateCredential) -> OpResult:
 
     The invitation replaces any earlier one and is audited. A missing or unmanageable credential is refused.
     """
-    found = _find_manageable(commit, op)
-    if isinstance(found, OpResult):
-        return found
+    stored = _find_manageable(commit, op)
+    if isinstance(stored, OpResult):
+        return stored
     renewed = replace(
-        found,
+        stored,
         invitation=op.invitation,
-        invited=Invited.OPEN,
+        invited=InvitationState.OPEN,
         invited_by=op.operation.principal,
         invited_until_ms=commit.now_ms + INVITATION_TTL_MS,
     )
@@ -76,17 +76,17 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
     Unused invitations created by the credential expire too, because they would let its holder back in.
     The change is audited. A full revocation deletes the credential and lists those that joined through it.
     """
-    found = _find_manageable(commit, op)
-    if isinstance(found, OpResult):
-        return found
+    stored = _find_manageable(commit, op)
+    if isinstance(stored, OpResult):
+        return stored
     if op.older:
-        _store_credential(commit, replace(found, older=None, older_until_ms=None))
-        _audit(commit, op.operation.principal, "revoke", found, Fact("credential", "older_token"), to_state="joined")
-        return OpResult("done", detail={"credential": op.name, "had_older": found.older is not None})
+        _store_credential(commit, replace(stored, older=None, older_until_ms=None))
+        _audit(commit, op.operation.principal, "revoke", stored, Fact("credential", "older_token"), to_state="joined")
+        return OpResult("done", detail={"credential": op.name, "had_older": stored.older is not None})
     credentials.delete(commit.db, op.name)
     _mark_changed(commit, op.name)
-    _audit(commit, op.operation.principal, "revoke", found, to_state="revoked")
-    open_attempts = credentials.count_open_attempts(commit.tables, op.name) if found.role == "worker" else None
+    _audit(commit, op.operation.principal, "revoke", stored, to_state="revoked")
+    open_attempts = credentials.count_open_attempts(commit.tables, op.name) if stored.role == "worker" else None
     invited = [each for each in credentials.list_all(commit.tables) if op.name in {each.added_by, each.invited_by}]
     unused = [each for each in invited if each.invited_by == op.name and _is_redeemable(each, commit.now_ms)]
     for each in unused:
@@ -114,32 +114,32 @@ def join(commit: Commit, op: JoinCredential) -> OpResult:
     if refused is not None:
         return refused
     name = op.operation.principal
-    found = credentials.by_name(commit.tables, name)
-    assert found is not None, "else it is refused"
-    if found.invited is not Invited.OPEN:
-        return _join_with_used_invitation(commit, op, found)
+    stored = credentials.by_name(commit.tables, name)
+    assert stored is not None, "else it is refused"
+    if stored.invited is not InvitationState.OPEN:
+        return _join_with_used_invitation(commit, op, stored)
     joined = replace(
-        found,
+        stored,
         digest=op.digest,
         joined_ms=commit.now_ms,
-        invited=Invited.USED,
-        older=found.digest,
-        older_until_ms=None if found.digest is None else commit.now_ms + ROTATION_GRACE_MS,
+        invited=InvitationState.USED,
+        older=stored.digest,
+        older_until_ms=None if stored.digest is None else commit.now_ms + ROTATION_GRACE_MS,
     )
     _store_credential(commit, joined)
-    _audit(commit, name, "join", found, Fact("credential", "joined", host=op.host), to_state="joined")
+    _audit(commit, name, "join", stored, Fact("credential", "joined", host=op.host), to_state="joined")
     return OpResult("done", detail={"credential": name})
 
 
 def join_refusal(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) -> OpResult | None:
     """Return the refusal of a join if it needs no write; None if the join succeeds or must be audited."""
-    found = credentials.by_name(tables, op.operation.principal)
-    if found is None or found.invitation != op.invitation:
+    stored = credentials.by_name(tables, op.operation.principal)
+    if stored is None or stored.invitation != op.invitation:
         return OpResult("refused", "no_such_invitation")
-    if found.invited is not Invited.OPEN:
-        is_known = found.invited is Invited.CONTESTED and op.digest != found.digest
+    if stored.invited is not InvitationState.OPEN:
+        is_known = stored.invited is InvitationState.CONTESTED and op.digest != stored.digest
         return OpResult("refused", "invitation_used") if is_known else None
-    if not _is_redeemable(found, now_ms):
+    if not _is_redeemable(stored, now_ms):
         return OpResult("refused", "invitation_ended")
     if any(op.digest in {each.digest, each.older} for each in credentials.list_all(tables)):
         return OpResult("refused", "value_taken")
@@ -148,25 +148,27 @@ def join_refusal(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) ->
 
 def _is_redeemable(credential: Credential, now_ms: int) -> bool:
     """Return whether the credential's invitation is open and has not expired."""
-    return credential.invited is Invited.OPEN and now_ms < credential.invited_until_ms
+    return credential.invited is InvitationState.OPEN and now_ms < credential.invited_until_ms
 
 
-def _join_with_used_invitation(commit: Commit, op: JoinCredential, found: Credential) -> OpResult:
+def _join_with_used_invitation(commit: Commit, op: JoinCredential, stored: Credential) -> OpResult:
     """Acknowledge a repeat of the same join; otherwise mark the invitation contested, audit it and refuse."""
-    if op.digest == found.digest:
-        return OpResult("done", again=True, detail={"credential": found.name})
-    _store_credential(commit, replace(found, invited=Invited.CONTESTED))
+    if op.digest == stored.digest:
+        return OpResult("done", again=True, detail={"credential": stored.name})
+    _store_credential(commit, replace(stored, invited=InvitationState.CONTESTED))
     fact = Fact("credential", "invitation_used", host=op.host)
-    _audit(commit, found.name, "join", found, fact, to_state="contested")
+    _audit(commit, stored.name, "join", stored, fact, to_state="contested")
     return OpResult("refused", "invitation_used")
 
 
 def _find_manageable(commit: Commit, op: RotateCredential | RevokeCredential) -> Credential | OpResult:
     """Return the named credential, or a refusal if it is missing or the caller may not manage its role."""
-    found = credentials.by_name(commit.tables, op.name)
-    if found is None:
+    stored = credentials.by_name(commit.tables, op.name)
+    if stored is None:
         return OpResult("refused", "no_such_credential")
-    return found if found.role in op.hands_out else OpResult("refused", "role_not_yours", detail={"role": found.role})
+    return (
+        stored if stored.role in op.hands_out else OpResult("refused", "role_not_yours", detail={"role": stored.role})
+    )
 
 
 def _store_invitation(commit: Commit, op: AddCredential | RotateCredential, credential: Credential) -> OpResult:
@@ -175,7 +177,7 @@ def _store_invitation(commit: Commit, op: AddCredential | RotateCredential, cred
     action = "add" if isinstance(op, AddCredential) else "rotate"
     _audit(commit, op.operation.principal, action, credential, to_state="invited")
     assert credential.invited_until_ms is not None, "it has an invitation"
-    until = instant_text(credential.invited_until_ms)
+    until = format_timestamp(credential.invited_until_ms)
     scope = {"role": credential.role, "namespaces": credential.namespaces, "pools": credential.pools}
     return OpResult("done", detail={"credential": credential.name, **scope, "until": until})
 

@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notices, quota
+from fencepost.runner.checkpoint.apply import notifications, quota
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS
@@ -108,7 +108,7 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
     commit.mark_changed(f"endpoint:{name}")
     commit.audit(Cause(op.operation.principal, "enable", fact=_endpoint_fact(op)), to_state="enabled")
     if endpoint_states.health_of(endpoint) != "well":
-        notices.on_endpoint_state_changed(commit, endpoint_states.after_enable(endpoint, commit.revision))
+        notifications.on_endpoint_state_changed(commit, endpoint_states.after_enable(endpoint, commit.revision))
     return OpResult("done", detail={"endpoint": name, "was_off": endpoint.off})
 
 
@@ -128,7 +128,7 @@ def record_delivery_result(commit: Commit, run: Run, attempt: Attempt) -> None:
         reason = "failed" if attempt.state is AttemptState.FAILED else "delivered"
         fact = Fact("endpoint_state", reason, run.namespace, run.endpoint, run_id=run.run_id, count=after.failures)
         commit.audit(Cause(commit.voter, "endpoint", fact=fact), from_state=from_state, to_state=to_state)
-        notices.on_endpoint_state_changed(commit, after)
+        notifications.on_endpoint_state_changed(commit, after)
 
 
 def _endpoint_fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import jobs, payloads, queries
 from fencepost.runner.checkpoint.tables.jobs import Job
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import LATEST_INSTANT_MS, NAME, instant_text, is_job, job_id
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, NAME, format_timestamp, is_job, job_id
 from fencepost.runner.schedule_spec import At, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
@@ -111,7 +111,7 @@ def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
     if commit.cache.db.execute(_START, (check_ms, schedule_id, commit.now_ms)).rowcount == 0:
         return False
     at_ms = schedule.watermark_ms
-    closes_ms = min(at_ms + schedule.spec.deadline_s * 1_000 + 1, LATEST_INSTANT_MS)
+    closes_ms = min(at_ms + schedule.spec.deadline_s * 1_000 + 1, MAX_TIMESTAMP_MS)
     run = replace(planned_run(commit, schedule, at_ms, _CONCURRENT), closes_ms=closes_ms, closing_ms=closes_ms)
     insert_run(commit, run, Cause(commit.voter, "materialise"))
     return True
@@ -184,7 +184,7 @@ def _refusal_reason(commit: Commit, job: Job, *, bounded: bool) -> str | None:
     violations = {
         "bad_name": NAME.fullmatch(spec.namespace) is None or not is_job(spec.name),
         "malformed_plan": not isinstance(spec.target, TaskTarget | WebhookTarget),
-        "out_of_range": not isinstance(spec.trigger, At) or not 0 <= job.at_ms <= LATEST_INSTANT_MS,
+        "out_of_range": not isinstance(spec.trigger, At) or not 0 <= job.at_ms <= MAX_TIMESTAMP_MS,
         "target_too_large": job.size > payloads.MAX_TARGET_BYTES,
         "unknown_pool": commit.cache.pool(spec.pool) is None,
         endpoints.UNKNOWN_ENDPOINT: endpoints.names_unknown_endpoint(commit, spec, ()),
@@ -216,7 +216,7 @@ def _audit(commit: Commit, job: Job, cause: Cause, state: str) -> None:
 def _job_result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
     """Return a `done` result with the job's ID, due time, state and run ID."""
     run = None if job.is_scheduled else commit.cache.run(job.run_id(commit.head.cluster_id))
-    identity = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": instant_text(job.at_ms)}
+    identity = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": format_timestamp(job.at_ms)}
     progress = {"state": job.state(run), "run_id": None if run is None else run.run_id, "created": created}
     return OpResult("done", detail={**identity, **progress})
 

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.apply import (
     freeze,
     idempotency,
     jobs,
-    notices,
+    notifications,
     pause,
     pin_zone,
     prune,
@@ -43,7 +43,7 @@ from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCount, RunCounts
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import LATEST_INSTANT_MS, MIN_TIMESTAMP_MS
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 
 TABLES: Final = schema.TABLES
 MAX_REFUSALS: Final = 10_000
@@ -155,7 +155,7 @@ def _apply_command(cache: Cache, command: ops.Command) -> CommandResult:
     if command.expect_revision != head.revision:
         return CommandResult("conflict", head.epoch, head.revision, head.now_ms)
     # Checkpoint time is monotonic and stays within the range of timestamps.
-    now_ms = max(head.now_ms, min(command.now_ms, LATEST_INSTANT_MS - _HEADROOM_MS))
+    now_ms = max(head.now_ms, min(command.now_ms, MAX_TIMESTAMP_MS - _HEADROOM_MS))
     commit = Commit(cache, replace(head, revision=head.revision + 1, now_ms=now_ms), command.actor, command.version)
     results = tuple(_apply_op(commit, op) for op in command.ops)
     cache.put_head(commit.head)
@@ -226,9 +226,9 @@ _UNKEYED_OPS: Final[Handlers] = {
     Prune: prune.prune,
     **jobs.OWNER_OPS,
     EndPause: pause.end_pause,
-    Overdue: notices.mark_overdue,
+    Overdue: notifications.mark_overdue,
     PinZone: pin_zone.pin_zone,
-    ClusterTrouble: notices.on_cluster_problem,
+    ClusterTrouble: notifications.on_cluster_problem,
     CloseOp: cancel.expire_run,
     ForgetOperations: idempotency.prune_results,
     ClaimOp: admission.claim,
@@ -267,7 +267,7 @@ def _is_storable(value: Struct) -> bool:
     numbers, others = _integer_fields(type(value))
     for name in numbers:
         number = getattr(value, name)
-        if number is not None and not MIN_TIMESTAMP_MS <= number <= LATEST_INSTANT_MS:
+        if number is not None and not MIN_TIMESTAMP_MS <= number <= MAX_TIMESTAMP_MS:
             return False
     for name in others:
         member = getattr(value, name)
@@ -279,7 +279,7 @@ def _is_storable(value: Struct) -> bool:
 def _integers_in_range(value: object) -> bool:
     """Return whether the integers in `value`, nested ones included, are within the storable range."""
     if type(value) is int:
-        return MIN_TIMESTAMP_MS <= value <= LATEST_INSTANT_MS
+        return MIN_TIMESTAMP_MS <= value <= MAX_TIMESTAMP_MS
     if type(value) is tuple:
         if len(value) > 1 and set(map(type, value)) == {int}:  # a deferred plan lists many times
             return _integers_in_range(min(value)) and _integers_in_range(max(value))

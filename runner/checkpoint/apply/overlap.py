@@ -40,8 +40,8 @@ class SlotState:
 
     Attributes:
         policy: applies when a run of an earlier batch is unfinished.
-        room: the queue limit.
-        most: the concurrency limit under `allow`, including the slot holder.
+        queue_limit: the queue limit.
+        max_concurrent: the concurrency limit under `allow`, including the slot holder.
         taken: a run has the slot, of this batch or an earlier one.
         held: unfinished runs of an earlier batch block this one; never under `allow`.
         waiting: the number of queued runs.
@@ -52,8 +52,8 @@ class SlotState:
     """
 
     policy: Overlap
-    room: int
-    most: int
+    queue_limit: int
+    max_concurrent: int
     taken: bool
     held: bool
     waiting: int
@@ -80,17 +80,17 @@ class SlotState:
         if self.is_webhook:
             return Placement(beside=True, apart=True)
         if self.policy == ALLOW and not caught_up:
-            if self.beside + self.taken < self.most:
+            if self.beside + self.taken < self.max_concurrent:
                 self.beside += 1
                 return Placement(beside=True)
-            if self.delayed is None or self.beside >= self.most:
+            if self.delayed is None or self.beside >= self.max_concurrent:
                 return Placement(skipped="overlap")
         if self.delayed is not None:
             if self.delayed >= MAX_WAITING:
                 return Placement(skipped="queue_full")
             self.delayed += 1
         elif self.held:
-            if self.waiting >= self.room:
+            if self.waiting >= self.queue_limit:
                 return Placement(skipped="queue_full" if self.policy == QUEUE_ALL else "overlap")
             self.waiting += 1
         found_free, self.taken = not self.taken, True
@@ -106,19 +106,19 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
     spec, slot_run_id = schedule.spec, schedule.slot_run_id
     if isinstance(spec.target, WebhookTarget):
         return SlotState(ALLOW, 0, 0, taken=False, held=False, waiting=0, beside=0, is_webhook=True)
-    line = commit.cache.line(schedule.schedule_id)
+    queue = commit.cache.queue_counts(schedule.schedule_id)
     taken = slot_run_id is not None
-    held = spec.overlap != ALLOW and (taken or line.beside > 0)
+    held = spec.overlap != ALLOW and (taken or queue.beside > 0)
     queue_limit = {QUEUE_ONE: 1, QUEUE_ALL: spec.queue_limit}.get(spec.overlap, 0)
     # A Pending slot holder counts as queued only while concurrent runs block it.
-    is_next = slot_run_id is not None and not line.beside and _is_pending(commit, slot_run_id)
+    is_next = slot_run_id is not None and not queue.beside and _is_pending(commit, slot_run_id)
     slot = SlotState(
-        spec.overlap, queue_limit, concurrency_limit(spec), taken, held, line.pending - is_next, line.beside
+        spec.overlap, queue_limit, concurrency_limit(spec), taken, held, queue.pending - is_next, queue.beside
     )
-    if delayed or ((line.backfilled or line.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
-        slot.backlog, slot.delayed = "delayed", line.delayed
-    elif line.backfilled:
-        slot.backlog, slot.waiting = "delayed", slot.waiting - line.backfilled
+    if delayed or ((queue.backfilled or queue.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
+        slot.backlog, slot.delayed = "delayed", queue.delayed
+    elif queue.backfilled:
+        slot.backlog, slot.waiting = "delayed", slot.waiting - queue.backfilled
     return slot
 
 
@@ -136,7 +136,7 @@ def _is_behind_backfill(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
     attempts = commit.cache.attempts(holder.run_id)
     elapsed_ms = commit.now_ms - attempts[0].claimed_ms if attempts else 0
     duration_ms = max(elapsed_ms, slot_queue.previous_duration_ms(commit.tables, holder))
-    return commit.cache.line(schedule.schedule_id).newest_ms + duration_ms < at_ms
+    return commit.cache.queue_counts(schedule.schedule_id).newest_ms + duration_ms < at_ms
 
 
 def blocking_run(commit: Commit, schedule_id: str) -> str | None:
@@ -191,13 +191,13 @@ def cancel_previous(commit: Commit, schedule: Schedule, actor: str, fact: Fact) 
     """
     holder = schedule.slot_run_id
     # Queue first; otherwise the slot would pass to a run that is about to be skipped.
-    line = [run_id for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id) if run_id != holder]
+    queue = [run_id for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id) if run_id != holder]
     cost_per_run = 1 + len(commit.cache.dependants(schedule.spec.namespace, schedule.spec.name))
     limit = max(0, commit.displace_budget) // cost_per_run
-    line = line[:limit]
-    displaced = [run_id for run_id in line if _skip_if_pending(commit, run_id, Cause(actor, "displace", fact=fact))]
+    queue = queue[:limit]
+    displaced = [run_id for run_id in queue if _skip_if_pending(commit, run_id, Cause(actor, "displace", fact=fact))]
     cancelled: list[str] = []
-    concurrent = slot_queue.cancellable_concurrent_runs(commit.tables, schedule.schedule_id)[: limit - len(line)]
+    concurrent = slot_queue.cancellable_concurrent_runs(commit.tables, schedule.schedule_id)[: limit - len(queue)]
     for open_run in (*concurrent, *(() if holder is None else (holder,))):
         if _skip_if_pending(commit, open_run, Cause(actor, "displace", fact=fact)):
             displaced.append(open_run)

@@ -5,7 +5,7 @@ from typing import Any, Final
 from msgspec import UNSET
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notices
+from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, SetEnabled
@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import After
 
 _SET_ENABLED: Final = (
@@ -40,7 +40,7 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     open_runs = queries.count_open_runs(commit.tables, schedule.schedule_id)
     detail: dict[str, Any] = {"schedule_id": schedule.schedule_id, "enabled": op.enabled, "open_runs": open_runs}
     if resume_ms is not None:
-        detail["until"] = instant_text(resume_ms)
+        detail["until"] = format_timestamp(resume_ms)
     if (schedule.enabled, schedule.resume_ms) == (op.enabled, resume_ms):
         return OpResult("done", detail={**detail, "unchanged": True})
     # Occurrences that fell due while it was disabled are planned only on request.
@@ -72,7 +72,7 @@ def _store_enabled(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: 
     paused_ms = None
     if not enabled and commit.version >= OCCURRENCE_RULES:
         paused_ms = commit.now_ms if schedule.enabled else schedule.paused_ms
-    expected = notices.expect_deadline(schedule.spec, commit.now_ms, enabled=enabled)
+    expected = notifications.expect_deadline(schedule.spec, commit.now_ms, enabled=enabled)
     planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms)
     commit.db.execute(_SET_ENABLED, (*planning, commit.revision, schedule.schedule_id))
     commit.mark_changed(f"schedule:{schedule.schedule_id}")

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import LATEST_INSTANT_MS
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.schedule_spec import max_lateness_ms
 
 
@@ -51,7 +51,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         liveness = liveness_detail(commit.version, op.heard, alive) if reason == "still_alive" else {}
         return OpResult("refused", reason, detail=detail | liveness)
     fact = Fact("rerun", "restored" if is_stale else None, despite=op.despite)
-    closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else LATEST_INSTANT_MS
+    closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else MAX_TIMESTAMP_MS
     reopen = run_states.Reopen(closes_ms, skipped=has_occurrence_rules)
     return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
 
@@ -72,7 +72,7 @@ def reopen_run(
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     if schedule.slot_run_id is None and not is_webhook:
-        commit.take_slot(run.schedule_id, run.run_id)
+        commit.set_slot_holder(run.schedule_id, run.run_id)
         reopened = replace(reopened, holds_slot=True)
     stored = write_transition(commit, reopened, history, after, cause)
     return OpResult("done", detail={"run_id": run.run_id, "state": stored.state.value})

@@ -29,12 +29,12 @@ from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.evidence import report_fact
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import RESOLVED, Accept, AnyReport, CannotTell, ConfirmStopped, Finish, Forfeit, Quiet
 
 AttemptReport = AnyReport | Lose | Resume
 _REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED_STOPPED}
-_ENDS: Final = (Finish, ConfirmStopped)
+_FINAL_REPORTS: Final = (Finish, ConfirmStopped)
 
 
 def report(commit: Commit, op: ReportOp) -> OpResult:
@@ -43,7 +43,7 @@ def report(commit: Commit, op: ReportOp) -> OpResult:
     An acceptance embedded in a final report is applied first.
     """
     last = op.report
-    if not isinstance(last, _ENDS) or last.accepted is None:
+    if not isinstance(last, _FINAL_REPORTS) or last.accepted is None:
         return _apply_reports(commit, last.run_id, last.attempt, op.worker, last)
     # Apply the embedded acceptance first, as if it had been sent separately.
     accept = Accept(
@@ -81,12 +81,12 @@ def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *rep
         # Hide the attempt from other workers. A placeholder created by a restore has no worker, so
         # any worker may report it.
         return OpResult("no_such_run")
-    proof_counts = run.on_unknown == "prove"
+    accepts_host_proof = run.on_unknown == "prove"
     awaited = run.state is RunState.PENDING and n > run.reopened_after
     facts = Facts(
         generation=commit.head.generation,
         worker=worker,
-        accepts_host_proof=proof_counts,
+        accepts_host_proof=accepts_host_proof,
         awaited=awaited,
         version=commit.version,
     )
@@ -136,9 +136,11 @@ def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> C
     match report:
         case Finish(succeeded=False):
             code = "failed" if report.http_status is None else "http_failed"
-            fact = replace(report_fact(report), code=code, reason=report.reason, ended_at=instant_text(report.ended_ms))
+            fact = replace(
+                report_fact(report), code=code, reason=report.reason, ended_at=format_timestamp(report.ended_ms)
+            )
         case ConfirmStopped(consumed=True):
-            fact = replace(report_fact(report), ended_at=instant_text(report.ended_ms))
+            fact = replace(report_fact(report), ended_at=format_timestamp(report.ended_ms))
         case ConfirmStopped():
             fact = replace(report_fact(report), reason=NOT_CONSUMED)
         case CannotTell() | Lose():

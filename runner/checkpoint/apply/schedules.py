@@ -10,7 +10,7 @@ import msgspec
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
-from fencepost.runner.checkpoint.apply import dependencies, endpoints, notices, overlap, quota
+from fencepost.runner.checkpoint.apply import dependencies, endpoints, notifications, overlap, quota
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, delete_unused, store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import NAME, instant_text
+from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
 from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys, is_global_rule
 from fencepost.worker.protocol import CommandTarget
@@ -157,7 +157,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     if isinstance(values, ParamError):
         return OpResult("refused", INVALID_PARAM, detail={"param": msgspec.to_builtins(values)})
     if _is_rule(schedule.spec):
-        return OpResult("done", detail={"run_id": notices.queue_test_notification(commit, schedule)})
+        return OpResult("done", detail={"run_id": notifications.queue_test_notification(commit, schedule)})
     if commit.head.frozen:
         return OpResult("refused", FROZEN)
     return _create_manual_run(commit, schedule, op, values)
@@ -252,10 +252,10 @@ def check_repeated_one_shot(
         bounded: the caller must not learn about other namespaces.
     """
     for at_ms in first_watermark.new_past_times(spec, stored, head):
-        twin = coverage.schedule_that_ran_target(db, head, spec, at_ms, same_namespace=bounded)
-        if twin is not None:
+        duplicate = coverage.schedule_that_ran_target(db, head, spec, at_ms, same_namespace=bounded)
+        if duplicate is not None:
             name = f"{spec.namespace}/{spec.name}"
-            return _refused(ALREADY_RAN, schedule=name, scheduled_for=instant_text(at_ms), ran_as=twin)
+            return _refused(ALREADY_RAN, schedule=name, scheduled_for=format_timestamp(at_ms), ran_as=duplicate)
     return None
 
 
@@ -362,7 +362,7 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
     digest, now_ms = digest_of(target), commit.now_ms
     current = None if stored is None or stored.deleted_ms is not None else stored
     healthy_ms = now_ms if current is None or current.well_ms is None or current.spec.shadow else current.well_ms
-    expected = notices.expect_deadline(spec, healthy_ms, enabled=current is None or current.enabled)
+    expected = notifications.expect_deadline(spec, healthy_ms, enabled=current is None or current.enabled)
     defined = (
         _encoder.encode(spec),
         digest,

@@ -35,7 +35,7 @@ def allows_spec(targets: Sequence[str], spec: ScheduleSpec) -> bool:
 
 def allows_run(targets: Sequence[str], run: Run) -> bool:
     """Return whether the patterns allow the target that a run was created with. They never allow a notification."""
-    return not run.is_notice and matches(
+    return not run.is_notification and matches(
         targets, kind_from_capability(run.needs, run.endpoint), run.endpoint or run.needs
     )
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply import notices
+from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
@@ -43,7 +43,7 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
     commit.mark_changed(f"run:{run.run_id}")
     commit.audit(cause, run_id=run.run_id, to_state=run.state.value)
     if run.holds_slot:
-        commit.take_slot(run.schedule_id, run.run_id)
+        commit.set_slot_holder(run.schedule_id, run.run_id)
 
 
 def write_transition(
@@ -90,7 +90,7 @@ def put_attempt(
 
 def pass_slot_to_next_run(commit: Commit, schedule_id: str) -> None:
     """Give a schedule's overlap slot to its next queued run, or free it if none is queued."""
-    commit.take_slot(schedule_id, commit.cache.next_in_line(schedule_id))
+    commit.set_slot_holder(schedule_id, commit.cache.next_queued_run(schedule_id))
 
 
 def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, min_retry_delay_ms: int) -> None:
@@ -116,7 +116,7 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, m
     commit.cache.put_run(after)
     commit.mark_changed(f"run:{run.run_id}")
     if (after.state, after.reason) != (run.state, run.reason):
-        notices.on_run_changed(commit, after, history.attempts)
+        notifications.on_run_changed(commit, after, history.attempts)
         if status.state in run_states.TERMINAL and run.scheduled_for_ms is not None:
             commit.finished_runs.append(after)
     if ended and run.holds_slot:

@@ -72,7 +72,7 @@ _PERMITTED: Final = (*UNCERTAIN, _SUCCEEDED, _FAILED, _CANCELLED, _QUIESCED)
 
 
 @dataclass(frozen=True, slots=True)
-class Move:
+class Transition:
     """A transition.
 
     Attributes:
@@ -90,7 +90,7 @@ class KeepAsEvidence:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class FixedDecision:
     """A fixed decision without a state change."""
 
     decision: Denied | PermitExists
@@ -103,7 +103,7 @@ class Regrant:
     unless: tuple[Reason, ...]
 
 
-Rule = Move | KeepAsEvidence | Answer | Regrant
+Rule = Transition | KeepAsEvidence | FixedDecision | Regrant
 Pair = tuple[AttemptState | None, type[Command]]
 
 _CLAIM_GUARDS = (
@@ -148,14 +148,16 @@ _RESULT = (_SUCCEEDED, _FAILED)
 _LATE: Final[dict[Pair, Rule]] = {
     (state, report): KeepAsEvidence() for state in (_UNKNOWN, *TERMINAL) for report in REPORTS
 }
-_FENCE_AFTER_PERMIT: Final[dict[Pair, Rule]] = {(state, Fence): Answer(PermitExists(state)) for state in _PERMITTED}
+_FENCE_AFTER_PERMIT: Final[dict[Pair, Rule]] = {
+    (state, Fence): FixedDecision(PermitExists(state)) for state in _PERMITTED
+}
 _ADMITTED_BEFORE: Final[dict[Pair, Rule]] = {
-    (state, Admit): Answer(Denied(Reason.ALREADY_PERMITTED, state)) for state in _PERMITTED
+    (state, Admit): FixedDecision(Denied(Reason.ALREADY_PERMITTED, state)) for state in _PERMITTED
 }
 _RESTORED: Final[dict[Pair, Rule]] = {
-    **{(state, Restore): Move((_UNKNOWN,)) for state in (None, _UNKNOWN)},
-    **{(state, Restore): Move((_UNKNOWN, _ADMITTED)) for state in (_CLAIMED, _ADMITTED, _ACCEPTED)},
-    (_CANCELLING, Restore): Move((_CANCELLING,)),
+    **{(state, Restore): Transition((_UNKNOWN,)) for state in (None, _UNKNOWN)},
+    **{(state, Restore): Transition((_UNKNOWN, _ADMITTED)) for state in (_CLAIMED, _ADMITTED, _ACCEPTED)},
+    (_CANCELLING, Restore): Transition((_CANCELLING,)),
 }
 
 MOVES: Final = MappingProxyType[Pair, Rule](
@@ -165,48 +167,52 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         **_FENCE_AFTER_PERMIT,
         **_ADMITTED_BEFORE,
         **_RESTORED,
-        (None, Claim): Move((_CLAIMED,), _CLAIM_GUARDS),
-        (_CLAIMED, Admit): Move((_ADMITTED,), _ADMIT_GUARDS),
+        (None, Claim): Transition((_CLAIMED,), _CLAIM_GUARDS),
+        (_CLAIMED, Admit): Transition((_ADMITTED,), _ADMIT_GUARDS),
         (_ADMITTED, Admit): Regrant(_REPEATED_ADMIT_GUARDS),
-        (_NOT_LAUNCHED, Admit): Answer(Denied(Reason.FENCED, _NOT_LAUNCHED)),
-        (_CLAIMED, Fence): Move((_NOT_LAUNCHED,), (Reason.WORKER_DIFFERS,)),
-        (_CLAIMED, Cancel): Move((_NOT_LAUNCHED,)),
-        (_ADMITTED, Cancel): Move((_CANCELLING,)),
-        (_ACCEPTED, Cancel): Move((_CANCELLING,)),
-        (_UNKNOWN, Cancel): Move((_CANCELLING,)),  # unresolved at once
-        (_ADMITTED, Accept): Move((_ACCEPTED,), _SAME_LEDGER),
+        (_NOT_LAUNCHED, Admit): FixedDecision(Denied(Reason.FENCED, _NOT_LAUNCHED)),
+        (_CLAIMED, Fence): Transition((_NOT_LAUNCHED,), (Reason.WORKER_DIFFERS,)),
+        (_CLAIMED, Cancel): Transition((_NOT_LAUNCHED,)),
+        (_ADMITTED, Cancel): Transition((_CANCELLING,)),
+        (_ACCEPTED, Cancel): Transition((_CANCELLING,)),
+        (_UNKNOWN, Cancel): Transition((_CANCELLING,)),  # unresolved at once
+        (_ADMITTED, Accept): Transition((_ACCEPTED,), _SAME_LEDGER),
         (_ACCEPTED, Accept): KeepAsEvidence(),  # a different execution or a pod's status; repeats never reach the table
-        (_UNKNOWN, Accept): Move((_UNKNOWN,), _SAME_LEDGER_AND_EXECUTION),  # the execution id is kept
-        (_CANCELLING, Accept): Move((_CANCELLING,), _SAME_LEDGER_AND_EXECUTION),
-        (_ADMITTED, Finish): Move(_RESULT, _SAME_LEDGER),
-        (_ACCEPTED, Finish): Move(_RESULT, _SAME_LEDGER),
-        (_CANCELLING, Finish): Move(_RESULT, _SAME_LEDGER),  # completion won
-        (_UNKNOWN, Finish): Move(_RESULT, _SAME_LEDGER),
-        (_ADMITTED, Forfeit): Move((_FAILED,), _SAME_INCARNATION),
-        (_UNKNOWN, Forfeit): Move((_FAILED,), _SAME_INCARNATION),
-        (_CANCELLING, Forfeit): Move((_CANCELLED,), _SAME_INCARNATION),
-        (_CANCELLING, ConfirmStopped): Move((_CANCELLED,), _SAME_INCARNATION),  # incarnation matters only if unconsumed
+        (_UNKNOWN, Accept): Transition((_UNKNOWN,), _SAME_LEDGER_AND_EXECUTION),  # the execution id is kept
+        (_CANCELLING, Accept): Transition((_CANCELLING,), _SAME_LEDGER_AND_EXECUTION),
+        (_ADMITTED, Finish): Transition(_RESULT, _SAME_LEDGER),
+        (_ACCEPTED, Finish): Transition(_RESULT, _SAME_LEDGER),
+        (_CANCELLING, Finish): Transition(_RESULT, _SAME_LEDGER),  # completion won
+        (_UNKNOWN, Finish): Transition(_RESULT, _SAME_LEDGER),
+        (_ADMITTED, Forfeit): Transition((_FAILED,), _SAME_INCARNATION),
+        (_UNKNOWN, Forfeit): Transition((_FAILED,), _SAME_INCARNATION),
+        (_CANCELLING, Forfeit): Transition((_CANCELLED,), _SAME_INCARNATION),
+        (_CANCELLING, ConfirmStopped): Transition(
+            (_CANCELLED,), _SAME_INCARNATION
+        ),  # incarnation matters only if unconsumed
         # A late 2xx for a delivery that was presumed lost, while no other attempt is in flight.
-        (_FAILED, Finish): Move((_SUCCEEDED,), (Reason.NOT_AWAITED, *_SAME_LEDGER)),
-        **{(state, HandOver): Move((state,), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
+        (_FAILED, Finish): Transition((_SUCCEEDED,), (Reason.NOT_AWAITED, *_SAME_LEDGER)),
+        **{(state, HandOver): Transition((state,), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
         # A delivery is never Unknown: after its timeout it cannot be running, so it fails.
         **{
-            (state, lost): Move((_UNKNOWN, _FAILED), (*guards, *_NOT_IN_FLIGHT))
+            (state, lost): Transition((_UNKNOWN, _FAILED), (*guards, *_NOT_IN_FLIGHT))
             for state in (_ADMITTED, _ACCEPTED)
             for lost, guards in ((CannotTell, _LEDGER_MATCHES), (Lose, ()))
         },
-        **{(state, Quiet): Move((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED)},
-        (_UNKNOWN, Quiet): Move((_QUIESCED,), (*_SAME_LEDGER, Reason.HELD)),
-        (_CANCELLING, Quiet): Move((_CANCELLED,), _SAME_LEDGER),
-        (_CANCELLING, CannotTell): Move(
+        **{
+            (state, Quiet): Transition((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED)
+        },
+        (_UNKNOWN, Quiet): Transition((_QUIESCED,), (*_SAME_LEDGER, Reason.HELD)),
+        (_CANCELLING, Quiet): Transition((_CANCELLED,), _SAME_LEDGER),
+        (_CANCELLING, CannotTell): Transition(
             (_CANCELLING, _CANCELLED), (*_LEDGER_MATCHES, *_NOT_IN_FLIGHT)
         ),  # else unresolved
-        (_CANCELLING, Lose): Move((_CANCELLING, _CANCELLED), _NOT_IN_FLIGHT),
-        (_UNKNOWN, Attest): Move((_QUIESCED,), _ATTEST_GUARDS),
-        (_CANCELLING, Attest): Move((_QUIESCED,), _ATTEST_GUARDS),  # only once it is unresolved
+        (_CANCELLING, Lose): Transition((_CANCELLING, _CANCELLED), _NOT_IN_FLIGHT),
+        (_UNKNOWN, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),
+        (_CANCELLING, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),  # only once it is unresolved
         # Not after the worker reported `cannot_tell`: that is final, and the poll may be stale.
-        (_UNKNOWN, Resume): Move((_ADMITTED, _ACCEPTED), (*_SAME_LEDGER, Reason.OUT_OF_SIGHT, Reason.RELEASED)),
-        **{(state, Resume): Move((state,), _LEDGER_MATCHES) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
+        (_UNKNOWN, Resume): Transition((_ADMITTED, _ACCEPTED), (*_SAME_LEDGER, Reason.OUT_OF_SIGHT, Reason.RELEASED)),
+        **{(state, Resume): Transition((state,), _LEDGER_MATCHES) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
     }
 )
 
@@ -228,7 +234,7 @@ def step(attempt: Attempt | None, command: Command, facts: Facts, *, now_ms: int
     rule = MOVES.get((attempt.state, type(command)))
     if rule is None:
         return attempt, Denied(Reason.ILLEGAL_MOVE, attempt.state)
-    if isinstance(rule, Move):
+    if isinstance(rule, Transition):
         return _apply_transition(rule, attempt, command, facts, now_ms)
     return _decide_without_transition(rule, attempt, command, facts, now_ms)
 
@@ -252,7 +258,7 @@ def _step_new(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | No
     """Create an attempt for an allowed Claim or a Restore, with the decision; deny any other command."""
     if isinstance(command, Claim):
         rule, first = MOVES[None, Claim], claimed_attempt(command, now_ms)
-        assert isinstance(rule, Move)
+        assert isinstance(rule, Transition)
         denial = first_denial(rule.unless, first, command, facts, now_ms)
         return (first, Moved()) if denial is None else (None, Denied(denial, None))
     if isinstance(command, Restore):
@@ -261,7 +267,7 @@ def _step_new(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | No
 
 
 def _apply_transition(
-    rule: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: int
+    rule: Transition, attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> tuple[Attempt, Decision]:
     """Return the next attempt and decision. If a guard fails, keep a report as evidence and deny anything else."""
     denial = first_denial(rule.unless, attempt, command, facts, now_ms)
@@ -277,7 +283,7 @@ def _apply_transition(
     return moved, Moved()
 
 
-def _next_state(rule: Move, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
+def _next_state(rule: Transition, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
     """Choose among a transition's states by result, execution id, target kind or `on_unknown`."""
     if len(rule.to) == 1:
         return rule.to[0]
@@ -291,13 +297,13 @@ def _next_state(rule: Move, attempt: Attempt, command: Command, facts: Facts) ->
 
 
 def _decide_without_transition(
-    rule: KeepAsEvidence | Answer | Regrant, attempt: Attempt, command: Command, facts: Facts, now_ms: int
+    rule: KeepAsEvidence | FixedDecision | Regrant, attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> tuple[Attempt, Decision]:
     """Return the attempt in the same state, with evidence added, a fixed answer, or a regrant unless denied."""
     match rule:
         case KeepAsEvidence():
             return with_evidence(attempt, command, facts, now_ms), Kept()
-        case Answer(decision):
+        case FixedDecision(decision):
             return attempt, decision
         case Regrant(unless):
             denial = first_denial(unless, attempt, command, facts, now_ms)

@@ -61,14 +61,14 @@ class Admit(Struct, frozen=True, gc=False):
     """Grant the permit to exactly the stored claim and one reservation.
 
     Attributes:
-        asked: the binding that the worker sent.
+        requested: the binding that the worker sent.
         stored: the binding as the checkpoint's own rows state it.
         token: fencing token of the permit, if it is granted now.
         pools: the requesting credential's pools; None for all.
         namespaces: likewise.
     """
 
-    asked: Binding
+    requested: Binding
     stored: Binding
     reservation: str
     token: int

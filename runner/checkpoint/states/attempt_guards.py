@@ -121,7 +121,7 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.FROZEN: lambda _, __, facts, ___: facts.frozen,
     },
     Admit: {
-        Reason.BINDING_DIFFERS: lambda _, admit, __, ___: admit.asked != admit.stored,
+        Reason.BINDING_DIFFERS: lambda _, admit, __, ___: admit.requested != admit.stored,
         Reason.AUTHORITY_DIFFERS: lambda _, admit, __, ___: (
             _is_disallowed(admit.stored.authority, admit.pools)
             or _is_disallowed(admit.stored.namespace, admit.namespaces)
@@ -132,7 +132,7 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.NOT_DUE: lambda _, __, facts, now_ms: now_ms < facts.due_ms,
         Reason.RUN_CANCELLING: lambda _, __, facts, ___: facts.run_state is RunState.CANCELLING,
         Reason.ALREADY_PERMITTED: lambda attempt, admit, _, __: (
-            admit.asked != admit.stored or admit.reservation != attempt.reservation
+            admit.requested != admit.stored or admit.reservation != attempt.reservation
         ),
     },
     Attest: {

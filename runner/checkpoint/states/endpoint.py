@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Endpoint, Run
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
 
-FAILING: Final = 5
+FAILURE_THRESHOLD: Final = 5
 """Consecutive failures that mark an endpoint as failing. The circuit breaker opens only if they span two runs."""
 PROBE_EVERY_MS: Final = 60_000
 GONE: Final = 410
@@ -15,7 +15,7 @@ GONE: Final = 410
 
 def health_of(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
     """Return an endpoint's health. It can be failing while its circuit breaker is still closed."""
-    return "failing" if endpoint.failures >= FAILING and not endpoint.off else breaker_state(endpoint)
+    return "failing" if endpoint.failures >= FAILURE_THRESHOLD and not endpoint.off else breaker_state(endpoint)
 
 
 def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
@@ -54,11 +54,11 @@ def after_attempt(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: i
         back_revision = endpoint.back_revision if endpoint.rests_until_ms is None else revision
         healthy = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
         return replace(healthy, back_revision=back_revision)
-    is_another = attempt.run_id != endpoint.failed_run
-    is_gone = is_another and (attempt.http_status, endpoint.http_status) == (GONE, GONE)
-    failures, failed_runs = endpoint.failures + 1, min(endpoint.failed_runs + is_another, 2)
+    is_other_run = attempt.run_id != endpoint.failed_run
+    is_gone = is_other_run and (attempt.http_status, endpoint.http_status) == (GONE, GONE)
+    failures, failed_runs = endpoint.failures + 1, min(endpoint.failed_runs + is_other_run, 2)
     rests_until_ms = endpoint.rests_until_ms
-    if rests_until_ms is None and failures >= FAILING and failed_runs > 1:
+    if rests_until_ms is None and failures >= FAILURE_THRESHOLD and failed_runs > 1:
         rests_until_ms = now_ms + PROBE_EVERY_MS
     return replace(
         endpoint,

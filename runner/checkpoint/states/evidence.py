@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, REPORTS, Attest, Command, Facts, Lose
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, Forfeit, HandOver, Quiet, Report
 
 ALIVE: Final = "alive"
@@ -46,7 +46,7 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
         message = fields.pop("message", "")[:MAX_EVIDENCE_CHARS] or None
         line = _encoder.encode((now_ms, fields.pop("code"), message, fields)).decode()
         return replace(attempt, evidence=_append_line(attempt.evidence, line, ","))
-    line = f"{instant_text(now_ms)} {legacy_text.report_line(fact, is_delivery=attempt.timeout_ms is not None)}"
+    line = f"{format_timestamp(now_ms)} {legacy_text.report_line(fact, is_delivery=attempt.timeout_ms is not None)}"
     return replace(attempt, evidence=_append_line(attempt.evidence, line, " ")[:MAX_EVIDENCE_CHARS])
 
 
@@ -109,7 +109,7 @@ def decode_report(line: str) -> Fact:
     if not is_structured(line):
         return legacy_text.parse_report(line)
     at_ms, code, message, fields = _decoder.decode(line)
-    return Fact(code, at=instant_text(at_ms), message=message, **fields)
+    return Fact(code, at=format_timestamp(at_ms), message=message, **fields)
 
 
 def liveness_detail(

@@ -96,12 +96,12 @@ def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> 
 def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
     """Return whether a run never launched, may have or was declined. An open run counts as launched."""
     if run.state is RunState.SKIPPED:
-        if _is_restored(head, run.scheduled_for_ms or run.created_ms):
+        if _is_before_restore(head, run.scheduled_for_ms or run.created_ms):
             return Verdict(Launch.POSSIBLE, RESTORED, run)
         if run.backlog != "forced":
             return Verdict(Launch.NEVER, run.reason or MISSED_WINDOW, run)
     unlaunched = run.state is RunState.CANCELLED and not any(map(was_launched, attempts))
-    declined = unlaunched and run.backlog != "forced" and not _is_restored(head, run.created_ms)
+    declined = unlaunched and run.backlog != "forced" and not _is_before_restore(head, run.created_ms)
     return Verdict(Launch.DECLINED if declined else Launch.POSSIBLE, HAS_RUN, run, forbidden=True)
 
 
@@ -124,7 +124,7 @@ def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
 
 def predates_restore(head: Head, run: Run) -> bool:
     """Return whether a run's result comes from a backup, so that a later rerun may be missing from it."""
-    return run.ended_ms is not None and _is_restored(head, run.ended_ms)
+    return run.ended_ms is not None and _is_before_restore(head, run.ended_ms)
 
 
 def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | None:
@@ -134,7 +134,7 @@ def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | Non
     """
     if is_pruned(schedule, at_ms):
         return PRUNED
-    return RESTORED if _is_restored(head, at_ms) and not isinstance(schedule.spec.target, WebhookTarget) else None
+    return RESTORED if _is_before_restore(head, at_ms) and not isinstance(schedule.spec.target, WebhookTarget) else None
 
 
 def is_pruned(schedule: Schedule, at_ms: int) -> bool:
@@ -196,9 +196,9 @@ def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: E
         is_original = not evidence.shifted and not coverage.created_ms < at_ms <= coverage.served_until_ms
     if not is_original:
         return EARLIER_DEFINITION
-    return RESTORED if _is_restored(head, at_ms) else None
+    return RESTORED if _is_before_restore(head, at_ms) else None
 
 
-def _is_restored(head: Head, at_ms: int) -> bool:
+def _is_before_restore(head: Head, at_ms: int) -> bool:
     """Return whether `at_ms` is at or before the latest restore from backup."""
     return head.restored_ms is not None and at_ms <= head.restored_ms

@@ -116,7 +116,7 @@ class Cache:
             run_counts: receives each flushed run transition.
         """
         self.db, self._open_attempts, self._run_counts = db, open_attempts, run_counts
-        self._known, self._changes = _CachedRows(), _Changes()
+        self._cached, self._changes = _CachedRows(), _Changes()
         self.credentials_changed = False
 
     def tables(self) -> sqlite3.Connection:
@@ -131,12 +131,12 @@ class Cache:
     def flush_and_clear(self) -> sqlite3.Connection:
         """Flush and clear the cache, and return the connection for arbitrary writes."""
         self.flush()
-        self._known = _CachedRows()
+        self._cached = _CachedRows()
         return self.db
 
     def flush(self) -> None:
         """Write all changes inside the caller's transaction; evict finished runs, or all rows if over the limit."""
-        db, cached, changes = self.db, self._known, self._changes
+        db, cached, changes = self.db, self._cached, self._changes
         if not changes:
             return
         self._changes = _Changes()
@@ -157,23 +157,23 @@ class Cache:
             cached.runs.pop(run_id, None)
             cached.attempts.pop(run_id, None)
         if cached.size > MAX_CACHED:
-            self._known = _CachedRows()
+            self._cached = _CachedRows()
 
     # Reads. Rows that are not cached are current in the tables.
 
     def head(self) -> Head:
         """Return the checkpoint's head, loading and caching it on first use."""
-        if self._known.head is None:
-            self._known.head = queries.head(self.db)
-        return self._known.head
+        if self._cached.head is None:
+            self._cached.head = queries.head(self.db)
+        return self._cached.head
 
     def schedule(self, schedule_id: str) -> Schedule | None:
         """Return a schedule, loading and caching it on first use, or None if it has no row."""
-        found = self._known.schedules.get(schedule_id)
+        found = self._cached.schedules.get(schedule_id)
         if found is None:
             found = queries.schedule(self.db, schedule_id)
             if found is not None:
-                self._known.schedules[schedule_id] = found
+                self._cached.schedules[schedule_id] = found
         return found
 
     def rules(self, namespace: str | None) -> tuple[Schedule, ...]:
@@ -181,21 +181,21 @@ class Cache:
 
         The rows are cached, so only their definitions are current.
         """
-        found = self._known.rules.get(namespace)
+        found = self._cached.rules.get(namespace)
         if found is None:
-            found = self._known.rules[namespace] = queries.notification_rules(self.db, namespace)
+            found = self._cached.rules[namespace] = queries.notification_rules(self.db, namespace)
         return found
 
     def dependants(self, namespace: str, name: str) -> tuple[str, ...]:
         """Return the IDs of the schedules that directly depend on this one, caching the namespace's dependencies."""
-        found = self._known.dependants.get(namespace)
+        found = self._cached.dependants.get(namespace)
         if found is None:
-            found = self._known.dependants[namespace] = queries.dependants(self.db, namespace)
+            found = self._cached.dependants[namespace] = queries.dependants(self.db, namespace)
         return tuple(found[name].values()) if name in found else ()
 
     def run(self, run_id: str) -> Run | None:
         """Return the run with `holds_slot` refreshed, or None. A miss loads it and its attempts into the cache."""
-        found = self._known.runs.get(run_id)
+        found = self._cached.runs.get(run_id)
         if found is None:
             found = queries.run(self.db, run_id)
             if found is None:
@@ -203,32 +203,32 @@ class Cache:
             self._cache_run(found, tuple(queries.attempts(self.db, run_id)))
         holds_slot = self._existing_schedule(found.schedule_id).slot_run_id == run_id
         if found.holds_slot is not holds_slot:
-            found = self._known.runs[run_id] = replace(found, holds_slot=holds_slot)
+            found = self._cached.runs[run_id] = replace(found, holds_slot=holds_slot)
         return found
 
     def attempts(self, run_id: str) -> tuple[Attempt, ...]:
         """Return an existing run's attempts, oldest first. A miss loads the run into the cache."""
-        if run_id not in self._known.attempts:
+        if run_id not in self._cached.attempts:
             self._existing_run(run_id)
-        return self._known.attempts[run_id]
+        return self._cached.attempts[run_id]
 
-    def line(self, schedule_id: str) -> QueueCounts:
+    def queue_counts(self, schedule_id: str) -> QueueCounts:
         """Return a schedule's cached, mutable queue counts, including unflushed changes; load them on first use."""
-        found = self._known.queue_counts.get(schedule_id)
+        found = self._cached.queue_counts.get(schedule_id)
         if found is None:
-            found = self._known.queue_counts[schedule_id] = slot_queue.queue_counts(self.db, schedule_id)
+            found = self._cached.queue_counts[schedule_id] = slot_queue.queue_counts(self.db, schedule_id)
         return found
 
-    def next_in_line(self, schedule_id: str) -> str | None:
+    def next_queued_run(self, schedule_id: str) -> str | None:
         """Return the run that gets a schedule's free slot next, or None. Flushes the cache if any run is queued."""
-        if self.line(schedule_id).queued == 0:
+        if self.queue_counts(schedule_id).queued == 0:
             return None
         self.flush()
-        return slot_queue.next_in_line(self.db, schedule_id)
+        return slot_queue.next_queued_run(self.db, schedule_id)
 
     def has_run(self, schedule_id: str, at_ms: int) -> bool:
         """Return whether the occurrence at this time has a run."""
-        if at_ms > self.line(schedule_id).newest_ms:
+        if at_ms > self.queue_counts(schedule_id).newest_ms:
             return False
         is_new = (schedule_id, at_ms) in self._changes.occurrences
         return is_new or self.db.execute(_HAS_RUN, (schedule_id, at_ms)).fetchone() is not None
@@ -239,38 +239,38 @@ class Cache:
 
     def pool(self, name: str) -> Pool | None:
         """Return a pool with its occupied slots, loading and caching it on first use, or None."""
-        found = self._known.pools.get(name)
+        found = self._cached.pools.get(name)
         if found is None:
             found = queries.pool(self.db, name)
             if found is not None:
-                self._known.pools[name] = found
+                self._cached.pools[name] = found
         return found
 
     def endpoint(self, namespace: str, name: str) -> Endpoint | None:
         """Return an endpoint with its number of attempts in flight, or None. A miss flushes the cache."""
-        found = self._known.endpoints.get((namespace, name))
+        found = self._cached.endpoints.get((namespace, name))
         if found is None:
             found = queries.endpoint(self.tables(), namespace, name)
             if found is not None:
-                self._known.endpoints[namespace, name] = found
+                self._cached.endpoints[namespace, name] = found
         return found
 
     def is_retired(self, worker: str, incarnation: str) -> bool:
         """Return whether this incarnation was attested as stopped, which bars it from claims and permits."""
         key = (worker, incarnation)
-        if key not in self._known.retired:
-            self._known.retired[key] = queries.is_retired(self.db, worker, incarnation)
-        return self._known.retired[key]
+        if key not in self._cached.retired:
+            self._cached.retired[key] = queries.is_retired(self.db, worker, incarnation)
+        return self._cached.retired[key]
 
     # Writes. Counters are loaded before the change, so that it is not counted twice.
 
     def put_head(self, head: Head) -> None:
         """Replace the cached head; the next flush writes it."""
-        self._known.head = self._changes.head = head
+        self._cached.head = self._changes.head = head
 
     def insert_run(self, run: Run) -> None:
         """Add a run that has no attempt yet, and update the queue, retention and state counters."""
-        queue = self.line(run.schedule_id)
+        queue = self.queue_counts(run.schedule_id)
         queue.add(run, 1)
         if run.scheduled_for_ms is not None:
             queue.newest_ms = max(queue.newest_ms, run.scheduled_for_ms)
@@ -284,7 +284,7 @@ class Cache:
 
     def put_run(self, run: Run) -> None:
         """Replace an existing run in the cache and update the counters that depend on it; the next flush writes it."""
-        before, queue = self._existing_run(run.run_id), self.line(run.schedule_id)
+        before, queue = self._existing_run(run.run_id), self.queue_counts(run.schedule_id)
         queue.add(before, -1)
         queue.add(run, 1)
         if run.state is not before.state:
@@ -295,7 +295,7 @@ class Cache:
             self._update_in_flight(before, run)
         if run.run_id not in self._changes.new_runs:
             self._changes.runs.setdefault(run.run_id, before)
-        self._cache_run(run, self._known.attempts[run.run_id])
+        self._cache_run(run, self._cached.attempts[run.run_id])
 
     def put_attempt(self, attempt: Attempt) -> None:
         """Add the next attempt of a run, or change one, and update its pool's occupied slots."""
@@ -303,29 +303,29 @@ class Cache:
         before = find_attempt(others, attempt.n)
         held = holds_capacity(attempt) - (before is not None and holds_capacity(before))
         if held != 0 and (pool := self.pool(attempt.authority)) is not None:
-            self._known.pools[pool.name] = replace(pool, held=pool.held + held)
+            self._cached.pools[pool.name] = replace(pool, held=pool.held + held)
         if before is None:
             self._changes.new_attempts[key] = None
         elif key not in self._changes.new_attempts:
             self._changes.attempts.setdefault(key, before)
-        self._known.attempts[attempt.run_id] = with_attempt(others, attempt)
+        self._cached.attempts[attempt.run_id] = with_attempt(others, attempt)
 
     def put_endpoint(self, endpoint: Endpoint) -> None:
         """Replace the cached endpoint; the next flush writes its circuit breaker state."""
         key = (endpoint.namespace, endpoint.name)
-        self._known.endpoints[key], self._changes.endpoints[key] = endpoint, None
+        self._cached.endpoints[key], self._changes.endpoints[key] = endpoint, None
 
     def update_schedule(self, schedule_id: str, *, revision: int, **updates: Unpack[ScheduleUpdates]) -> None:
         """Set the revision and the given fields of an existing schedule in the cache; the next flush writes them."""
         before = self._existing_schedule(schedule_id)
         self._changes.schedules.setdefault(schedule_id, before)
-        self._known.schedules[schedule_id] = replace(before, revision=revision, **updates)
+        self._cached.schedules[schedule_id] = replace(before, revision=revision, **updates)
 
     def delete_schedule(self, schedule_id: str) -> None:
         """Flush, then delete and evict a schedule that has no runs or dependants."""
         self.tables().execute("DELETE FROM schedules WHERE schedule_id = ?", (schedule_id,))
-        self._known.schedules.pop(schedule_id, None)
-        self._known.queue_counts.pop(schedule_id, None)
+        self._cached.schedules.pop(schedule_id, None)
+        self._cached.queue_counts.pop(schedule_id, None)
 
     def insert_skip(self, skip: SkipRange) -> None:
         """Insert a skip range immediately."""
@@ -366,21 +366,21 @@ class Cache:
 
     def _update_in_flight(self, before: Run, run: Run) -> None:
         """Update the in-flight count of a cached endpoint."""
-        cached = self._known.endpoints.get((run.namespace, run.endpoint or ""))
+        cached = self._cached.endpoints.get((run.namespace, run.endpoint or ""))
         if cached is not None:
             held = cached.held + (run.state in SENDING) - (before.state in SENDING)
-            self._known.endpoints[cached.namespace, cached.name] = replace(cached, held=held)
+            self._cached.endpoints[cached.namespace, cached.name] = replace(cached, held=held)
 
     def _cache_run(self, run: Run, attempts: tuple[Attempt, ...]) -> None:
         """Cache a run and its attempts, and list a finished run for eviction."""
-        self._known.runs[run.run_id], self._known.attempts[run.run_id] = run, attempts
+        self._cached.runs[run.run_id], self._cached.attempts[run.run_id] = run, attempts
         if run.ended_ms is not None:
             self._changes.ended.append(run.run_id)
 
     def _cached_attempt(self, key: tuple[str, int]) -> Attempt:
         """Return the attempt with this run ID and number, which must be cached."""
         run_id, n = key
-        found = find_attempt(self._known.attempts[run_id], n)
+        found = find_attempt(self._cached.attempts[run_id], n)
         assert found is not None, "a changed attempt is known"
         return found
 

@@ -56,7 +56,7 @@ class Job(Struct, frozen=True, gc=False):
 
     def run_id(self, cluster_id: str) -> str:
         """Derive the ID that the job's run has or would have."""
-        return ids.run_id(cluster_id, self.spec.schedule_id, ids.instant_text(self.at_ms), self.at_ms)
+        return ids.run_id(cluster_id, self.spec.schedule_id, ids.format_timestamp(self.at_ms), self.at_ms)
 
     def state(self, run: Run | None) -> str:
         """Return the state of the job's run, or Scheduled or Cancelled if it has none."""

@@ -19,7 +19,7 @@ class OpenAttempts:
 
     def __init__(self) -> None:
         """Start without an index; `read` caches one only after the first commit."""
-        self._known: dict[str, dict[AttemptKey, Attempt]] | None = None
+        self._index: dict[str, dict[AttemptKey, Attempt]] | None = None
         self._flushed: list[Attempt] = []
         self._may_cache = False
 
@@ -29,30 +29,30 @@ class OpenAttempts:
 
     def committed(self) -> None:
         """Apply the buffered changes to the index, if it is loaded, clear them, and allow `read` to cache."""
-        if self._known is not None:
+        if self._index is not None:
             for attempt in self._flushed:
-                _put(self._known, attempt)
+                _update_index(self._index, attempt)
         self._flushed.clear()
         self._may_cache = True
 
     def invalidate(self) -> None:
         """Invalidate the index until the next commit, which may include changes that are no longer buffered."""
-        self._known, self._may_cache = None, False
+        self._index, self._may_cache = None, False
         self._flushed.clear()
 
     def read(self, db: sqlite3.Connection) -> AttemptsByWorker:
         """Return open attempts by worker, read-only. A miss reads committed state from `db` and may cache it."""
-        if self._known is not None:
-            return self._known
+        if self._index is not None:
+            return self._index
         found: dict[str, dict[AttemptKey, Attempt]] = {}
         for attempt in queries.open_attempts(db):
-            _put(found, attempt)
+            _update_index(found, attempt)
         if self._may_cache:
-            self._known = found
+            self._index = found
         return found
 
 
-def _put(index: dict[str, dict[AttemptKey, Attempt]], attempt: Attempt) -> None:
+def _update_index(index: dict[str, dict[AttemptKey, Attempt]], attempt: Attempt) -> None:
     """Index the attempt under its worker, or remove it from `index` if it is finished or Unknown."""
     key, of_worker = (attempt.run_id, attempt.n), index.setdefault(attempt.worker, {})
     if attempt.ended_ms is None and attempt.state is not AttemptState.UNKNOWN:

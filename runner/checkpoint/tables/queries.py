@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.records import (
     Schedule,
     SkipRange,
 )
-from fencepost.runner.checkpoint.states.endpoint import FAILING
+from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, RunCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
@@ -266,7 +266,9 @@ def endpoints(
 ) -> list[Endpoint]:
     """Return a page of endpoints ordered by namespace and name; `unhealthy_only` selects disabled and failing ones."""
     among = "" if namespaces is None else f" AND namespace IN ({', '.join('?' * len(namespaces))})"
-    among += f" AND (off = 1 OR rests_until_ms IS NOT NULL OR failures >= {FAILING})" if unhealthy_only else ""
+    among += (
+        f" AND (off = 1 OR rests_until_ms IS NOT NULL OR failures >= {FAILURE_THRESHOLD})" if unhealthy_only else ""
+    )
     values = (*after, *sorted(namespaces or ()), limit)
     where = f"WHERE (namespace, name) > (?, ?){among} ORDER BY namespace, name LIMIT ?"
     return [endpoint_of(row) for row in db.execute(f"{_ENDPOINTS} {where}", values)]

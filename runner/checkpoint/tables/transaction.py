@@ -140,7 +140,7 @@ class Commit:
         self.cache.put_attempt(attempt)
         self.mark_changed(f"attempt:{attempt.run_id}.{attempt.n}")
 
-    def take_slot(self, schedule_id: str, run_id: str | None) -> None:
+    def set_slot_holder(self, schedule_id: str, run_id: str | None) -> None:
         """Give the schedule's overlap slot to a run, or free it."""
         self.cache.update_schedule(schedule_id, slot_run_id=run_id, revision=self.revision)
         self.mark_changed(f"schedule:{schedule_id}")

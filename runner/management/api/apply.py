@@ -23,13 +23,13 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget, NewId, Read, Steps
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
-from fencepost.runner.management.definitions.policies import MAX_INTEGER, BadPolicy
+from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_missing_worker
@@ -153,7 +153,7 @@ def _validate(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[D
     for each in body.schedules:
         try:
             found.append(spec_of(each, calendars, ""))
-        except BadPolicy as error:
+        except InvalidDefinition as error:
             title = f"schedule {each.namespace}/{each.name}"
             raise _as_problem(InvalidItem(title, _with_key_path(error.keys, str(error)))) from error
         yield
@@ -168,7 +168,7 @@ def _endpoint_spec(body: EndpointBody) -> EndpointSpec:
     """Convert an endpoint body to its spec, raising a `Problem` that names the invalid key."""
     try:
         return endpoint_spec(body)
-    except BadPolicy as error:
+    except InvalidDefinition as error:
         raise _as_problem(
             InvalidItem(f"endpoint {body.namespace}/{body.name}", _with_key_path(error.keys, str(error)))
         ) from error
@@ -178,7 +178,7 @@ def _rule_spec(body: NotifyBody) -> ScheduleSpec:
     """Convert a notification rule body to its spec, raising a `Problem` that names the invalid key."""
     try:
         return rule_spec(body)
-    except BadPolicy as error:
+    except InvalidDefinition as error:
         raise _as_problem(
             InvalidItem(f"notify {body.storage_namespace}/{body.name}", _with_key_path(error.keys, str(error)))
         ) from error
@@ -238,7 +238,7 @@ def _check_past_times(
     head = replace(head, now_ms=max(head.now_ms, now_ms))
     for spec, row in zip(definitions.schedules, rows, strict=True):
         if past := first_watermark.new_past_times(spec, row, head):
-            times = instant_text(past[0]) + (f" (and {len(past) - 1} more)" if past[1:] else "")
+            times = format_timestamp(past[0]) + (f" (and {len(past) - 1} more)" if past[1:] else "")
             effect = "so it is due immediately"
             if row is not None and row.deleted_ms is None and not row.enabled:
                 effect = "and the schedule is disabled; to run it, use `enable --catch-up`"

@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Unplanned
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
@@ -108,9 +108,9 @@ def _build_op(
     recorded: set[int],
 ) -> Steps[Read]:
     """Build the span's backfill op and return the read that yields its change or dry run; raise 422 if too large."""
-    found = yield from _enumerate_occurrences(span, schedule, now_ms)
-    unplanned = {each.at_ms for each in found.unplanned}
-    planned = sorted({*found.instants, *unplanned})
+    enumerated = yield from _enumerate_occurrences(span, schedule, now_ms)
+    unplanned = {each.at_ms for each in enumerated.unplanned}
+    planned = sorted({*enumerated.instants, *unplanned})
     slices = yield from calendar_evidence.reproducible_slices(schedule, skips, span.first_ms, span.last_ms)
     everything = sorted(recorded.union(planned, *(each.instants for each in slices)))
     if len(everything) > MAX_WAITING:
@@ -121,7 +121,7 @@ def _build_op(
         span.name,
         schedule.definition_revision,
         tuple(at_ms for at_ms in everything if at_ms not in unplanned),
-        found.unplanned,
+        enumerated.unplanned,
         include_skipped=body.include_skipped or UNSET,
         force=body.force or UNSET,
         slices=slices or UNSET,
@@ -140,7 +140,7 @@ def _change_or_preview(
     op = replace(op, shifted=tuple(sorted(shifted)))
     selection = select_occurrences(db, head, schedule, op)
     if body.dry_run:
-        creates = [instant_text(at_ms) for at_ms in selection.chosen]
+        creates = [format_timestamp(at_ms) for at_ms in selection.chosen]
         return convert(
             {"creates": creates, **selection.report, **_before_creation_warnings(selection.report)}, BackfillForm
         )
@@ -184,7 +184,7 @@ def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, now_ms: int)
                 break
             if each.at_ms > reached_ms:
                 raise unprocessable(
-                    f"{instant_text(each.at_ms)} is not planned yet: {_range_advice(schedule, reached_ms)}"
+                    f"{format_timestamp(each.at_ms)} is not planned yet: {_range_advice(schedule, reached_ms)}"
                 )
             if len(times_ms) + len(unplanned) == MAX_WAITING:
                 raise too_many_occurrences(span, each.at_ms)
@@ -216,13 +216,13 @@ def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedu
 
 def _range_advice(schedule: Schedule, reached_ms: int) -> str:
     """Return the fix to suggest for a backfill range that extends beyond `reached_ms`."""
-    until = f"end at or before {instant_text(reached_ms)}"
+    until = f"end at or before {format_timestamp(reached_ms)}"
     return until if schedule.enabled else f"{until}, or enable the schedule first"
 
 
 def too_many_occurrences(span: ScheduleRange, at_ms: int, request_name: str = "one backfill") -> Problem:
     """Return the 422 for a range with over `MAX_WAITING` occurrences, suggesting a split at `at_ms`."""
-    before, at, last = (instant_text(each) for each in (at_ms - 1, at_ms, span.last_ms))
+    before, at, last = (format_timestamp(each) for each in (at_ms - 1, at_ms, span.last_ms))
     message = f"{request_name} takes at most {MAX_WAITING} occurrences; split the range"
     return unprocessable(f"{message}: first to {before}, then from {at} to {last}")
 

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SkipSlice
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reproducible
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import LATEST_INSTANT_MS, MIN_TIMESTAMP_MS
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 from fencepost.runner.management.api.request_kinds import Steps
 from fencepost.runner.schedule_spec import After
 
@@ -65,7 +65,7 @@ def shifted_occurrences(db: sqlite3.Connection, schedule: Schedule, planned: Seq
     before_ms = _newest_recorded_ms(db, schedule, MIN_TIMESTAMP_MS, planned[0] - 1)
     is_adjacent = before_ms is not None and _next_ms(timing, before_ms - 1) == planned[0]
     first_ms = MIN_TIMESTAMP_MS if is_adjacent else planned[0]
-    edges = [first_ms, *planned, _next_ms(timing, planned[-1]) or LATEST_INSTANT_MS]
+    edges = [first_ms, *planned, _next_ms(timing, planned[-1]) or MAX_TIMESTAMP_MS]
     for previous_ms, at_ms, next_ms in zip(edges, planned, edges[2:], strict=False):
         if queries.run_or_skip_at(db, schedule.schedule_id, at_ms) is None:
             since_ms, until_ms = _definition_period(schedule, at_ms)
@@ -81,7 +81,7 @@ def _definition_period(schedule: Schedule, at_ms: int) -> tuple[int, int]:
     """Return the period around `at_ms`, start excluded, as divided by the schedule's creation and last retiming."""
     created_ms, retimed_ms, _ = coverage_of(schedule)
     if at_ms > retimed_ms:
-        return retimed_ms, LATEST_INSTANT_MS
+        return retimed_ms, MAX_TIMESTAMP_MS
     return MIN_TIMESTAMP_MS, created_ms if at_ms <= created_ms else retimed_ms
 
 

@@ -8,7 +8,7 @@ from fencepost.cluster.http.listener import Request
 from fencepost.models.calls import Subject
 from fencepost.runner.checkpoint.ops import Op, job_ops, management_ops, schedule_ops
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute
-from fencepost.runner.management.api.parameters import plain_body
+from fencepost.runner.management.api.parameters import body_without_query
 from fencepost.runner.management.api.permissions import protect_global_rules, require_access, require_visible_runs
 from fencepost.runner.management.api.request_kinds import Change
 from fencepost.runner.management.api.resources.cluster import require_known_worker
@@ -27,7 +27,7 @@ _PRECONDITIONS: Final[Mapping[Subject | None, Precondition]] = {
 
 def _parse_change(route: DeclaredRoute[Any, Op], request: Request) -> Change:
     """Decode a request into its change; raise `Problem` if it is invalid or outside the caller's namespaces."""
-    body = plain_body(request, route.mutation.body)
+    body = body_without_query(request, route.mutation.body)
     if route.mutation.subject in _NAMESPACED:
         require_access(request.principal, body.namespace)
     return Change(lambda operation, _: route.build(operation, body))

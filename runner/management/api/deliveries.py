@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import deliveries, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, require_visible_runs
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import refusal_problem
@@ -141,33 +141,40 @@ def empty_op(operation: Operation, _: NewId) -> Redeliver:
 
 def _preview_form(steps: Steps[Selection]) -> Steps[RedeliveryForm]:
     """Finish selecting the deliveries to resend, and return the selection as the dry-run response."""
-    found = yield from steps
+    selection = yield from steps
     missed = [
         MissedForm(
-            each.schedule_id, instant_text(each.instants[0]), instant_text(each.instants[-1]), len(each.instants)
+            each.schedule_id,
+            format_timestamp(each.instants[0]),
+            format_timestamp(each.instants[-1]),
+            len(each.instants),
         )
-        for each in found.missed
+        for each in selection.missed
     ]
     return RedeliveryForm(
-        runs=list(found.run_ids),
+        runs=list(selection.run_ids),
         missed=missed,
-        count=len(found.run_ids) + sum(each.count for each in missed),
-        more_from=None if found.more_from_ms is None else instant_text(found.more_from_ms),
-        unclear=[missed_form(each) for each in found.unclear],
-        cursor=found.cursor,
+        count=len(selection.run_ids) + sum(each.count for each in missed),
+        more_from=None if selection.more_from_ms is None else format_timestamp(selection.more_from_ms),
+        unclear=[missed_form(each) for each in selection.unclear],
+        cursor=selection.cursor,
     )
 
 
 def _build_change(steps: Steps[Selection], request: RedeliveryRequest) -> Steps[Change]:
     """Finish the selection and return its `Redeliver` change; raise a 409 `Problem` if it is empty."""
-    found = yield from steps
-    if not found.run_ids and not found.missed:
-        message = (
-            f"no delivery to {'/'.join(request.endpoint)} failed or was missed since {instant_text(request.since_ms)}"
-        )
+    selection = yield from steps
+    if not selection.run_ids and not selection.missed:
+        message = f"no delivery to {'/'.join(request.endpoint)} failed or was missed since {format_timestamp(request.since_ms)}"
         raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
-    more = {} if found.more_from_ms is None else {"more_from": instant_text(found.more_from_ms), "cursor": found.cursor}
-    return Change(lambda operation, _: Redeliver(operation, found.run_ids, found.missed, request.delivered), more)
+    more = (
+        {}
+        if selection.more_from_ms is None
+        else {"more_from": format_timestamp(selection.more_from_ms), "cursor": selection.cursor}
+    )
+    return Change(
+        lambda operation, _: Redeliver(operation, selection.run_ids, selection.missed, request.delivered), more
+    )
 
 
 def _visible_endpoint(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> Endpoint:
@@ -213,35 +220,40 @@ def _take_oldest(
     Deliveries with the same time stay in one batch, unless they alone exceed it.
     """
 
-    def future_run_id(each: _MissedRange, at_ms: int) -> str:
+    def future_run_id(missed_range: _MissedRange, at_ms: int) -> str:
         """Return the ID that a missed occurrence's run will have."""
-        return ids.run_id(cluster_id, each.schedule.schedule_id, instant_text(at_ms), at_ms)
+        return ids.run_id(cluster_id, missed_range.schedule.schedule_id, format_timestamp(at_ms), at_ms)
 
     missed: list[tuple[_MissedRange, list[int]]] = []
     unclear: list[SkipRange] = []
-    for each in missed_ranges:
-        times_ms = yield from _missed_times(each, MAX_WAITING + 2)
+    for missed_range in missed_ranges:
+        times_ms = yield from _missed_times(missed_range, MAX_WAITING + 2)
         if times_ms is None:
-            unclear.append(each.skip)
+            unclear.append(missed_range.skip)
         elif times_ms:  # only the first can share the cursor's time
-            missed.append((each, times_ms if future_run_id(each, times_ms[0]) > after else times_ms[1:]))
+            missed.append(
+                (missed_range, times_ms if future_run_id(missed_range, times_ms[0]) > after else times_ms[1:])
+            )
     times = sorted([at_ms for at_ms, _ in runs] + [at_ms for _, times_ms in missed for at_ms in times_ms])
     more_from_ms = cursor = None
     if len(times) > MAX_WAITING:
         more_from_ms = times[MAX_WAITING]
         last_ms = max(times[0], more_from_ms - 1)
-        missed = [(each, [at_ms for at_ms in times_ms if at_ms <= last_ms]) for each, times_ms in missed]
-        candidates = [run_id for at_ms, run_id in runs if at_ms <= last_ms]
-        candidates += [future_run_id(each, at_ms) for each, times_ms in missed for at_ms in times_ms]
-        cursor = sorted(candidates)[:MAX_WAITING][-1]
-        runs = [each for each in runs if each[1] <= cursor]
         missed = [
-            (each, [at_ms for at_ms in times_ms if future_run_id(each, at_ms) <= cursor]) for each, times_ms in missed
+            (missed_range, [at_ms for at_ms in times_ms if at_ms <= last_ms]) for missed_range, times_ms in missed
+        ]
+        candidates = [run_id for at_ms, run_id in runs if at_ms <= last_ms]
+        candidates += [future_run_id(missed_range, at_ms) for missed_range, times_ms in missed for at_ms in times_ms]
+        cursor = sorted(candidates)[:MAX_WAITING][-1]
+        runs = [missed_range for missed_range in runs if missed_range[1] <= cursor]
+        missed = [
+            (missed_range, [at_ms for at_ms in times_ms if future_run_id(missed_range, at_ms) <= cursor])
+            for missed_range, times_ms in missed
         ]
     ops = []
-    for each, times_ms in missed:
+    for missed_range, times_ms in missed:
         if times_ms:
-            ops.append((yield from _split_range(each, times_ms)))
+            ops.append((yield from _split_range(missed_range, times_ms)))
     return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear), cursor)
 
 

@@ -14,7 +14,7 @@ from fencepost.models.runs import RerunBody
 from fencepost.runner.calendar.timestamps import parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.runner.management.api.request_kinds import MAX_ROWS
@@ -94,7 +94,7 @@ def resolve_relative_times(request: Request, now_ms: int) -> Request:
     for name in request.query.keys() & names:
         at_ms = parse_relative_ms(request.query[name], now_ms, implies_ago=name in {"since", "from"})
         if at_ms is not None:
-            resolved[name] = instant_text(at_ms)
+            resolved[name] = format_timestamp(at_ms)
     return replace(request, query={**request.query, **resolved}) if resolved else request
 
 
@@ -144,7 +144,7 @@ def bad_request(detail: str) -> Problem:
     return Problem(400, "Bad Request", detail, "not_done")
 
 
-def plain_body(request: Request, model: type[B]) -> B:
+def body_without_query(request: Request, model: type[B]) -> B:
     """Decode a JSON body; raise `Problem` if it is invalid or the query has anything but a POST's `because`."""
     reject_unknown_params(request, set())
     return decode_body(request, model)
@@ -152,7 +152,7 @@ def plain_body(request: Request, model: type[B]) -> B:
 
 def namespaced_body(request: Request, model: type[N]) -> N:
     """Decode a body that names a schedule or endpoint; 403 if it is outside the caller's namespaces."""
-    body = plain_body(request, model)
+    body = body_without_query(request, model)
     require_access(request.principal, body.namespace)
     return body
 

@@ -95,7 +95,7 @@ class Owner(Protocol):
     """The owner's loop."""
 
     @property
-    def drives(self) -> bool:
+    def is_owner(self) -> bool:
         """Whether this voter is the active owner."""
         ...
 

@@ -61,7 +61,8 @@ def _status_query(management: Management, request: Request) -> Callable[[sqlite3
     )
     # Compare clocks when the query runs, because it may have been queued.
     return lambda db: build_form(
-        db, ahead=clock_offsets_s(management.node.clocks(), management.clock.wall_ms(), management.clock.mono_s())
+        db,
+        clock_offsets=clock_offsets_s(management.node.clocks(), management.clock.wall_ms(), management.clock.mono_s()),
     )
 
 
@@ -77,7 +78,7 @@ async def get_readyz(management: Management, _: Request) -> Reply:
     """
     status = management.node.status()
     why = status.trouble or (None if status.leader is not None else "this voter knows of no leader")
-    if why is None and management.owner.drives and management.owner.clock_state() == ClockState.STEPPED.value:
+    if why is None and management.owner.is_owner and management.owner.clock_state() == ClockState.STEPPED.value:
         why = "clock_stepped: planning is paused after a clock jump; fix the clocks or, if they are correct, run fencepost clock accept"
     if why is None and not has_disk_space(status):
         why = f"disks_low: {DISKS_LOW}"

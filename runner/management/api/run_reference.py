@@ -11,7 +11,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import instant_text, is_job, job_id, job_name
+from fencepost.runner.ids import format_timestamp, is_job, job_id, job_name
 from fencepost.runner.management.api.permissions import may_access, visible_schedule
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
 
@@ -107,4 +107,4 @@ def _describe_run(run: Run) -> str:
     """Return `ID (namespace/schedule, time, state)`."""
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert at_ms is not None, "a run is planned or triggered"
-    return f"{run.run_id} ({run.namespace}/{run.schedule}, {instant_text(at_ms)}, {run.state.value})"
+    return f"{run.run_id} ({run.namespace}/{run.schedule}, {format_timestamp(at_ms)}, {run.state.value})"

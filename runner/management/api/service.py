@@ -97,7 +97,7 @@ class Management:
         parsed = endpoint.parse(resolve_relative_times(request, self.clock.wall_ms()))
         if isinstance(parsed, Read):
             return await self._read(parsed, request)
-        if self.owner.drives:
+        if self.owner.is_owner:
             return await self._answer_as_owner(endpoint, parsed, request)
         if not isinstance(parsed, OwnerRequest) or parsed.is_change:
             operation_of(request)  # reject an invalid key before relaying
@@ -110,7 +110,7 @@ class Management:
             Problem: as `answer`; 503 `not_done` if this voter does not own (any more).
         """
         parsed = endpoint.parse(resolve_relative_times(request, self.clock.wall_ms()))
-        if not self.owner.drives:
+        if not self.owner.is_owner:
             raise unavailable(f"{self.name} does not own the checkpoint")
         if not isinstance(parsed, Read):
             return await self._answer_as_owner(endpoint, parsed, request)
@@ -123,7 +123,7 @@ class Management:
         """Answer as the owner or through it; if neither works, from this voter's own checkpoint, marked as stale."""
         principal = request.principal
         reply = await (
-            self._read_as_owner(parsed, principal) if self.owner.drives else self._read_through_owner(request)
+            self._read_as_owner(parsed, principal) if self.owner.is_owner else self._read_through_owner(request)
         )
         if reply is not None:
             return reply

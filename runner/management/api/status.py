@@ -27,7 +27,7 @@ from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import WorkScope, pending_task_jobs, task_schedules
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
@@ -58,7 +58,7 @@ def workers_form(
     )
     unserved_tasks = list(islice(_tasks_without_worker(db, owner, principal), MAX_LISTED))
     visible = (each for each in owner.overloaded().items() if may_access(principal, each[0]))
-    overloaded = {name: instant_text(since_ms // 1000 * 1000) for name, since_ms in islice(visible, MAX_LISTED)}
+    overloaded = {name: format_timestamp(since_ms // 1000 * 1000) for name, since_ms in islice(visible, MAX_LISTED)}
     return WorkersForm(workers, unseen, refused, unserved_tasks, owner.clock_state(), overloaded)
 
 
@@ -100,7 +100,7 @@ def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator
 
 def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
     """Return a status form for each worker known to the owner, including its drain time and slot usage."""
-    drained = {worker: instant_text(since_ms) for worker, since_ms in queries.drained_workers(db).items()}
+    drained = {worker: format_timestamp(since_ms) for worker, since_ms in queries.drained_workers(db).items()}
     return [
         WorkerForm(
             name=each.name,
@@ -116,14 +116,14 @@ def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
     ]
 
 
-def _slot_usage(places: Places, taken: Sequence[Taken]) -> list[PlacesForm]:
+def _slot_usage(slots: Places, taken: Sequence[Taken]) -> list[PlacesForm]:
     """Return a worker's used and total slots per target kind, then per limited pool."""
     found = []
-    for kind in (*sorted(places.kinds), None):
-        count = sum(each.count for each in taken if places.group_of(each.kind, each.pool)[0] == kind)
-        if kind is not None or places.other or count:
-            found.append(PlacesForm(kind, None, count, places.of_kind(kind)))
-    for pool, limit in sorted(places.pools.items()):
+    for kind in (*sorted(slots.kinds), None):
+        count = sum(each.count for each in taken if slots.group_of(each.kind, each.pool)[0] == kind)
+        if kind is not None or slots.other or count:
+            found.append(PlacesForm(kind, None, count, slots.of_kind(kind)))
+    for pool, limit in sorted(slots.pools.items()):
         found.append(PlacesForm(None, pool, sum(each.count for each in taken if each.pool == pool), limit))
     return found
 
@@ -137,11 +137,11 @@ def clock_offsets_s(clocks: Iterable[PeerClock], wall_ms: int, mono_s: float) ->
 def _freeze_form(freeze: Freeze, principal: Principal) -> FreezeForm:
     """Describe a freeze. Its reason is shown only to principals that could read it in the audit log."""
     may_read = principal.namespaces is None and may_read_output(principal)
-    return FreezeForm(instant_text(freeze.since_ms), freeze.by, freeze.because if may_read else None)
+    return FreezeForm(format_timestamp(freeze.since_ms), freeze.by, freeze.because if may_read else None)
 
 
-def _voter_forms(status: Status, ahead: Mapping[str, float]) -> list[VoterForm]:
-    """Describe each voter for the status response; `ahead` holds clock offsets in seconds."""
+def _voter_forms(status: Status, clock_offsets: Mapping[str, float]) -> list[VoterForm]:
+    """Describe each voter for the status response; `clock_offsets` holds clock offsets in seconds."""
     return [
         VoterForm(
             name=each.name,
@@ -152,7 +152,7 @@ def _voter_forms(status: Status, ahead: Mapping[str, float]) -> list[VoterForm]:
             disk_low=each.low,
             disk_full=each.full,
             version=each.version or None,
-            clock_ahead_s=ahead.get(each.name),
+            clock_ahead_s=clock_offsets.get(each.name),
             tzdata=each.tzdata or None,
         )
         for each in status.voters
@@ -163,7 +163,7 @@ def status_form(
     db: sqlite3.Connection,
     *,
     status: Status,
-    ahead: Mapping[str, float],
+    clock_offsets: Mapping[str, float],
     owner: Owner,
     timing: Mapping[str, float],
     certificates: Mapping[str, int],
@@ -173,11 +173,11 @@ def status_form(
     """Return this voter's status. Owner-only fields are null on other voters.
 
     Args:
-        ahead: by how much the clocks of other voters are ahead of this one's, seconds.
+        clock_offsets: by how much the clocks of other voters are ahead of this one's, seconds.
         valid_workers: as in `workers_form`.
     """
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
-    owner_view = workers_form(db, owner, principal, valid_workers) if owner.drives else None
+    owner_view = workers_form(db, owner, principal, valid_workers) if owner.is_owner else None
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
     return StatusForm(
         caller=CallerForm(principal.name, principal.role, namespaces),
@@ -191,7 +191,7 @@ def status_form(
         revision=head.revision,
         term=status.term,
         applied_index=status.applied_index,
-        voters=_voter_forms(status, ahead),
+        voters=_voter_forms(status, clock_offsets),
         workers=None if owner_view is None else owner_view.workers,
         unheard=None if owner_view is None else owner_view.unheard,
         refused=None if owner_view is None else owner_view.refused,
@@ -201,9 +201,9 @@ def status_form(
         waiting_pools=sorted(queries.waiting_pools(db)),
         tzdata=zones.version(),
         clock=None if owner_view is None else owner_view.clock,
-        now=instant_text(head.now_ms),
+        now=format_timestamp(head.now_ms),
         frozen=None if freeze is None else _freeze_form(freeze, principal),
-        backup=None if backup_ms is None else instant_text(backup_ms),
+        backup=None if backup_ms is None else format_timestamp(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
         unresolved=attestable.count_unresolved(db),
         troubled=[

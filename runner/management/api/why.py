@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
@@ -216,8 +216,8 @@ def _explain_one(
     """Explain one occurrence: by its run or skip, else by its upstream schedules, else as unplanned or to come."""
     row, found = chain[0], queries.run_or_skip_at(db, chain[0].schedule_id, at_ms)
     if isinstance(found, Run):
-        return explain_run(instant_text(at_ms), found, blocked)
-    form = form or ExplainedForm(instant_text(at_ms), "", None, None, None)
+        return explain_run(format_timestamp(at_ms), found, blocked)
+    form = form or ExplainedForm(format_timestamp(at_ms), "", None, None, None)
     if found is not None:
         blocker = None if found.blocked_by is None else queries.run(db, found.blocked_by)
         target = row.spec.target

@@ -8,7 +8,7 @@ from fencepost.models.jobs import JobBody
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.definitions.policies import (
     MAX_RETENTION_S,
-    BadPolicy,
+    InvalidDefinition,
     checked_retention,
     checked_retry,
 )
@@ -23,14 +23,14 @@ DEFAULT_DELIVERIES: Final = 300
 
 
 def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
-    """Return the definition of a job due at `at_ms`, without a schedule ID; raise `BadPolicy` if it is invalid."""
+    """Return the definition of a job due at `at_ms`, without a schedule ID; raise `InvalidDefinition` if it is invalid."""
     if not body.id.isprintable():
-        raise BadPolicy(("id",), "contains a line break or another unprintable character; remove or encode it")
+        raise InvalidDefinition(("id",), "contains a line break or another unprintable character; remove or encode it")
     if body.at is not None and body.delay_ms is not None:
-        raise BadPolicy(("at",), "cannot be combined with delay_ms; set only one")
+        raise InvalidDefinition(("at",), "cannot be combined with delay_ms; set only one")
     for key, seconds in (("delay_ms", (body.delay_ms or 0) // 1_000), ("deadline_s", body.deadline_s or 0)):
         if seconds > MAX_RETENTION_S:
-            raise BadPolicy((key,), f"is too long; the maximum is {MAX_RETENTION_S // 86_400} days")
+            raise InvalidDefinition((key,), f"is too long; the maximum is {MAX_RETENTION_S // 86_400} days")
     retry = checked_retry(body.retry, is_webhook=body.webhook is not None, has_exit_code=False)
     if retry.attempts is None and body.deadline_s is None:
         retry = replace(retry, attempts=DEFAULT_DELIVERIES)
@@ -53,10 +53,10 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
 
 
 def _checked_target(body: JobBody) -> TaskTarget | WebhookTarget:
-    """Return the job's only target in its stored form, or raise `BadPolicy`."""
+    """Return the job's only target in its stored form, or raise `InvalidDefinition`."""
     if body.call is not None and body.webhook is None:
         check_call(body.call, allow_null=True)
         return body.call
     if body.webhook is not None and body.call is None:
         return checked_webhook(body.webhook)
-    raise BadPolicy(("call",), "set exactly one of call and webhook")
+    raise InvalidDefinition(("call",), "set exactly one of call and webhook")

@@ -3,14 +3,14 @@
 from msgspec import UNSET
 
 from fencepost.models.definitions import NotifyBody
-from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import check_command
 from fencepost.runner.schedule_spec import CLUSTER_EVENT_KINDS, OnNews, Retry, ScheduleSpec
 from fencepost.worker.protocol import WebhookTarget
 
 
 def rule_spec(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
-    """Return a rule as a schedule that events trigger. Raises BadPolicy if its settings conflict."""
+    """Return a rule as a schedule that events trigger. Raises InvalidDefinition if its settings conflict."""
     _check_events(body)
     _check_destination(body)
     _check_format(body)
@@ -41,41 +41,49 @@ def _rule_trigger(body: NotifyBody) -> OnNews:
 
 
 def _check_events(body: NotifyBody) -> None:
-    """Raise `BadPolicy` if an event type repeats, or the events or schedule filter do not suit the namespace."""
+    """Raise `InvalidDefinition` if an event type repeats, or the events or schedule filter do not suit the namespace."""
     if body.namespace is None and not CLUSTER_EVENT_KINDS.issuperset(body.on):
-        raise BadPolicy(("on",), 'schedule and endpoint events need a namespace; set namespace = "*" to cover all')
+        raise InvalidDefinition(
+            ("on",), 'schedule and endpoint events need a namespace; set namespace = "*" to cover all'
+        )
     if body.namespace not in {None, "*"} and not CLUSTER_EVENT_KINDS.isdisjoint(body.on):
         named = " and ".join(sorted(CLUSTER_EVENT_KINDS))
-        raise BadPolicy(("on",), f'{named} are cluster events; omit the namespace or set it to "*"')
+        raise InvalidDefinition(("on",), f'{named} are cluster events; omit the namespace or set it to "*"')
     if body.namespace is None and body.schedules != "*":
-        raise BadPolicy(("schedules",), "requires a namespace")
+        raise InvalidDefinition(("schedules",), "requires a namespace")
     if len(set(body.on)) < len(body.on):
-        raise BadPolicy(("on",), "an event type is listed twice; remove one")
+        raise InvalidDefinition(("on",), "an event type is listed twice; remove one")
 
 
 def _check_destination(body: NotifyBody) -> None:
-    """Raise `BadPolicy` unless the rule has exactly one valid endpoint or command for its namespace scope."""
+    """Raise `InvalidDefinition` unless the rule has exactly one valid endpoint or command for its namespace scope."""
     if (body.endpoint is None) is (body.command is None) or (body.namespace is None and body.endpoint is None):
-        raise BadPolicy((), "set exactly one of endpoint and command; a rule without a namespace needs an endpoint")
+        raise InvalidDefinition(
+            (), "set exactly one of endpoint and command; a rule without a namespace needs an endpoint"
+        )
     if body.endpoint is not None and (body.namespace in {None, "*"}) is not ("/" in body.endpoint):
-        raise BadPolicy(("endpoint",), 'use NAMESPACE/NAME if the namespace is "*" or omitted, and NAME otherwise')
+        raise InvalidDefinition(
+            ("endpoint",), 'use NAMESPACE/NAME if the namespace is "*" or omitted, and NAME otherwise'
+        )
     needs_run_in = body.namespace == "*" and body.command is not None
     if needs_run_in and body.run_in is UNSET:
-        raise BadPolicy(("command",), 'with namespace = "*", set run_in to the namespace in which the command runs')
+        raise InvalidDefinition(
+            ("command",), 'with namespace = "*", set run_in to the namespace in which the command runs'
+        )
     if body.run_in is not UNSET and not needs_run_in:
-        raise BadPolicy(("run_in",), 'applies only to a command with namespace = "*"; remove it')
+        raise InvalidDefinition(("run_in",), 'applies only to a command with namespace = "*"; remove it')
     if body.command is not None:
         check_command(body.command)
 
 
 def _check_format(body: NotifyBody) -> None:
-    """Raise `BadPolicy` if the body format conflicts with the destination, routing key or event types."""
+    """Raise `InvalidDefinition` if the body format conflicts with the destination, routing key or event types."""
     if body.command is not None and body.body not in {"text", "events"}:
-        raise BadPolicy(("body",), f"{body.body} requires an endpoint instead of a command")
+        raise InvalidDefinition(("body",), f"{body.body} requires an endpoint instead of a command")
     if body.body != "pagerduty":
         if body.routing_key is not UNSET:
-            raise BadPolicy(("routing_key",), 'requires body = "pagerduty"')
+            raise InvalidDefinition(("routing_key",), 'requires body = "pagerduty"')
     elif body.routing_key is UNSET:
-        raise BadPolicy(("body",), 'pagerduty requires routing_key = { secret = "NAME" }')
+        raise InvalidDefinition(("body",), 'pagerduty requires routing_key = { secret = "NAME" }')
     elif "succeeded" in body.on:
-        raise BadPolicy(("on",), "remove succeeded; PagerDuty alerts are resolved on recovery without it")
+        raise InvalidDefinition(("on",), "remove succeeded; PagerDuty alerts are resolved on recovery without it")

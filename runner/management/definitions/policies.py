@@ -1,4 +1,4 @@
-"""Validates schedule policies. Each function raises `BadPolicy` for an invalid value."""
+"""Validates schedule policies. Each function raises `InvalidDefinition` for an invalid value."""
 
 from typing import Final
 
@@ -22,7 +22,7 @@ _SIGNALS: Final = range(-64, 0)
 _CODES: Final = range(1, 256)
 
 
-class BadPolicy(ValueError):
+class InvalidDefinition(ValueError):
     """An invalid value in a definition; `keys` is its path."""
 
     def __init__(self, keys: tuple[str | int, ...], message: str) -> None:
@@ -31,7 +31,7 @@ class BadPolicy(ValueError):
 
 
 def checked_retry(body: RetryBody, *, is_webhook: bool = False, has_exit_code: bool = True) -> Retry:
-    """Return a retry policy in its stored, integer form, or raise BadPolicy.
+    """Return a retry policy in its stored, integer form, or raise InvalidDefinition.
 
     Args:
         is_webhook: the target is a webhook, which by default retries until its deadline.
@@ -39,80 +39,84 @@ def checked_retry(body: RetryBody, *, is_webhook: bool = False, has_exit_code: b
     """
     attempts = body.attempts if is_webhook or body.attempts is not None else 1
     if attempts is not None and attempts > MAX_INTEGER:
-        raise BadPolicy(("retry", "attempts"), f"{body.attempts} is too large; the maximum is {MAX_INTEGER}")
+        raise InvalidDefinition(("retry", "attempts"), f"{body.attempts} is too large; the maximum is {MAX_INTEGER}")
     if not 1 <= body.factor <= MAX_FACTOR:
-        raise BadPolicy(("retry", "factor"), f"{body.factor} is out of range; use 1 to {MAX_FACTOR}")
+        raise InvalidDefinition(("retry", "factor"), f"{body.factor} is out of range; use 1 to {MAX_FACTOR}")
     factor_milli = round(body.factor * _MILLI)
     if factor_milli / _MILLI != body.factor:
-        raise BadPolicy(("retry", "factor"), f"{body.factor} has more than three decimals")
+        raise InvalidDefinition(("retry", "factor"), f"{body.factor} has more than three decimals")
     if body.max_ms > MAX_BACKOFF_MS:
-        raise BadPolicy(
+        raise InvalidDefinition(
             ("retry", "max_ms"), f"it is longer than {MAX_BACKOFF_MS // 86_400_000} days, the maximum backoff"
         )
     if body.backoff_ms > body.max_ms:
-        raise BadPolicy(("retry", "backoff_ms"), "the first delay is longer than max; raise max or lower backoff")
+        raise InvalidDefinition(
+            ("retry", "backoff_ms"), "the first delay is longer than max; raise max or lower backoff"
+        )
     if body.on_exit_codes is not None and not has_exit_code:
-        raise BadPolicy(("retry", "on_exit_codes"), "only a command has an exit code; leave it out")
+        raise InvalidDefinition(("retry", "on_exit_codes"), "only a command has an exit code; leave it out")
     return Retry(attempts, body.backoff_ms, factor_milli, body.max_ms, _checked_exit_codes(body.on_exit_codes))
 
 
 def checked_retention(retention_s: int) -> int:
-    """Return `retention_s` unchanged; raise BadPolicy if it is out of range."""
+    """Return `retention_s` unchanged; raise InvalidDefinition if it is out of range."""
     if not 1 <= retention_s <= MAX_RETENTION_S:
         message = f"{retention_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"
-        raise BadPolicy(("retention_s",), message)
+        raise InvalidDefinition(("retention_s",), message)
     return retention_s
 
 
 def checked_keep(keep: int | None) -> int | None:
-    """Return `keep`, the number of finished runs to retain, unchanged; raise BadPolicy if it is out of range."""
+    """Return `keep`, the number of finished runs to retain, unchanged; raise InvalidDefinition if it is out of range."""
     if keep is not None:
         _require_in_range(("keep",), keep, MAX_INTEGER)
     return keep
 
 
 def checked_catch_up(body: CatchUpBody) -> CatchUp:
-    """Convert a catch-up policy; raise BadPolicy if its window or limit is out of range."""
+    """Convert a catch-up policy; raise InvalidDefinition if its window or limit is out of range."""
     if not 1 <= body.window_s <= MAX_WINDOW_S:
         message = f"{body.window_s} s is out of range; use 1 s to {MAX_WINDOW_S // 86_400} d"
-        raise BadPolicy(("catch_up", "window_s"), message)
+        raise InvalidDefinition(("catch_up", "window_s"), message)
     _require_in_range(("catch_up", "limit"), body.limit, MAX_WAITING)
     return CatchUp(body.window_s, body.policy, body.limit)
 
 
 def checked_jitter(jitter_ms: int) -> int:
-    """Return `jitter_ms` unchanged; raise BadPolicy unless it is 0 to 24 hours."""
+    """Return `jitter_ms` unchanged; raise InvalidDefinition unless it is 0 to 24 hours."""
     if not 0 <= jitter_ms <= MAX_JITTER_MS:
-        raise BadPolicy(("jitter_ms",), f"{jitter_ms} ms is out of range; use 0 s to 24 h")
+        raise InvalidDefinition(("jitter_ms",), f"{jitter_ms} ms is out of range; use 0 s to 24 h")
     return jitter_ms
 
 
 def checked_deadline(deadline_s: int | None) -> int:
-    """Return a delivery's deadline, or the default for None; raise BadPolicy if it is out of range."""
+    """Return a delivery's deadline, or the default for None; raise InvalidDefinition if it is out of range."""
     if deadline_s is None:
         return DEFAULT_DEADLINE_S
     if not MIN_DEADLINE_S <= deadline_s <= MAX_WINDOW_S:
-        raise BadPolicy(("deadline_s",), f"{deadline_s} s is out of range; use 1 m to {MAX_WINDOW_S // 86_400} d")
+        raise InvalidDefinition(
+            ("deadline_s",), f"{deadline_s} s is out of range; use 1 m to {MAX_WINDOW_S // 86_400} d"
+        )
     return deadline_s
 
 
 def checked_expect(expect_s: int | None) -> int | None:
-    """Return the longest allowed time between successes unchanged; raise BadPolicy if it is out of range."""
+    """Return the longest allowed time between successes unchanged; raise InvalidDefinition if it is out of range."""
     if expect_s is not None and not 1 <= expect_s <= MAX_RETENTION_S:
         message = f"{expect_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"
-        raise BadPolicy(("expect_s",), message)
+        raise InvalidDefinition(("expect_s",), message)
     return expect_s
 
 
 def checked_max_runs(max_runs: int | None) -> int | None:
-    """Return `max_runs` unchanged; raise BadPolicy if it is set and out of range."""
+    """Return `max_runs` unchanged; raise InvalidDefinition if it is set and out of range."""
     if max_runs is not None:
         _require_in_range(("max_runs",), max_runs, MAX_INTEGER)
     return max_runs
 
 
 def checked_max_concurrent(overlap: Overlap, max_concurrent: int | None) -> int | None:
-    """Return the concurrency limit or its default under `allow`, else None; raise `BadPolicy` if invalid."""
+    """Return the concurrency limit or its default under `allow`, else None; raise `InvalidDefinition` if invalid."""
     if overlap != "allow":
         _require_unset("max_concurrent", max_concurrent, "allow", overlap)
         return None
@@ -123,7 +127,7 @@ def checked_max_concurrent(overlap: Overlap, max_concurrent: int | None) -> int 
 
 
 def checked_queue_limit(overlap: Overlap, queue_limit: int | None) -> int:
-    """Return the queue limit or its default; raise `BadPolicy` if out of range or set without `queue_all`."""
+    """Return the queue limit or its default; raise `InvalidDefinition` if out of range or set without `queue_all`."""
     if overlap != "queue_all":
         _require_unset("queue_limit", queue_limit, "queue_all", overlap)
     if queue_limit is None:
@@ -133,17 +137,17 @@ def checked_queue_limit(overlap: Overlap, queue_limit: int | None) -> int:
 
 
 def _require_in_range(keys: tuple[str, ...], value: int, limit: int) -> None:
-    """Raise BadPolicy at the key path `keys` unless `value` is 1 to `limit`."""
+    """Raise InvalidDefinition at the key path `keys` unless `value` is 1 to `limit`."""
     if not 1 <= value <= limit:
         shown = value if abs(value) < _MAX_SHOWN else "the number"
-        raise BadPolicy(keys, f"{shown} is out of range; use 1 to {limit}")
+        raise InvalidDefinition(keys, f"{shown} is out of range; use 1 to {limit}")
 
 
 def _require_unset(key: str, value: int | None, required: Overlap, overlap: Overlap) -> None:
-    """Raise BadPolicy if `value` is set, explaining that `key` requires the overlap policy `required`."""
+    """Raise InvalidDefinition if `value` is set, explaining that `key` requires the overlap policy `required`."""
     if value is not None:
         message = f'{value} requires overlap = "{required}", not "{overlap}"; leave it out or change overlap'
-        raise BadPolicy((key,), message)
+        raise InvalidDefinition((key,), message)
 
 
 def _checked_exit_codes(given: tuple[int, ...] | None) -> tuple[int, ...] | None:
@@ -152,7 +156,7 @@ def _checked_exit_codes(given: tuple[int, ...] | None) -> tuple[int, ...] | None
         return None
     for code in given:
         if code not in _CODES and code not in _SIGNALS:
-            raise BadPolicy(
+            raise InvalidDefinition(
                 ("retry", "on_exit_codes"),
                 f"{code} is not a failure exit code; use 1 to 255, or -N for signal N",
             )

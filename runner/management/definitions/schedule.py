@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
 from fencepost.runner.management.definitions.params import checked_params
 from fencepost.runner.management.definitions.policies import (
     MAX_INTEGER,
-    BadPolicy,
+    InvalidDefinition,
     checked_catch_up,
     checked_deadline,
     checked_expect,
@@ -48,7 +48,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         schedule_id: used only if the name is new.
 
     Raises:
-        BadPolicy: a setting is invalid or conflicts with another.
+        InvalidDefinition: a setting is invalid or conflicts with another.
     """
     body = msgspec.structs.replace(body, timezone=canonical_name(body.timezone))
     trigger = checked_trigger(body)
@@ -90,14 +90,16 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
 
 
 def _checked_target(body: ScheduleBody) -> Target:
-    """Return the schedule's single target; raises BadPolicy if a setting does not apply to its kind."""
+    """Return the schedule's single target; raises InvalidDefinition if a setting does not apply to its kind."""
     written = [each for each in (body.command, body.webhook, body.call, body.remote, body.pod) if each is not None]
     if len(written) != 1:
-        raise BadPolicy((), "write exactly one of command, webhook, call, remote and pod")
+        raise InvalidDefinition((), "write exactly one of command, webhook, call, remote and pod")
     (target,) = written
     if not isinstance(target, WebhookTarget):
         if body.deadline_s is not None:
-            raise BadPolicy(("deadline_s",), "applies only to webhooks; for other targets, use `window` in catch_up")
+            raise InvalidDefinition(
+                ("deadline_s",), "applies only to webhooks; for other targets, use `window` in catch_up"
+            )
         match target:
             case CommandTarget():
                 check_command(target)
@@ -113,81 +115,83 @@ def _checked_target(body: ScheduleBody) -> Target:
 
 
 def _checked_schedule_webhook(body: ScheduleBody, target: WebhookTarget) -> WebhookTarget:
-    """Return a webhook in its stored form; raises BadPolicy if it or a setting of its schedule is invalid."""
+    """Return a webhook in its stored form; raises InvalidDefinition if it or a setting of its schedule is invalid."""
     for key in _NON_WEBHOOK_KEYS:
         if getattr(body, key) is not None:
             message = "does not apply to webhooks, which are delivered concurrently until their deadline"
-            raise BadPolicy((key,), f"{message}; leave it out")
+            raise InvalidDefinition((key,), f"{message}; leave it out")
     return checked_webhook(target)
 
 
 def checked_webhook(target: WebhookTarget) -> WebhookTarget:
-    """Return a webhook target in its stored form, or raise `BadPolicy`."""
+    """Return a webhook target in its stored form, or raise `InvalidDefinition`."""
     _check_body("webhook", target.body)
     if target.method == "GET" and target.body not in {"", "{}"}:
-        raise BadPolicy(("webhook", "body"), "a GET request has no body; put parameters in the endpoint's url")
+        raise InvalidDefinition(("webhook", "body"), "a GET request has no body; put parameters in the endpoint's url")
     _check_secret_fields(target)
     # An explicit POST is stored like the default, which older voters and workers understand.
     return msgspec.structs.replace(target, method=msgspec.UNSET) if target.method == "POST" else target
 
 
 def _check_secret_fields(target: WebhookTarget) -> None:
-    """Raise `BadPolicy` if `secret_fields` is set but the request has no JSON object as its body."""
+    """Raise `InvalidDefinition` if `secret_fields` is set but the request has no JSON object as its body."""
     if not target.secret_fields:
         return
     try:
         msgspec.json.decode("" if target.method == "GET" else target.body, type=dict[str, msgspec.Raw])
     except (msgspec.DecodeError, RecursionError):
-        raise BadPolicy(("webhook", "secret_fields"), "requires a request body that is a JSON object") from None
+        raise InvalidDefinition(("webhook", "secret_fields"), "requires a request body that is a JSON object") from None
 
 
 def _check_body(kind: str, body: str) -> None:
-    """Raise BadPolicy if a target's request body exceeds half of MAX_TARGET_BYTES."""
+    """Raise InvalidDefinition if a target's request body exceeds half of MAX_TARGET_BYTES."""
     if len(body.encode()) > MAX_TARGET_BYTES // 2:
-        raise BadPolicy((kind, "body"), f"it is longer than {MAX_TARGET_BYTES // 2} bytes")
+        raise InvalidDefinition((kind, "body"), f"it is longer than {MAX_TARGET_BYTES // 2} bytes")
 
 
 def _check_timeout(kind: str, timeout_ms: int | None) -> None:
-    """Raise BadPolicy if a target's timeout exceeds `MAX_INTEGER`."""
+    """Raise InvalidDefinition if a target's timeout exceeds `MAX_INTEGER`."""
     if timeout_ms is not None and timeout_ms > MAX_INTEGER:
-        raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MAX_INTEGER}")
+        raise InvalidDefinition((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MAX_INTEGER}")
 
 
 def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
-    """Raise BadPolicy for an excessive timeout or unstorable arguments. The task's signature is not checked."""
+    """Raise InvalidDefinition for an excessive timeout or unstorable arguments. The task's signature is not checked."""
     _check_timeout("call", call.timeout_ms)
     _check_argument(call.args, MAX_ARGUMENT_DEPTH, allow_null=allow_null)
     if len(msgspec.msgpack.encode(call)) > MAX_TARGET_BYTES:
-        raise BadPolicy(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
+        raise InvalidDefinition(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
 
 
 def _check_pod(pod: PodTarget) -> None:
-    """Raise `BadPolicy` if a pod cannot be stored or could start twice. Kubernetes validates the rest at launch."""
+    """Raise `InvalidDefinition` if a pod cannot be stored or could start twice. Kubernetes validates the rest at launch."""
     _check_timeout("pod", pod.timeout_ms)
     _check_argument(pod.spec or {}, MAX_ARGUMENT_DEPTH, ("pod", "spec"))
     _check_argument(pod.resources, MAX_ARGUMENT_DEPTH, ("pod", "resources"))
     if (violation := first_violation(pod)) is not None:
         keys, problem = violation
-        raise BadPolicy(("pod", *keys), problem)
+        raise InvalidDefinition(("pod", *keys), problem)
     if len(msgspec.json.encode(pod)) > MAX_TARGET_BYTES:
-        raise BadPolicy(("pod",), f"it is longer than {MAX_TARGET_BYTES} bytes; move large values to a ConfigMap")
+        raise InvalidDefinition(
+            ("pod",), f"it is longer than {MAX_TARGET_BYTES} bytes; move large values to a ConfigMap"
+        )
 
 
 def _check_argument(
     value: object, depth_left: int, keys: tuple[str, ...] = ("call", "args"), *, allow_null: bool = False
 ) -> None:
-    """Raise BadPolicy for excess nesting or a value that TOML, JSON or msgpack lacks; `allow_null` permits None."""
+    """Raise InvalidDefinition for excess nesting or a value that TOML, JSON or msgpack lacks; `allow_null` permits None."""
     if isinstance(value, dict | list):
         if depth_left == 0:
-            raise BadPolicy(keys, f"nested deeper than {MAX_ARGUMENT_DEPTH} levels")
+            raise InvalidDefinition(keys, f"nested deeper than {MAX_ARGUMENT_DEPTH} levels")
         for each in value.values() if isinstance(value, dict) else value:
             _check_argument(each, depth_left - 1, keys, allow_null=allow_null)
     elif value is None and not allow_null:
-        raise BadPolicy(keys, "null cannot be written in a schedule file; omit that argument")
+        raise InvalidDefinition(keys, "null cannot be written in a schedule file; omit that argument")
     elif isinstance(value, int) and not -(2**63) <= value < 2**64:
-        raise BadPolicy(keys, "an integer exceeds 64 bits; pass it as a string")
+        raise InvalidDefinition(keys, "an integer exceeds 64 bits; pass it as a string")
     elif isinstance(value, float) and not math.isfinite(value):
-        raise BadPolicy(keys, f"JSON cannot represent {value}; pass it as a string")
+        raise InvalidDefinition(keys, f"JSON cannot represent {value}; pass it as a string")
 
 
 def command_warning(spec: ScheduleSpec) -> str | None:
@@ -206,17 +210,17 @@ def _has_nul(*parts: Value) -> bool:
 
 
 def check_command(command: CommandTarget) -> None:
-    """Raise BadPolicy if a command could not be launched as written."""
+    """Raise InvalidDefinition if a command could not be launched as written."""
     for i, argument in enumerate(command.argv):
         if "\0" in argument or not command.argv[0]:
-            raise BadPolicy(("command", "argv", i), "an argument holds a NUL byte, or the program has no name")
+            raise InvalidDefinition(("command", "argv", i), "an argument holds a NUL byte, or the program has no name")
     for name, value in command.env.items():
         if not name or "=" in name or _has_nul(name, value) or name.startswith(RESERVED_ENV_PREFIX):
             message = "is not a valid variable: it must have a name without '=', contain no NUL, and not start with FENCEPOST_"
-            raise BadPolicy(("command", "env", name), f"{name[:60]!r} {message}")
+            raise InvalidDefinition(("command", "env", name), f"{name[:60]!r} {message}")
     if command.cwd is not None and (not command.cwd or "\0" in command.cwd):
-        raise BadPolicy(("command", "cwd"), "it is not a path")
+        raise InvalidDefinition(("command", "cwd"), "it is not a path")
     _check_timeout("command", command.timeout_ms)
     if len(msgspec.msgpack.encode(command)) > MAX_TARGET_BYTES:
         message = f"argv and env are longer than {MAX_TARGET_BYTES} bytes; put them in a file"
-        raise BadPolicy(("command",), message)
+        raise InvalidDefinition(("command",), message)

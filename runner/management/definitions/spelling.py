@@ -20,7 +20,7 @@ from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_durati
 from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
 from fencepost.runner.calendar.zones import canonical_name
-from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.worker.protocol.targets import CommandTarget
 
 DURATION_KEYS: Final = {
@@ -66,7 +66,7 @@ class Normalizer:
         """Return a copy of `value`, found at path `keys`, that is ready for conversion to `struct`.
 
         Raises:
-            BadPolicy: a value is invalid or ambiguous. Its path uses the keys as they were written.
+            InvalidDefinition: a value is invalid or ambiguous. Its path uses the keys as they were written.
         """
         if struct is CommandTarget:
             value = _expand_shell(value, keys)
@@ -78,9 +78,9 @@ class Normalizer:
             if name not in fields:
                 result[key] = member
             elif self.file_keys_only and key in FILE_KEYS:
-                raise BadPolicy(path, f'unknown key; did you mean "{FILE_KEYS[key]}"?')
+                raise InvalidDefinition(path, f'unknown key; did you mean "{FILE_KEYS[key]}"?')
             elif name in result:
-                raise BadPolicy(path, f"specify either {name} or {FILE_KEYS[name]}, not both")
+                raise InvalidDefinition(path, f"specify either {name} or {FILE_KEYS[name]}, not both")
             elif name != key and name in DURATION_KEYS:
                 result[name] = _parse_duration_field(member, name, path)
             else:
@@ -88,12 +88,12 @@ class Normalizer:
         return result
 
     def _normalize_field(self, value: object, name: str, struct: type[Struct] | None, keys: Keys) -> object:
-        """Return one field's normalized value, recursing into `struct`; raise `BadPolicy` for an overlong list."""
+        """Return one field's normalized value, recursing into `struct`; raise `InvalidDefinition` for an overlong list."""
         if struct is not None:
             if not isinstance(value, list) or struct is CommandTarget:
                 return self.normalize(value, struct, keys)
             if len(value) > (limit := MAX_TRIGGERS if name == "triggers" else MAX_SCHEDULES):
-                raise BadPolicy(keys, f"too many entries ({len(value)}); the maximum is {limit}")
+                raise InvalidDefinition(keys, f"too many entries ({len(value)}); the maximum is {limit}")
             return [self.normalize(each, struct, (*keys, i)) for i, each in enumerate(value)]
         if name in STRING_MAPS and isinstance(value, dict):
             return {key: self._scalar_as_string(each, (*keys, key)) for key, each in value.items()}
@@ -105,20 +105,22 @@ class Normalizer:
         return _dates_as_strings(value) if name in _DATE_FIELDS else value
 
     def _scalar_as_string(self, value: object, keys: Keys) -> object:
-        """Return a string or table as is, and a scalar as its literal text; raise `BadPolicy` for null or a list."""
+        """Return a string or table as is, and a scalar as its literal text; raise `InvalidDefinition` for null or a list."""
         if value is None or isinstance(value, list):
-            raise BadPolicy(keys, 'expected a string, a number or { secret = "NAME" }')
+            raise InvalidDefinition(keys, 'expected a string, a number or { secret = "NAME" }')
         return value if isinstance(value, str | dict) else self.literal(keys)
 
 
 def _check_param_spelling(param: object, keys: Keys) -> None:
-    """Raise `BadPolicy` for common mistakes in a parameter, whose name a type error would not report."""
+    """Raise `InvalidDefinition` for common mistakes in a parameter, whose name a type error would not report."""
     if not isinstance(param, dict):
-        raise BadPolicy(keys, 'expected a table, such as { default = "eu" }, or {} for a required string')
+        raise InvalidDefinition(keys, 'expected a table, such as { default = "eu" }, or {} for a required string')
     if param.get("type") not in (None, *get_args(ParamType)):
-        raise BadPolicy((*keys, "type"), 'expected "string", "integer" or "boolean"')
+        raise InvalidDefinition((*keys, "type"), 'expected "string", "integer" or "boolean"')
     if not isinstance(param.get("default"), str | int | None):
-        raise BadPolicy((*keys, "default"), "expected a string, an integer or a boolean; put other values in quotes")
+        raise InvalidDefinition(
+            (*keys, "default"), "expected a string, an integer or a boolean; put other values in quotes"
+        )
 
 
 def _dates_as_strings(value: object) -> object:
@@ -147,39 +149,39 @@ def decode_any_spelling(raw: bytes, struct: type[Body]) -> Body:
 
     try:
         return msgspec.convert(Normalizer(literal).normalize(msgspec.json.decode(raw), struct), struct)
-    except BadPolicy as error:
+    except InvalidDefinition as error:
         path = "".join(f"[{key}]" if isinstance(key, int) else f".{key[:100]}" for key in error.keys)
         raise msgspec.ValidationError(f"{error} - at `${path}`") from error
 
 
 def _expand_shell(command: object, keys: Keys) -> object:
-    """Return the command with `shell` rewritten as `argv`; raise `BadPolicy` if the command is malformed."""
+    """Return the command with `shell` rewritten as `argv`; raise `InvalidDefinition` if the command is malformed."""
     match command:
         case str() | list():
-            raise BadPolicy(keys, _COMMAND_HINT)
+            raise InvalidDefinition(keys, _COMMAND_HINT)
         case {"shell": _, "argv": _}:
-            raise BadPolicy((*keys, "shell"), "specify either shell or argv, not both")
+            raise InvalidDefinition((*keys, "shell"), "specify either shell or argv, not both")
         case {"shell": str(line), **rest} if line.strip() and "\0" not in line:
             return {"argv": [*SHELL, line], **rest}
         case {"shell": _}:
-            raise BadPolicy((*keys, "shell"), 'expected a command line without NUL bytes, such as "a | b"')
+            raise InvalidDefinition((*keys, "shell"), 'expected a command line without NUL bytes, such as "a | b"')
         case {"argv": str()}:
-            raise BadPolicy((*keys, "argv"), _COMMAND_HINT)
+            raise InvalidDefinition((*keys, "argv"), _COMMAND_HINT)
         case _:
             return command
 
 
 def _parse_duration_field(value: object, field: str, keys: Keys) -> int:
-    """Parse a duration into a whole number of the unit that the field's name ends with, or raise BadPolicy."""
+    """Parse a duration into a whole number of the unit that the field's name ends with, or raise InvalidDefinition."""
     if not isinstance(value, str) and not (isinstance(value, int | float) and abs(value) < 10**15):
-        raise BadPolicy(keys, 'expected a duration such as "30s" or "1h30m"')
+        raise InvalidDefinition(keys, 'expected a duration such as "30s" or "1h30m"')
     try:
         duration_ms = parse_duration_ms(str(value), min_ms=0 if field in _MAY_BE_ZERO else 1)
     except BadDuration as error:
-        raise BadPolicy(keys, f"{abbreviate(str(value))}: {error}") from error
+        raise InvalidDefinition(keys, f"{abbreviate(str(value))}: {error}") from error
     count, remainder = divmod(duration_ms, MS_PER[field.rpartition("_")[2]])
     if remainder:
-        raise BadPolicy(keys, "must be a multiple of 1s")
+        raise InvalidDefinition(keys, "must be a multiple of 1s")
     return count
 
 

@@ -17,7 +17,7 @@ from fencepost.runner.calendar.exclusions import (
     parse_exclusion,
 )
 from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
-from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, NamedDates, TriggerSpec
 
 MAX_COPIED_DATES: Final = 50_000
@@ -71,16 +71,16 @@ class Calendars:
         return {name: self._dates[name] for name in names}
 
     def copy_for_schedule(self, name: str, keys: Keys) -> NamedDates:
-        """Return a calendar and count its dates toward `MAX_COPIED_DATES`; raises BadPolicy if undefined or over that."""
+        """Return a calendar and count its dates toward `MAX_COPIED_DATES`; raises InvalidDefinition if undefined or over that."""
         found = self._named.get(name)
         if found is None:
             near = get_close_matches(name[:SHOWN_CHARS], sorted(self._named), n=1)
             hint = f"did you mean {near[0]!r}?" if near else "define it in a [[calendar]] table"
-            raise BadPolicy(keys, f"there is no calendar {name[:SHOWN_CHARS]!r}; {hint}")
+            raise InvalidDefinition(keys, f"there is no calendar {name[:SHOWN_CHARS]!r}; {hint}")
         self._copied_dates += len(found.dates)
         if self._copied_dates > MAX_COPIED_DATES:
             message = f"with calendar {name!r} the schedules carry more than {MAX_COPIED_DATES} dates, the limit for one apply"
-            raise BadPolicy(keys, f"{message}; split it, or join neighbouring dates into ranges")
+            raise InvalidDefinition(keys, f"{message}; split it, or join neighbouring dates into ranges")
         return found
 
 
@@ -88,11 +88,13 @@ def checked_trigger(body: ScheduleBody) -> TriggerSpec:
     """Return the trigger, checked in its time zone.
 
     Raises:
-        BadPolicy: it is not valid.
+        InvalidDefinition: it is not valid.
     """
     stated = [key for key in ("cron", "every_s", "at", "triggers", "after") if getattr(body, key) is not None]
     if len(stated) + bool(body.manual) != 1:
-        raise BadPolicy((), "write exactly one of cron, every, at and after, or several triggers, or manual = true")
+        raise InvalidDefinition(
+            (), "write exactly one of cron, every, at and after, or several triggers, or manual = true"
+        )
     if body.manual:
         _reject_settings(body, (*_CALENDAR_KEYS, "max_runs", "shadow"), "runs only manually")
         return Manual()
@@ -101,41 +103,47 @@ def checked_trigger(body: ScheduleBody) -> TriggerSpec:
     if body.triggers is None:
         return _simple_trigger(TriggerBody(body.cron, body.every_s, body.at), body.timezone, ())
     if not 1 <= len(body.triggers) <= MAX_TRIGGERS:
-        raise BadPolicy(("triggers",), f"{len(body.triggers)} triggers are out of range; use 1 to {MAX_TRIGGERS}")
+        raise InvalidDefinition(
+            ("triggers",), f"{len(body.triggers)} triggers are out of range; use 1 to {MAX_TRIGGERS}"
+        )
     count = sum(len(each.at) for each in body.triggers if isinstance(each.at, tuple))
     if count > MAX_TIMESTAMPS:
         message = f"{count} times in total are too many; at most {MAX_TIMESTAMPS} are allowed: split the schedule"
-        raise BadPolicy(("triggers",), message)
+        raise InvalidDefinition(("triggers",), message)
     parts = tuple(_simple_trigger(each, body.timezone, ("triggers", i)) for i, each in enumerate(body.triggers))
     return parts[0] if len(parts) == 1 else AnyOf(parts)
 
 
 def _after_trigger(body: ScheduleBody, after: str) -> After:
-    """Return the trigger for running after another schedule; raise BadPolicy if calendar settings are used."""
+    """Return the trigger for running after another schedule; raise InvalidDefinition if calendar settings are used."""
     _reject_settings(body, _CALENDAR_KEYS, f"runs after {after!r}")
     check_trigger(found := After(after), body.timezone)
     return found
 
 
 def _reject_settings(body: ScheduleBody, keys: Iterable[str], description: str) -> None:
-    """Raise `BadPolicy` if any of these time-based settings is used by a schedule that does `description`."""
+    """Raise `InvalidDefinition` if any of these time-based settings is used by a schedule that does `description`."""
     defaults = ScheduleBody(namespace=body.namespace, name=body.name)
     for key in keys:
         if getattr(body, key) != getattr(defaults, key):
-            raise BadPolicy((key,), f"requires a time-based trigger, but this schedule {description}; leave it out")
+            raise InvalidDefinition(
+                (key,), f"requires a time-based trigger, but this schedule {description}; leave it out"
+            )
 
 
 def checked_bounds(body: ScheduleBody) -> tuple[int | None, int | None]:
-    """Return `start` and `end` in Unix milliseconds; raises BadPolicy if they are invalid or reversed."""
+    """Return `start` and `end` in Unix milliseconds; raises InvalidDefinition if they are invalid or reversed."""
     start_ms = None if body.start is None else _parse_timestamp(body.start, body.timezone, ("start",), "start")
     end_ms = None if body.end is None else _parse_timestamp(body.end, body.timezone, ("end",), "end")
     if start_ms is not None and end_ms is not None and end_ms < start_ms:
-        raise BadPolicy(("end",), f"end {body.end!r} is before start {body.start!r}; swap them, or leave one out")
+        raise InvalidDefinition(
+            ("end",), f"end {body.end!r} is before start {body.start!r}; swap them, or leave one out"
+        )
     return start_ms, end_ms
 
 
 def referenced_calendars(body: ScheduleBody, calendars: Calendars) -> tuple[NamedDates, ...]:
-    """Validate the exclusions and return the distinct calendars that they refer to; raises BadPolicy.
+    """Validate the exclusions and return the distinct calendars that they refer to; raises InvalidDefinition.
 
     Their dates count toward the request's limit in `calendars`.
     """
@@ -143,7 +151,7 @@ def referenced_calendars(body: ScheduleBody, calendars: Calendars) -> tuple[Name
         message = (
             f"{len(body.exclude)} entries are too many; at most {MAX_ENTRIES} are allowed: put dates into a calendar"
         )
-        raise BadPolicy(("exclude",), message)
+        raise InvalidDefinition(("exclude",), message)
     entries = [_with_key_path(("exclude", i), partial(parse_exclusion, text)) for i, text in enumerate(body.exclude)]
     taken: dict[str, NamedDates] = {}
     for i, each in enumerate(entries):
@@ -154,7 +162,7 @@ def referenced_calendars(body: ScheduleBody, calendars: Calendars) -> tuple[Name
 
 
 def _simple_trigger(body: TriggerBody, timezone: str, within: Keys) -> SimpleTrigger:
-    """Build a validated trigger from exactly one of `cron`, `every` and `at`, or raise `BadPolicy`."""
+    """Build a validated trigger from exactly one of `cron`, `every` and `at`, or raise `InvalidDefinition`."""
     match (body.cron, body.every_s, body.at):
         case (str(expression), None, None):
             return _validated(Cron(expression), timezone, (*within, "cron"))
@@ -165,7 +173,7 @@ def _simple_trigger(body: TriggerBody, timezone: str, within: Keys) -> SimpleTri
         case (None, None, tuple(texts)):
             return _validated(At(_parse_timestamps(texts, timezone, (*within, "at"))), timezone, (*within, "at"))
         case _:
-            raise BadPolicy(within, "write exactly one of cron, every and at")
+            raise InvalidDefinition(within, "write exactly one of cron, every and at")
 
 
 def _validated(trigger: SimpleTrigger, timezone: str, keys: Keys) -> SimpleTrigger:
@@ -177,12 +185,12 @@ def _validated(trigger: SimpleTrigger, timezone: str, keys: Keys) -> SimpleTrigg
 def _parse_timestamps(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, ...]:
     """Parse and sort timestamps, rejecting duplicates."""
     if not 1 <= len(texts) <= MAX_TIMESTAMPS:
-        raise BadPolicy(keys, f"{len(texts)} times are out of range; use 1 to {MAX_TIMESTAMPS}")
+        raise InvalidDefinition(keys, f"{len(texts)} times are out of range; use 1 to {MAX_TIMESTAMPS}")
     found: dict[int, str] = {}
     for i, text in enumerate(texts):
         at_ms = _parse_timestamp(text, timezone, (*keys, i), "at")
         if at_ms in found:
-            raise BadPolicy((*keys, i), f"at {text!r} is the same time as {found[at_ms]!r}; remove one")
+            raise InvalidDefinition((*keys, i), f"at {text!r} is the same time as {found[at_ms]!r}; remove one")
         found[at_ms] = text
     return tuple(sorted(found))
 
@@ -205,8 +213,8 @@ def _parse_calendar_entry(index: int, position: int, text: str) -> DateRange:
 
 
 def _with_key_path(keys: Keys, check: Callable[[], T]) -> T:
-    """Call a calendar function, converting its error to a BadPolicy at `keys`."""
+    """Call a calendar function, converting its error to a InvalidDefinition at `keys`."""
     try:
         return check()
     except BadExpression as error:
-        raise BadPolicy(("timezone",) if error.key == "timezone" else keys, str(error)) from error
+        raise InvalidDefinition(("timezone",) if error.key == "timezone" else keys, str(error)) from error

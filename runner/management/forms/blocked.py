@@ -6,7 +6,7 @@ from fencepost.models.schedules import BlockedForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import UNRESOLVED
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.schedule_spec import LATENESS_MS, Every, ScheduleSpec, max_lateness_ms
 from fencepost.runner.workers.task_fit import TargetProblem
@@ -38,10 +38,10 @@ def blocked_form(
         problem: why workers cannot run its target.
     """
     if row.deleted_ms is not None:
-        summary = f"deleted at {instant_text(row.deleted_ms)}"
+        summary = f"deleted at {format_timestamp(row.deleted_ms)}"
         return _form_from_advice("deleted", Advice(summary, "restore it from its file with {}", "fencepost apply"))
     if not row.enabled:
-        until = "" if row.resume_ms is None else f" until {instant_text(row.resume_ms)}"
+        until = "" if row.resume_ms is None else f" until {format_timestamp(row.resume_ms)}"
         return _form_from_advice(
             "disabled", Advice(f"disabled{until}", "resume it with {}", f"fencepost enable {schedule_name(row)}")
         )
@@ -50,7 +50,7 @@ def blocked_form(
             "shadow", Advice("in shadow mode: occurrences are recorded but not run until `shadow` is removed")
         )
     if freeze is not None:
-        summary = f"the cluster was frozen at {instant_text(freeze.since_ms)} by {freeze.by}"
+        summary = f"the cluster was frozen at {format_timestamp(freeze.since_ms)} by {freeze.by}"
         return _form_from_advice("frozen", Advice(summary, "resume with {}", "fencepost unfreeze"))
     if uncertain is not None:
         return _form_from_advice("blocked", describe_blocker(uncertain), uncertain.run_id)

@@ -5,15 +5,15 @@ from collections.abc import Iterable
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.credentials import CredentialForm
-from fencepost.runner.checkpoint.records import Credential, Invited
+from fencepost.runner.checkpoint.records import Credential, InvitationState
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 
-def credential_forms(db: sqlite3.Connection, own: Iterable[Principal]) -> list[CredentialForm]:
-    """Return all credentials, by name; `own` are those of the voter's files."""
+def credential_forms(db: sqlite3.Connection, configured: Iterable[Principal]) -> list[CredentialForm]:
+    """Return all credentials, by name; `configured` are those of the voter's files."""
     now_ms = queries.head(db).now_ms
-    from_files = [_file_credential(db, each) for each in own]
+    from_files = [_file_credential(db, each) for each in configured]
     return sorted(
         [*from_files, *(_replicated_credential(db, each, now_ms) for each in credentials.list_all(db))],
         key=lambda one: one.name,
@@ -34,7 +34,7 @@ def _file_credential(db: sqlite3.Connection, principal: Principal) -> Credential
 
 def _replicated_credential(db: sqlite3.Connection, row: Credential, now_ms: int) -> CredentialForm:
     """Describe a credential stored in the checkpoint, applying invitation and old-token expiry at `now_ms`."""
-    is_expired = row.invited is Invited.OPEN and now_ms >= row.invited_until_ms
+    is_expired = row.invited is InvitationState.OPEN and now_ms >= row.invited_until_ms
     older_is_valid = row.older_until_ms is not None and now_ms < row.older_until_ms
     return CredentialForm(
         name=row.name,
@@ -43,12 +43,12 @@ def _replicated_credential(db: sqlite3.Connection, row: Credential, now_ms: int)
         pools=row.pools,
         targets=row.targets,
         rate_limit=row.rate_limit,
-        added=instant_text(row.added_ms),
+        added=format_timestamp(row.added_ms),
         by=row.added_by,
-        joined=None if row.joined_ms is None else instant_text(row.joined_ms),
-        older_until=instant_text(row.older_until_ms) if older_is_valid and row.older_until_ms is not None else None,
+        joined=None if row.joined_ms is None else format_timestamp(row.joined_ms),
+        older_until=format_timestamp(row.older_until_ms) if older_is_valid and row.older_until_ms is not None else None,
         invitation="ended" if is_expired else row.invited.value,
-        invited_until=instant_text(row.invited_until_ms),
+        invited_until=format_timestamp(row.invited_until_ms),
         open_attempts=_count_open_attempts(db, row.name, row.role),
     )
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 
 def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint) -> DeliveryForm:
@@ -16,14 +16,14 @@ def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint) -> 
         namespace=run.namespace,
         schedule=run.schedule,
         endpoint=run.endpoint,
-        scheduled_for=instant_text(run.created_ms if at_ms is None else at_ms),
+        scheduled_for=format_timestamp(run.created_ms if at_ms is None else at_ms),
         run_id=run.run_id,
         state=run.state.value,
         reason=run.reason,
         tries=len(attempts),
         last_answer=_response_summary(ended[-1]) if ended else None,
         next_try=_next_attempt_at(run, endpoint, was_tried=bool(attempts)),
-        deadline=instant_text(run.closes_ms - 1),
+        deadline=format_timestamp(run.closes_ms - 1),
     )
 
 
@@ -33,7 +33,7 @@ def _next_attempt_at(run: Run, endpoint: Endpoint, *, was_tried: bool) -> str | 
         return None
     due_ms = endpoint_states.due_ms(run, endpoint, was_tried=was_tried)
     next_ms = max(due_ms, endpoint.rests_until_ms or 0, run.created_ms)
-    return instant_text(next_ms) if next_ms < run.closes_ms else None
+    return format_timestamp(next_ms) if next_ms < run.closes_ms else None
 
 
 def missed_form(row: SkipRange) -> MissedRangeForm:
@@ -41,8 +41,8 @@ def missed_form(row: SkipRange) -> MissedRangeForm:
     return MissedRangeForm(
         namespace=row.namespace,
         schedule=row.schedule,
-        scheduled_for=instant_text(row.first_ms),
-        scheduled_until=instant_text(row.last_ms),
+        scheduled_for=format_timestamp(row.first_ms),
+        scheduled_until=format_timestamp(row.last_ms),
         count=row.count,
         reason=row.reason,
     )

@@ -11,7 +11,7 @@ from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
 from fencepost.runner.checkpoint.states.endpoint import PROBE_EVERY_MS, denial_reason, health_of
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import Value
 
 _MINUTE: Final = "minute" if PROBE_EVERY_MS == 60_000 else f"{PROBE_EVERY_MS / 1_000:g} s"  # noqa: PLR2004 -- a minute
@@ -35,7 +35,7 @@ def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
         http_status=row.http_status,
         under_way=row.held,
         waiting=waiting,
-        next_try=None if row.off or row.rests_until_ms is None else instant_text(row.rests_until_ms),
+        next_try=None if row.off or row.rests_until_ms is None else format_timestamp(row.rests_until_ms),
         says=describe_endpoint_problem(row),
         used=used,
         row_revision=row.revision,

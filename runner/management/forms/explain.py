@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run
 from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
 from fencepost.runner.schedule_spec import POD, REMOTE
@@ -91,7 +91,7 @@ def waiting_reason(
             "queued", f"its turn: run {first_queued} of the same schedule comes first", None, first_queued
         )
     if run.not_before_ms > now_ms:
-        return WaitingForm("backoff", f"its next attempt, at {instant_text(run.not_before_ms)}")
+        return WaitingForm("backoff", f"its next attempt, at {format_timestamp(run.not_before_ms)}")
     if pool is not None and pool.held >= pool.limit:
         return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
     return WaitingForm("no_worker", _describe_needed_worker(run, problem, shared=shared), "fencepost status")
@@ -117,7 +117,7 @@ def _describe_needed_worker(run: Run, problem: TargetProblem | None, *, shared: 
 
 def frozen_waiting_reason(freeze: Freeze) -> WaitingForm:
     """Return what every Pending run waits for while the checkpoint is frozen."""
-    since = f"frozen since {instant_text(freeze.since_ms)} by {freeze.by}"
+    since = f"frozen since {format_timestamp(freeze.since_ms)} by {freeze.by}"
     return WaitingForm("frozen", f"the unfreeze: {since}", "fencepost unfreeze")
 
 
@@ -201,14 +201,14 @@ def _describe_permit(attempt: Attempt) -> str:
     """Return a sentence with the permit's commit time and token, or stating that none was recorded."""
     if attempt.token is None or attempt.admitted_ms is None:
         return "Known: no permit was recorded."
-    return f"Known: its permit was committed at {instant_text(attempt.admitted_ms)} (token {attempt.token})."
+    return f"Known: its permit was committed at {format_timestamp(attempt.admitted_ms)} (token {attempt.token})."
 
 
 def _describe_launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
     """Return sentences on whether the engine accepted an uncertain attempt, and on what remains unknown."""
     if attempt.execution_id is None:
         return ["Not known: whether it was launched, whether it is alive, and how it ended."]
-    since = f", started at {instant_text(attempt.started_ms)}" if attempt.started_ms is not None else ""
+    since = f", started at {format_timestamp(attempt.started_ms)}" if attempt.started_ms is not None else ""
     accepted = f"The engine accepted it as {attempt.execution_id}{since}."
     if has_ended:
         return [accepted, "Not known: how far it got, and whether external work that it started is still running."]

@@ -31,8 +31,8 @@ def notify_body(spec: ScheduleSpec) -> NotifyBody:
     )
 
 
-def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: int) -> NotifyForm:
-    """Return a rule's list entry; `tried` counts the waiting notifications that were already attempted."""
+def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, attempted: int) -> NotifyForm:
+    """Return a rule's list entry; `attempted` counts the waiting notifications that were already attempted."""
     body = notify_body(row.spec)
     return NotifyForm(
         namespace=body.storage_namespace,
@@ -45,18 +45,18 @@ def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: i
         body=body.body,
         enabled=row.enabled,
         waiting=waiting,
-        says=_delivery_problem(row, endpoint, tried),
+        says=_delivery_problem(row, endpoint, attempted),
         row_revision=row.revision,
     )
 
 
-def _delivery_problem(row: Schedule, endpoint: Endpoint | None, tried: int) -> str | None:
-    """Describe why a rule's notifications are not arriving, or return None; `tried` counts undelivered ones."""
+def _delivery_problem(row: Schedule, endpoint: Endpoint | None, attempted: int) -> str | None:
+    """Describe why a rule's notifications are not arriving, or return None; `attempted` counts undelivered ones."""
     name = f"{row.spec.namespace}/{row.spec.name}"
     if endpoint is not None and health_of(endpoint) != "well":
         return f"its endpoint is {health_of(endpoint)}; see `fencepost endpoints`"
-    if tried:
-        return f"{tried} notification{'s' * (tried != 1)} undelivered; see `fencepost deliveries`"
+    if attempted:
+        return f"{attempted} notification{'s' * (attempted != 1)} undelivered; see `fencepost deliveries`"
     if row.troubled_by is not None:
         return f"its last notification was not delivered; see `fencepost runs --schedule {name}`"
     return None

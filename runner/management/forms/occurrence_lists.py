@@ -25,7 +25,7 @@ from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.blocked import describe_catch_up_after_freeze, describe_run, schedule_name
 from fencepost.runner.schedule_spec import Cron, max_lateness_ms
 
@@ -135,7 +135,7 @@ def waiting_for_upstream_form(run: Run, timezone: str) -> ExplainedForm:
     skipped = "blocked" if run.state is RunState.UNKNOWN else None
     because = f"waits for {run.namespace}/{run.schedule}: its run {describe_run(run)}"
     local = format_local_time(run.scheduled_for_ms, zone(timezone))
-    return ExplainedForm(instant_text(run.scheduled_for_ms), local, None, skipped, because)
+    return ExplainedForm(format_timestamp(run.scheduled_for_ms), local, None, skipped, because)
 
 
 def planned_forms(timing: Timing, after_ms: int) -> Iterator[PlannedForm]:
@@ -184,7 +184,7 @@ def _unskipped_occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence
 def _planned_form(timing: Timing, occurrence: Occurrence, start_ms: StartMs | None) -> PlannedForm:
     """Describe an occurrence by its UTC time, local time and the rule that affects it."""
     return PlannedForm(
-        instant_text(occurrence.at_ms), _local_time(timing, occurrence), _applied_rule(occurrence, start_ms)
+        format_timestamp(occurrence.at_ms), _local_time(timing, occurrence), _applied_rule(occurrence, start_ms)
     )
 
 
@@ -192,12 +192,12 @@ def _explained_form(timing: Timing, occurrence: Occurrence, start_ms: StartMs | 
     """Describe an occurrence with its explanation, any skip reason and its start time after jitter."""
     starts = None if start_ms is None or occurrence.skipped is not None else start_ms(occurrence.at_ms)
     return ExplainedForm(
-        at=instant_text(occurrence.at_ms),
+        at=format_timestamp(occurrence.at_ms),
         local=_local_time(timing, occurrence),
         rule=_applied_rule(occurrence, start_ms),
         skipped=occurrence.skipped,
         because=_with_jitter_note(describe_rule(timing, occurrence), occurrence.at_ms, starts),
-        starts=UNSET if starts is None else instant_text(starts),
+        starts=UNSET if starts is None else format_timestamp(starts),
     )
 
 

@@ -23,7 +23,7 @@ from fencepost.models.runs import (
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.records import Attempt, Event, Run, SkipRange
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.ids import idempotency_key, instant_text
+from fencepost.runner.ids import format_timestamp, idempotency_key
 from fencepost.runner.management.forms.explain import explain_uncertainty, unknown_because, waiting_text, why_uncertain
 from fencepost.runner.management.forms.fact_text import describe_event, describe_reports, evidence_lines
 from fencepost.runner.management.forms.schedules import retry_body
@@ -76,8 +76,8 @@ def range_form(row: SkipRange, timezone: str) -> RangeForm:
         schedule=row.schedule,
         schedule_id=row.schedule_id,
         timezone=timezone,
-        scheduled_for=instant_text(row.first_ms),
-        scheduled_until=instant_text(row.last_ms),
+        scheduled_for=format_timestamp(row.first_ms),
+        scheduled_until=format_timestamp(row.last_ms),
         count=row.count,
         reason=row.reason,
         blocked_by=row.blocked_by,
@@ -90,11 +90,11 @@ def show_form(
     """Return a run's details, with its attempts and events."""
     return ShowForm(
         **_run_fields(run, timezone),
-        not_before=instant_text(run.not_before_ms),
+        not_before=format_timestamp(run.not_before_ms),
         attempts_allowed=run.attempts_allowed,
         retry=_stored_retry_policy(run),
         holds_slot=run.holds_slot,
-        created_at=instant_text(run.created_ms),
+        created_at=format_timestamp(run.created_ms),
         ended_at=_optional_timestamp(run.ended_ms if run.state in TERMINAL else None),
         attempts=[_attempt_details(attempt) for attempt in attempts],
         events=events,
@@ -135,7 +135,7 @@ def event_form(event: Event, schedule: tuple[str, str] | None, *, with_evidence:
     fact, why, evidence = describe_event(event, with_evidence=with_evidence)
     return EventForm(
         revision=event.revision,
-        at=instant_text(event.at_ms),
+        at=format_timestamp(event.at_ms),
         actor=event.actor,
         run_id=event.run_id,
         schedule=None if schedule is None else "/".join(schedule),
@@ -165,7 +165,7 @@ def _run_fields(run: Run, timezone: str) -> _RunFields:
         "schedule_id": run.schedule_id,
         "timezone": timezone,
         "scheduled_for": _optional_timestamp(run.scheduled_for_ms),
-        "triggered_at": UNSET if run.triggered_ms is None else instant_text(run.triggered_ms),
+        "triggered_at": UNSET if run.triggered_ms is None else format_timestamp(run.triggered_ms),
         "run_id": run.run_id,
         "idempotency_key": idempotency_key(run.schedule_id, run.occurrence),
         "state": run.state.value,
@@ -203,7 +203,7 @@ def _attempt_details(attempt: Attempt) -> AttemptInFull:
         unresolved=attempt.unresolved,
         released=attempt.released,
         superseded=deprecated.SUPERSEDED,
-        claimed_at=instant_text(attempt.claimed_ms),
+        claimed_at=format_timestamp(attempt.claimed_ms),
         admitted_at=_optional_timestamp(attempt.admitted_ms),
         tail=attempt.tail,
         evidence=evidence_lines(attempt),
@@ -213,4 +213,4 @@ def _attempt_details(attempt: Attempt) -> AttemptInFull:
 
 
 def _optional_timestamp(ms: int | None) -> str | None:
-    return None if ms is None else instant_text(ms)
+    return None if ms is None else format_timestamp(ms)

@@ -13,7 +13,7 @@ from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody, S
 from fencepost.models.schedules import BlockedForm, CalendarSize, PlannedForm, RunEndForm, ScheduleForm, ScheduleProblem
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.occurrence_lists import next_form
 from fencepost.runner.schedule_spec import (
     After,
@@ -38,7 +38,7 @@ _ANY_TRIGGER: Final = Every(1)
 _ANY_WEBHOOK: Final = WebhookTarget("any")
 _ANY_TASK: Final = TaskTarget("any")
 
-_timestamp: Final = lru_cache(maxsize=1_024)(instant_text)  # schedules are applied and planned in batches
+_timestamp: Final = lru_cache(maxsize=1_024)(format_timestamp)  # schedules are applied and planned in batches
 
 
 def body_of(spec: ScheduleSpec) -> ScheduleBody:
@@ -62,8 +62,8 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
         triggers=tuple(_trigger_body(part) for part in parts) or None,
         after=after,
         manual=isinstance(spec.trigger, Manual) or UNSET,
-        start=None if spec.start_ms is None else instant_text(spec.start_ms),
-        end=None if spec.end_ms is None else instant_text(spec.end_ms),
+        start=None if spec.start_ms is None else format_timestamp(spec.start_ms),
+        end=None if spec.end_ms is None else format_timestamp(spec.end_ms),
         command=spec.target if isinstance(spec.target, CommandTarget) else None,
         webhook=spec.target if isinstance(spec.target, WebhookTarget) else None,
         call=spec.target if isinstance(spec.target, TaskTarget) else None,
@@ -114,7 +114,7 @@ def schedule_form(
         task=spec.target.task if isinstance(spec.target, TaskTarget) else UNSET,
         schedule_id=row.schedule_id,
         enabled=row.enabled,
-        disabled_until=UNSET if row.resume_ms is None else instant_text(row.resume_ms),
+        disabled_until=UNSET if row.resume_ms is None else format_timestamp(row.resume_ms),
         anchor=_timestamp(row.anchor_ms) if has_interval else None,
         attempts=spec.retry.attempts,
         next=_next_occurrence_form(root, now_ms) if blocked is None else None,
@@ -123,7 +123,7 @@ def schedule_form(
         last_success=_timestamp(succeeded[0]) if succeeded else None,
         troubled_by=cast("ScheduleProblem | None", row.troubled_by),
         planned_until=_timestamp(row.watermark_ms),
-        pruned_until=None if row.pruned_before_ms is None else instant_text(row.pruned_before_ms),
+        pruned_until=None if row.pruned_before_ms is None else format_timestamp(row.pruned_before_ms),
         slot_run_id=row.slot_run_id,
         row_revision=row.revision,
         recent=recent,
@@ -157,9 +157,9 @@ def _trigger_body(trigger: TriggerSpec) -> TriggerBody:
         case Every(interval_s=interval_s):
             return TriggerBody(every_s=interval_s)
         case At(instants_ms=(at_ms,)):
-            return TriggerBody(at=instant_text(at_ms))
+            return TriggerBody(at=format_timestamp(at_ms))
         case At(instants_ms=instants_ms):
-            return TriggerBody(at=tuple(map(instant_text, instants_ms)))
+            return TriggerBody(at=tuple(map(format_timestamp, instants_ms)))
         case AnyOf() | After() | Manual() | OnNews():
             raise AssertionError("a union holds neither a union nor news, and a rule has a body of its own")
 

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     predates_restore,
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.blocked import describe_run, schedule_name
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import WebhookTarget
@@ -40,7 +40,7 @@ _SKIPPED: Final = MappingProxyType(
         "shadow": "the schedule was in shadow mode",
     }
 )
-_DOUBTS: Final = MappingProxyType(
+_MAY_HAVE_RUN: Final = MappingProxyType(
     {
         RESTORED: "it may have run before the cluster was restored",
         PRUNED: "it may have run: its history was pruned; see `retention` and `keep` in `fencepost show {name}`",
@@ -81,7 +81,7 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
 
 def explain_before_dependency(form: ExplainedForm, row: Schedule, upstream: Schedule) -> WhyForm:
     """Explain that an occurrence has no run because it predates the dependency of `row` on `upstream`."""
-    since = instant_text(row.watermark_ms)
+    since = format_timestamp(row.watermark_ms)
     return WhyForm(
         form.at, BEFORE_CREATION, None, f"it runs after {schedule_name(upstream)} only for occurrences since {since}"
     )
@@ -111,10 +111,10 @@ def explain_unplanned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm
     if form.skipped is not None:
         return _explain_without_run(form.at, form.skipped, form.because)
     if at_ms <= created_ms:
-        message = f"the schedule was created at {instant_text(created_ms)}; another scheduler may have run earlier occurrences"
+        message = f"the schedule was created at {format_timestamp(created_ms)}; another scheduler may have run earlier occurrences"
         return WhyForm(form.at, BEFORE_CREATION, None, message)
     if row.defined_ms is not None and at_ms <= row.defined_ms:
-        message = f"the schedule was disabled, deleted or past its limits then; it was edited at {instant_text(row.defined_ms)}"
+        message = f"the schedule was disabled, deleted or past its limits then; it was edited at {format_timestamp(row.defined_ms)}"
         return WhyForm(form.at, BEFORE_CREATION, None, message)
     return WhyForm(
         form.at,
@@ -133,8 +133,8 @@ def with_verdict(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> 
         occurrence that may have run, here or under another scheduler.
     """
     form, record = replace(form, launch=verdict.launch), verdict.record
-    if verdict.reason in _DOUBTS:
-        message = _DOUBTS[verdict.reason].format(name=schedule_name(row))
+    if verdict.reason in _MAY_HAVE_RUN:
+        message = _MAY_HAVE_RUN[verdict.reason].format(name=schedule_name(row))
         if verdict.reason == RESTORED and record is None and form.what == BEFORE_CREATION:
             return replace(form, says=f"it predates this definition, but {message}"), None
         return replace(form, what=verdict.reason, says=message), None

@@ -95,7 +95,7 @@ def last_word(world: World, s: State, run_id: str, n: int | None) -> str | None:
             held = [each for _, each, _ in listed(world, s, i)]
             hear(known, s, i, held, TIMING.contact_s)
     doubtful = [each for each in attempts if each.n == n or (n is None and each.state is AttemptState.QUIESCED)]
-    return liveness.sign_of_life(known, doubtful, TIMING.contact_s, TIMING)
+    return liveness.why_any_may_be_running(known, doubtful, TIMING.contact_s, TIMING)
 
 
 def last_contact(s: State, who: Life) -> str | None:

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Attempt, RunState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.workers.failure_detector import HANDED_OVER_MS
+from fencepost.runner.workers.failure_detector import HANDOVER_TIMEOUT_MS
 from tests.explore.search.book import SCHEDULE
 from tests.explore.search.canonical import NOW_MS
 from tests.explore.search.contact import TIMING, contacts, given_up, with_room
@@ -122,7 +122,7 @@ def _deadlines(world: World, s: State, attempts: list[Attempt]) -> Iterator[Prop
         (TIMING.claim_s, 0.0, 0),
         (TIMING.contact_s, 0.0, 0),
         (_STOP_S, _STOP_S, 0),
-        (TIMING.contact_s, 0.0, HANDED_OVER_MS + 1),
+        (TIMING.contact_s, 0.0, HANDOVER_TIMEOUT_MS + 1),
     )
     for waited_s, heard_s, now_ms in waits:
         contact_of = contacts(s, heard_s)

@@ -42,7 +42,7 @@ class World:
         self.book = Book(self.bounds)
         self.notes = Notes(self.book.numbered, addressable=self.bounds.remote, keeps=self.bounds.keeps)
         self.instants = [INTERVAL_MS * (r + 1) for r in range(self.bounds.runs)]
-        self.run_ids = [ids.run_id(CLUSTER, SCHEDULE, ids.instant_text(ms), ms) for ms in self.instants]
+        self.run_ids = [ids.run_id(CLUSTER, SCHEDULE, ids.format_timestamp(ms), ms) for ms in self.instants]
         self.places = {
             (run_id, n + 1): r * self.bounds.attempts + n
             for r, run_id in enumerate(self.run_ids)

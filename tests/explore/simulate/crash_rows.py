@@ -71,7 +71,7 @@ class CrashRows:
 
     def stopping(self, voter: "Voter", *, healthy: bool) -> None:
         """A runner was asked to stop; whether enough others are there to take over."""
-        if voter.runner.drives and healthy:
+        if voter.runner.is_owner and healthy:
             self._stopping[voter.name] = self._world.loop.now_s
 
     def stopped(self, *, healthy: bool) -> None:
@@ -148,7 +148,7 @@ class CrashRows:
         for op in command["ops"]:
             if op["type"] == "acquire":
                 self._acquired_ms = command["now_ms"]
-                if any(voter.runner.drives for name, voter in self._world.live.items() if name != op["owner"]):
+                if any(voter.runner.is_owner for name, voter in self._world.live.items() if name != op["owner"]):
                     self._hit(OLD_OWNER)
                 for name, at_s in list(self._stopping.items()):
                     del self._stopping[name]

@@ -42,7 +42,7 @@ class Faults:
         world = self._world
         if name != "owner":
             return name if name in world.live or name in world.working else None
-        owners = [each for each, voter in world.live.items() if voter.runner.drives]
+        owners = [each for each, voter in world.live.items() if voter.runner.is_owner]
         return owners[0] if owners else next(iter(world.live), None)
 
     def _life(self, name: str) -> "Life | None":

@@ -103,7 +103,7 @@ class Healing:
         return False
 
     def _has_owner(self) -> bool:
-        return any(voter.runner.drives for voter in self._world.live.values())
+        return any(voter.runner.is_owner for voter in self._world.live.values())
 
     def _at_rest(self) -> bool:
         for voter in self._world.live.values():

@@ -207,7 +207,7 @@ class Voter:
             raise unauthorized()
         route, params = self._tables[call.listener].find(call.method, call.path.partition("?")[0])
         LISTENERS[call.listener][route.method, route.path].demand(principal)
-        polls = call.path == "/v1/poll" and self.runner.drives
+        polls = call.path == "/v1/poll" and self.runner.is_owner
         arrived_s = world.loop.now_s
         reply = await route.handler(
             Request(

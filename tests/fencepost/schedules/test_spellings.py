@@ -10,7 +10,7 @@ import pytest
 from fencepost.cli.next import query_time_ms
 from fencepost.errors import InputError
 from fencepost.main import main
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.schedules.schedule_file import load_schedules
 from tests.rigs.management import NOW_MS, cluster, decoded, put_schedule, spec
 
@@ -125,7 +125,7 @@ async def test_http_errors_give_the_path_and_the_fix(fields, advice):
     ],
 )
 def test_query_times(text, expected):
-    assert instant_text(query_time_ms(text, NOW_MS + 10 * 3_600_000, "--since")) == expected
+    assert format_timestamp(query_time_ms(text, NOW_MS + 10 * 3_600_000, "--since")) == expected
 
 
 async def test_relative_times_over_http():

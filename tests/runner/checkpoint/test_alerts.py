@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.tables.notifications import Draft, uncovered_na
 from fencepost.runner.management.api.apply import check_request
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.definitions.notify import rule_spec
-from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.runner.notification_text import TYPES, render
@@ -125,7 +125,7 @@ def test_an_exported_webhook_omits_unset_fields():
     ],
 )
 def test_conflicting_settings_name_the_fix(changes, fix):
-    with pytest.raises(BadPolicy, match=fix):
+    with pytest.raises(InvalidDefinition, match=fix):
         rule_spec(body(**changes))
 
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt_commands as words
-from fencepost.runner.checkpoint.states.attempt import MOVES, Move, Regrant, step, was_launched
+from fencepost.runner.checkpoint.states.attempt import MOVES, Regrant, Transition, step, was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import Denied, Facts, Granted, Kept, Moved, Reason
 from fencepost.runner.checkpoint.states.evidence import MAX_EVIDENCE_CHARS
 from fencepost.worker.protocol import AnyReport
@@ -51,7 +51,7 @@ def moved(attempt: Attempt, command: words.Command) -> Attempt:
 
 
 def test_every_guard_of_the_table_is_tested_here() -> None:
-    named = {reason for row in MOVES.values() if isinstance(row, Move | Regrant) for reason in row.unless}
+    named = {reason for row in MOVES.values() if isinstance(row, Transition | Regrant) for reason in row.unless}
     claimed = {reason for reason, _, _ in CLAIMS}
     others = {
         Reason.BINDING_DIFFERS,
@@ -132,8 +132,8 @@ def test_admit_compares_every_part_of_the_binding(part: str) -> None:
     other = value + 1 if isinstance(value, int) else f"{value}x"
     asked = msgspec.structs.replace(pairs.BINDING, **{part: other})
     claimed, admitted = pairs.in_state(AttemptState.CLAIMED), pairs.in_state(AttemptState.ADMITTED)
-    assert refusal(claimed, pairs.admit(asked=asked)) is Reason.BINDING_DIFFERS
-    assert refusal(admitted, pairs.admit(asked=asked)) is Reason.ALREADY_PERMITTED
+    assert refusal(claimed, pairs.admit(requested=asked)) is Reason.BINDING_DIFFERS
+    assert refusal(admitted, pairs.admit(requested=asked)) is Reason.ALREADY_PERMITTED
 
 
 @pytest.mark.parametrize(

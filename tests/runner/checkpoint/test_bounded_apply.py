@@ -135,7 +135,7 @@ def cost_of_runs(book: Book, at_ms: int) -> tuple[Counter[str], int]:
     """Run every schedule once, from the planned instant to the recorded end; return the statements and the bytes of that."""
     book.now_ms = at_ms
     rows = queries.schedules(book.db)
-    runs = [ids.run_id(CLUSTER, row.schedule_id, ids.instant_text(at_ms), at_ms) for row in rows]
+    runs = [ids.run_id(CLUSTER, row.schedule_id, ids.format_timestamp(at_ms), at_ms) for row in rows]
     plans = [
         Materialise(row.schedule_id, row.definition_revision, row.watermark_ms, at_ms, (), (at_ms,)) for row in rows
     ]

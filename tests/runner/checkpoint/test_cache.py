@@ -46,7 +46,7 @@ def test_memory_is_bounded_and_a_bound_makes_no_difference(monkeypatch: pytest.M
         book.materialise(1_000, name=f"s{n}")
         known = book.machine._cache
         assert known is not None
-        assert known._known.size <= 2
+        assert known._cached.size <= 2
 
 
 def test_nobody_is_told_of_a_claim_that_may_still_be_taken_back(tmp_path: Path) -> None:

@@ -57,7 +57,7 @@ def test_the_command_in_which_a_run_succeeds_makes_the_instant_once() -> None:
     book.now_ms = 2 * HOUR_MS
     result = succeed(book, run_id)
     assert record(book) == [(1_000, "Pending", None)]
-    made = ids.run_id(CLUSTER, "id of b", ids.instant_text(1_000), 1_000)
+    made = ids.run_id(CLUSTER, "id of b", ids.format_timestamp(1_000), 1_000)
     assert f"run:{made}" in result.changed
     assert book.run(made).closes_ms == 2 * HOUR_MS + 10 * MINUTE_MS + 1, "its window counts from the success"
     assert book.finish(run_id).kind in {"recorded", "evidence"}

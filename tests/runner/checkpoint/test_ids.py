@@ -13,7 +13,7 @@ AT_MS = 1_772_323_200_000
 
 
 def test_run_id_is_a_version_8_uuid_of_the_instant_and_74_bits_of_the_hash() -> None:
-    occurrence = ids.instant_text(AT_MS)
+    occurrence = ids.format_timestamp(AT_MS)
     made = uuid.UUID(ids.run_id(CLUSTER, SCHEDULE, occurrence, AT_MS))
     assert occurrence == "2026-03-01T00:00:00Z"
     assert (made.version, made.variant, made.int >> 80) == (8, uuid.RFC_4122, AT_MS)
@@ -24,7 +24,7 @@ def test_run_id_is_a_version_8_uuid_of_the_instant_and_74_bits_of_the_hash() -> 
 
 
 def test_run_ids_sort_by_instant() -> None:
-    made = [ids.run_id(CLUSTER, SCHEDULE, "x", at_ms) for at_ms in (0, 1, 999, 1_000, AT_MS, ids.LATEST_INSTANT_MS)]
+    made = [ids.run_id(CLUSTER, SCHEDULE, "x", at_ms) for at_ms in (0, 1, 999, 1_000, AT_MS, ids.MAX_TIMESTAMP_MS)]
     assert made == sorted(made)
 
 
@@ -34,17 +34,17 @@ def test_run_ids_sort_by_instant() -> None:
         (0, "1970-01-01T00:00:00Z"),
         (1_005, "1970-01-01T00:00:01.005000Z"),
         (-1, "1969-12-31T23:59:59.999000Z"),
-        (ids.LATEST_INSTANT_MS, "9999-12-31T23:59:59.999000Z"),
+        (ids.MAX_TIMESTAMP_MS, "9999-12-31T23:59:59.999000Z"),
         (ids.MIN_TIMESTAMP_MS, "0001-01-01T00:00:00Z"),
     ],
 )
 def test_an_instant_has_one_text(ms: int, text: str) -> None:
-    assert ids.instant_text(ms) == text
+    assert ids.format_timestamp(ms) == text
 
 
 def test_the_idempotency_key_is_of_the_occurrence_alone() -> None:
     expected = hashlib.sha256(f"{SCHEDULE}2026-03-01T00:00:00Z".encode()).hexdigest()
-    assert ids.idempotency_key(SCHEDULE, ids.instant_text(AT_MS)) == expected
+    assert ids.idempotency_key(SCHEDULE, ids.format_timestamp(AT_MS)) == expected
     assert ids.manual_occurrence("k") == "manual/k"
 
 

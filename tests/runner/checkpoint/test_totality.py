@@ -43,7 +43,7 @@ from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.run import TERMINAL, derive_status
 from fencepost.runner.checkpoint.tables import attestable, queries
-from fencepost.runner.ids import LATEST_INSTANT_MS
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.worker.protocol import (
     LARGEST,
     Accept,
@@ -76,7 +76,7 @@ POOLS = st.builds(schedule_spec.PoolSpec, name=st.sampled_from(["default", "gpu"
 TRIGGERS = (
     st.builds(schedule_spec.Every, interval_s=st.integers(1, 1 << 63))
     | st.builds(schedule_spec.Cron, expression=TEXTS)
-    | st.builds(schedule_spec.At, st.tuples(st.integers(0, 10_000_000) | st.integers(0, LATEST_INSTANT_MS)))
+    | st.builds(schedule_spec.At, st.tuples(st.integers(0, 10_000_000) | st.integers(0, MAX_TIMESTAMP_MS)))
 )
 SPECS = st.builds(
     spec,

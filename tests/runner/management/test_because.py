@@ -38,7 +38,7 @@ async def test_what_follows_from_the_clock_is_no_change() -> None:
     await change(owner, "/v1/trigger", NAME, 2)
     every = decoded(await owner.ask("GET", "/v1/events", principal=VIEWER))
     assert len(every) >= len(decoded(await owner.ask("GET", "/v1/events", principal=VIEWER, changes="true")))
-    assert live.drives
+    assert live.is_owner
 
 
 @pytest.mark.parametrize("who", [VIEWER, TENANT])

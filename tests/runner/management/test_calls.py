@@ -6,7 +6,7 @@ from typing import Any
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.worker.protocol import Accept, Target, TaskTarget
@@ -89,7 +89,7 @@ async def test_why_says_that_a_due_run_waits_for_a_program() -> None:
     of = (row.schedule_id, row.definition_revision, row.watermark_ms, due_ms)
     assert live.commit(Materialise(*of, (), (due_ms,))).detail["runs"]
     programs(live)
-    span = {"from": instant_text(due_ms), "to": instant_text(due_ms)}
+    span = {"from": format_timestamp(due_ms), "to": format_timestamp(due_ms)}
     (told,) = decoded(await owner.ask("GET", "/v1/why", namespace="demo", name="close", **span))
     assert told["what"] == "Pending"
     assert told["says"].startswith("no connected worker has the task close; its runs wait")

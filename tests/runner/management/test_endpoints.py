@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import Finish
 from tests.rigs.live_management import LiveOwner, change, live_cluster
@@ -188,7 +188,7 @@ async def test_dead_letters_are_listed_and_sent_again_from_an_instant_on() -> No
         ("Skipped", 5, None),
     ]
     assert decoded(await owner.ask("GET", "/v1/deliveries", state="Succeeded", endpoint="demo/ledger")) == []
-    since = instant_text(first_ms + 2 * 60_000)
+    since = format_timestamp(first_ms + 2 * 60_000)
     span = {"namespace": "demo", "name": "close", "from": since, "to": since}
     (told,) = decoded(await owner.ask("GET", "/v1/why", **span))
     assert f"`fencepost redeliver --endpoint demo/ledger --since {since}` sends it" in told["says"]
@@ -247,7 +247,7 @@ async def test_one_request_sends_a_bounded_number_and_says_where_to_go_on() -> N
     last_ms = owner.clock.now_ms = first_ms + 2_499_000
     plan = (row.schedule_id, row.definition_revision, row.watermark_ms, last_ms)
     live.commit(Materialise(*plan, (Missed(first_ms, last_ms, 2_500, "missed_window"),), ()))
-    since, counts = instant_text(first_ms), []
+    since, counts = format_timestamp(first_ms), []
     for n in (2, 3, 4):
         would = decoded(await owner.ask("POST", "/v1/redeliver", ALL | {"since": since, "dry_run": True}, key=None))
         done = decoded(await change(owner, "/v1/redeliver", ALL | {"since": since}, n))
@@ -315,7 +315,7 @@ async def test_redelivery_splits_deliveries_that_share_a_time(failed, by_cursor,
             await _fail(live, owner, run_id)
         else:
             live.commit(Materialise(*plan, (Missed(at_ms, at_ms, 1, "missed_window"),), ()))
-    first = decoded(await change(owner, "/v1/redeliver", ALL | {"since": instant_text(at_ms)}, 2))
+    first = decoded(await change(owner, "/v1/redeliver", ALL | {"since": format_timestamp(at_ms)}, 2))
     resume = {"since": first["more_from"]}
     if by_cursor:  # the first batch fails again before the second is requested
         owner.db.execute("UPDATE runs SET state = 'Failed', ended_ms = ?", (at_ms,))

@@ -9,7 +9,7 @@ from fencepost.cli.output import parse_time
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from tests.rigs.management import (
     NOW_MS,
     OPERATOR,
@@ -159,13 +159,13 @@ async def test_schedules_by_name_and_only_those_of_the_credential() -> None:
 async def test_runs_since_an_instant_and_without_some_schedules() -> None:
     voter, _ = cluster()
     filled(voter)
-    since = {"since": instant_text(NOW_MS + 6_000)}
+    since = {"since": format_timestamp(NOW_MS + 6_000)}
     parts = await pages(voter, "/v1/runs", limit="3", **since)
     rows = [row for part in parts for row in part]
     assert [(row["schedule"], row["scheduled_for"]) for row in rows if row["run_id"]] == [
-        (name, instant_text(NOW_MS + n * 1_000)) for n in range(11, 5, -1) for name in ("tock", "tick")
+        (name, format_timestamp(NOW_MS + n * 1_000)) for n in range(11, 5, -1) for name in ("tock", "tick")
     ]
-    assert [row["scheduled_until"] for row in rows if not row["run_id"]] == [instant_text(NOW_MS + 6_000)]
+    assert [row["scheduled_until"] for row in rows if not row["run_id"]] == [format_timestamp(NOW_MS + 6_000)]
     parts = await pages(voter, "/v1/runs", limit="3", **{**since, "not": "other/tock"})
     assert {row["schedule"] for part in parts for row in part} == {"tick"}
     assert (await voter.ask("GET", "/v1/runs", **{"not": "other/nobody"})).status == 404
@@ -231,7 +231,7 @@ async def test_runs_of_a_span_of_time_are_those_due_within_it() -> None:
     voter, _ = cluster()
     filled(voter)
     (whole,) = await pages(voter, "/v1/runs", limit="1000")
-    first, last = (instant_text(NOW_MS + ms) for ms in (2_000, 5_700))
+    first, last = (format_timestamp(NOW_MS + ms) for ms in (2_000, 5_700))
     (found,) = await pages(voter, "/v1/runs", limit="1000", since=first, until=last)
     assert found == [
         row for row in whole if at(row) <= parse_time(last) and at(row, "scheduled_until") >= parse_time(first)
@@ -247,7 +247,7 @@ async def test_runs_of_a_worker_are_those_that_it_had_an_attempt_of(monkeypatch:
         put_attempt(voter.db, run_id(NOW_MS + n * 1_000, 1), 1, "Succeeded", worker=worker)
     parts = await pages(voter, "/v1/runs", worker="w1", limit="1")
     found = [row["scheduled_for"] for part in parts for row in part]
-    assert found == [instant_text(NOW_MS + n * 1_000) for n in (9, 7, 1)]
+    assert found == [format_timestamp(NOW_MS + n * 1_000) for n in (9, 7, 1)]
     assert [] in parts, "a page says that it goes on, also if it found nothing"
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from fencepost.models.definitions import RetryBody
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.management.definitions.policies import BadPolicy, checked_retention, checked_retry
+from fencepost.runner.management.definitions.policies import InvalidDefinition, checked_retention, checked_retry
 from fencepost.runner.schedule_spec import Retry
 from tests.rigs.management import NOW_MS, cluster, decoded, put_run, put_schedule, spec
 
@@ -60,7 +60,7 @@ def test_every_factor_of_three_decimals_is_kept_exactly() -> None:
     for factor_milli in (*range(1_000, 10_000), *range(10_000, 100_001, 97)):
         assert checked_retry(RetryBody(factor=factor_milli / 1_000)).factor_milli == factor_milli
     for factor in (float("nan"), float("inf"), -1.5):
-        with pytest.raises(BadPolicy, match="out of range"):
+        with pytest.raises(InvalidDefinition, match="out of range"):
             checked_retry(RetryBody(factor=factor))
     assert checked_retention(1) == 1
 

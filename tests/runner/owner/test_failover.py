@@ -218,7 +218,7 @@ def test_c43_a_clock_set_back_is_told_and_fires_nothing_twice() -> None:
                 seen.add(one.runner.clock_state())
                 assert told(one) == before, "an instant that has its run gets no other one"
             assert seen == {"clock_stepped", "clock_behind"}, "silence without a signal"
-            assert one.runner.drives, "the clock on the wall moves no leadership"
+            assert one.runner.is_owner, "the clock on the wall moves no leadership"
             trigger = Trigger(operation("by hand"), "demo", "tick")
             assert (await one.runner.submit(trigger)).kind == "done", "callers are served meanwhile"
             await until(5.5 * MINUTE_S)

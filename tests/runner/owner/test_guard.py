@@ -30,7 +30,7 @@ def test_a_fault_in_a_turn_ends_the_runner_and_with_it_the_process() -> None:
         with pytest.raises(ExceptionGroup) as ended:
             await breaking()
         assert ended.group_contains(sqlite3.OperationalError)
-        assert not one.runner.drives
+        assert not one.runner.is_owner
 
     simulate(story)
 

@@ -227,7 +227,7 @@ def test_lost_leadership_answers_the_proposed_as_unknown_and_the_waiting_as_not_
                 one.node.depose("node2")
             assert isinstance(proposed.result(), OutcomeUnknown)
             assert isinstance(waiting.result(), NotApplied)
-            assert not one.runner.drives
+            assert not one.runner.is_owner
             assert one.runner.owner() == "node2"
             assert isinstance(await _outcome(one, tick()), NotApplied)
 

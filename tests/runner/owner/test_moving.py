@@ -101,7 +101,7 @@ def test_leadership_moves_once_and_the_next_owner_loses_them_after_its_own_30_s(
             await launched(one, "a", "b", "c")
             await asyncio.sleep(40)
             assert one.node.transfers == [2.0]
-            assert not one.runner.drives
+            assert not one.runner.is_owner
             assert reasons(one) == {("Admitted", None)}, "moved instead of losing them"
             two.node.elect()
             await two.driving()

@@ -62,7 +62,7 @@ async def test_a_run_goes_from_its_instant_to_success_and_outlives_the_process(t
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(node.run()), group.create_task(runner.run())]
             async with asyncio.timeout(30):
-                while not runner.drives:  # noqa: ASYNC110 -- the runner has no hook only for tests
+                while not runner.is_owner:  # noqa: ASYNC110 -- the runner has no hook only for tests
                     await asyncio.sleep(0.005)
                 worker = FakeWorker(Opened(admission), incarnation=f"i{life}")
                 applied = await runner.submit(Apply(operation("k1"), (), (tick(),)))

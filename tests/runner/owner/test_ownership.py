@@ -21,7 +21,7 @@ def test_nothing_is_acquired_or_served_without_leadership() -> None:
         async with running(one, two):
             await asyncio.sleep(5)
             assert acquisitions(log) == ["node1"]
-            assert (two.runner.drives, two.runner.epoch, two.runner.owner()) == (False, None, "node1")
+            assert (two.runner.is_owner, two.runner.epoch, two.runner.owner()) == (False, None, "node1")
             reply = await FakeWorker(two).not_owner()
             assert (reply.owner, len(reply.urls)) == ("node1", 2)
 
@@ -38,7 +38,7 @@ def test_a_takeover_fences_the_old_owner_by_epoch_and_forgets_what_was_only_in_m
             one.node.depose("node2")
             two.node.elect()
             await two.driving()
-            assert (one.runner.drives, two.runner.epoch) == (False, 2)
+            assert (one.runner.is_owner, two.runner.epoch) == (False, 2)
             assert one.runner.workers() == two.runner.workers() == []
             with pytest.raises(NotApplied):
                 await one.apply(tick("other"))
@@ -90,7 +90,7 @@ def test_an_owner_stuck_in_one_turn_steps_down_and_an_idle_one_does_not() -> Non
             with pytest.raises(OutcomeUnknown):
                 await one.apply(tick())
             assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
-            assert not one.runner.drives
+            assert not one.runner.is_owner
 
     simulate(story)
 
@@ -107,14 +107,14 @@ def test_standing_down_finishes_the_turn_under_way_and_never_owns_again() -> Non
                 standing_down = group.create_task(one.runner.stand_down("stopping"))
                 await asyncio.sleep(0.01)
                 assert not standing_down.done()
-                assert not one.runner.drives
+                assert not one.runner.is_owner
                 one.node.flowing.set()
             assert proposed.result().kind == "done"
             assert (one.node.transfers, one.node.resigned) == ([2.0], [])
             assert one.runner.owner() == "node2"
             one.node.elect()
             await asyncio.sleep(5)
-            assert not one.runner.drives
+            assert not one.runner.is_owner
             await one.runner.stand_down("again")
 
     simulate(story)

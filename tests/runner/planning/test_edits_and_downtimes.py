@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.due_schedules import next_fire_time_of, plan_due
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import CLUSTER_ID, FakeLog
@@ -27,7 +27,9 @@ NEXT_MORNING_MS = NOON_MS - 12 * HOUR_MS + DAY_MS  # 2026-03-30T00:00Z
 
 
 def planned(one: Voter) -> list[str]:
-    return [instant_text(row.scheduled_for_ms) for row in one.runs() if isinstance(row, Run) and row.scheduled_for_ms]
+    return [
+        format_timestamp(row.scheduled_for_ms) for row in one.runs() if isinstance(row, Run) and row.scheduled_for_ms
+    ]
 
 
 def stored(one: Voter) -> Schedule:

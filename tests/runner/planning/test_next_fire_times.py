@@ -157,7 +157,7 @@ def shares(two: Voter, looks: list[None], first_turn: Callable[[], None] = lambd
     seen: list[int] = []
 
     async def read(query: Callable[[sqlite3.Connection], Any]) -> Any:
-        if two.runner.drives:
+        if two.runner.is_owner:
             seen.append(len(looks))
             if len(seen) == 1:
                 first_turn()

@@ -169,15 +169,15 @@ def test_who_sees_the_work_or_has_still_to_tell_of_it_stands_against_a_statement
     seen, unseen = (replace(in_state(AttemptState.UNKNOWN), run_id=run_id, worker="w1") for run_id in ("r1", "r2"))
     told = replace(unseen, last_word="gone")
     known = WorkerRegistry()
-    assert "w1 has not polled" in (liveness.sign_of_life(known, [seen], 2.0, Timing()) or "")
-    assert liveness.sign_of_life(known, [seen], 30.0, Timing()) is None, "whoever lives would have been heard"
+    assert "w1 has not polled" in (liveness.why_any_may_be_running(known, [seen], 2.0, Timing()) or "")
+    assert liveness.why_any_may_be_running(known, [seen], 30.0, Timing()) is None, "whoever lives would have been heard"
     hear(known, poll(held=[Held("r1", 1, "accepted", observable=True), Held("r2", 1, "accepted", observable=False)]))
-    assert "lists attempt 1 as accepted" in (liveness.sign_of_life(known, [told, seen], 2.0, Timing()) or "")
-    assert "has not yet reported" in (liveness.sign_of_life(known, [unseen], 2.0, Timing()) or "")
-    assert liveness.sign_of_life(known, [told], 2.0, Timing()) is None, (
+    assert "lists attempt 1 as accepted" in (liveness.why_any_may_be_running(known, [told, seen], 2.0, Timing()) or "")
+    assert "has not yet reported" in (liveness.why_any_may_be_running(known, [unseen], 2.0, Timing()) or "")
+    assert liveness.why_any_may_be_running(known, [told], 2.0, Timing()) is None, (
         "its process was started again, and has said what it sees"
     )
-    assert liveness.sign_of_life(known, [seen, unseen], 1_000.0, Timing()) is None, "that word is too old"
+    assert liveness.why_any_may_be_running(known, [seen, unseen], 1_000.0, Timing()) is None, "that word is too old"
 
 
 def test_copies_of_a_program_that_have_long_gone_are_forgotten_and_no_other_worker_is() -> None:

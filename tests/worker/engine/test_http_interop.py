@@ -11,7 +11,7 @@ from fencepost.errors import InputError
 from fencepost.models.definitions import EndpointBody
 from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
-from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.schedule_file import load_schedules
@@ -101,7 +101,7 @@ def test_a_user_without_a_password_is_followed_by_a_colon(tmp_path):
 def test_apply_rejects_whatever_sending_rejects(tmp_path, url, header):
     with pytest.raises(Refused) as sending:
         build_request(delivery(url, headers={header: "x"}), SecretFiles(tmp_path), now_ms=0)
-    with pytest.raises(BadPolicy) as applying:
+    with pytest.raises(InvalidDefinition) as applying:
         endpoint_spec(EndpointBody(namespace="a", name="hook", sign_with=(), url=url, headers={header: "x"}))
     assert str(sending.value) == f"endpoint hook: {applying.value}"
 

@@ -35,7 +35,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
 from fencepost.runner.checkpoint.states.run import Reopen
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.schedule_spec import After, Manual
 from fencepost.worker.protocol import WebhookTarget
 
@@ -136,7 +136,7 @@ def select_occurrences_v1(db: sqlite3.Connection, head: Head, schedule: Schedule
 def _list_omitted(op: Backfill, reasons: Mapping[int, str]) -> list[dict[str, str]]:
     """List the occurrences that a backfill does not run, each with its reason, in time order."""
     omitted = sorted([*((each.at_ms, each.why) for each in op.unplanned), *reasons.items()])
-    return [{"scheduled_for": instant_text(at_ms), "why": why} for at_ms, why in omitted]
+    return [{"scheduled_for": format_timestamp(at_ms), "why": why} for at_ms, why in omitted]
 
 
 def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | None, cause: Cause) -> str:
@@ -145,7 +145,7 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
     An existing Skipped run is reopened. Queued runs that a backfill overtakes no longer expire.
     """
     is_webhook = isinstance(schedule.spec.target, WebhookTarget)
-    if backlog is not None and not is_webhook and not commit.cache.line(schedule.schedule_id).backfilled:
+    if backlog is not None and not is_webhook and not commit.cache.queue_counts(schedule.schedule_id).backfilled:
         _exempt_queued_from_expiry(commit, schedule)
     current = commit.cache.schedule(schedule.schedule_id)
     placement = NewRunPlacement(
@@ -175,8 +175,8 @@ def _exempt_queued_from_expiry(commit: Commit, schedule: Schedule) -> None:
     for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id):
         run = commit.cache.run(run_id)
         if run is not None and run.backlog is None and not run.holds_slot:
-            closing_ms = None if run.closing_ms is None else LATEST_INSTANT_MS
-            delayed = replace(run, backlog="delayed", closes_ms=LATEST_INSTANT_MS, closing_ms=closing_ms)
+            closing_ms = None if run.closing_ms is None else MAX_TIMESTAMP_MS
+            delayed = replace(run, backlog="delayed", closes_ms=MAX_TIMESTAMP_MS, closing_ms=closing_ms)
             commit.cache.put_run(replace(delayed, revision=commit.revision))
             commit.mark_changed(f"run:{run_id}")
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notices
+from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.overlap import (
@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, counted_runs
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import WebhookTarget
 
@@ -94,15 +94,15 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
             missed += each.count
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
             # One row per occurrence, regardless of the watermark.
-            place = planning.slot.place_next(caught_up=each.caught_up)
-            if place.skipped is None:
-                created.append(_create_run(commit, planning, each, place))
+            decision = planning.slot.place_next(caught_up=each.caught_up)
+            if decision.skipped is None:
+                created.append(_create_run(commit, planning, each, decision))
             else:
-                _collect_blocked(commit, planning, each.at_ms, place.skipped)
-                skipped[place.skipped] = skipped.get(place.skipped, 0) + 1
+                _collect_blocked(commit, planning, each.at_ms, decision.skipped)
+                skipped[decision.skipped] = skipped.get(decision.skipped, 0) + 1
                 if rest := _remaining_skips(commit, op, index):
                     planning.blocked += rest
-                    skipped[place.skipped] += len(rest)
+                    skipped[decision.skipped] += len(rest)
                     break
     _write_blocked(commit, planning)
     commit.cache.update_schedule(
@@ -146,7 +146,7 @@ def _cancel_previous(commit: Commit, planning: _BatchState, op: Materialise) -> 
     if first_ms is None:
         return None
     displaced = cancel_previous(
-        commit, planning.schedule, commit.voter, Fact("superseded", scheduled_for=instant_text(first_ms))
+        commit, planning.schedule, commit.voter, Fact("superseded", scheduled_for=format_timestamp(first_ms))
     )
     planning.slot = planning.slot.after_displacing(displaced)
     return displaced
@@ -208,9 +208,9 @@ def _ordered_plan_items(schedule: Schedule, op: Materialise) -> Iterable[Missed 
     return found if latest_ms <= op.until_ms else None
 
 
-def _first_ms(each: Missed | _Due) -> int:
+def _first_ms(item: Missed | _Due) -> int:
     """Return a due occurrence's time or the start of a skip range."""
-    return each.at_ms if isinstance(each, _Due) else each.first_ms
+    return item.at_ms if isinstance(item, _Due) else item.first_ms
 
 
 def _is_valid_range(missed: Missed) -> bool:
@@ -219,7 +219,7 @@ def _is_valid_range(missed: Missed) -> bool:
     return missed.count == 1 if width_ms == 0 else 1 < missed.count <= width_ms + 1
 
 
-def _create_run(commit: Commit, planning: _BatchState, due: _Due, place: Placement) -> str:
+def _create_run(commit: Commit, planning: _BatchState, due: _Due, decision: Placement) -> str:
     """Insert a pending run and return its id; count it in `planning` and end the current skip range.
 
     Skips collected in `planning.blocked` are written first.
@@ -227,12 +227,12 @@ def _create_run(commit: Commit, planning: _BatchState, due: _Due, place: Placeme
     _write_blocked(commit, planning)
     placement = NewRunPlacement(
         skipped=None,
-        holds_slot=place.holds_slot,
-        beside=place.beside,
-        apart=place.apart,
-        caught_up=planning.schedule.spec.catch_up.policy if due.caught_up and not place.apart else None,
+        holds_slot=decision.holds_slot,
+        beside=decision.beside,
+        apart=decision.apart,
+        caught_up=planning.schedule.spec.catch_up.policy if due.caught_up and not decision.apart else None,
         start_ms=due.start_ms,
-        backlog=place.backlog,
+        backlog=decision.backlog,
         # Only webhook deliveries are created for times before a restore.
         counts_from_ms=max(due.at_ms, commit.head.restored_ms or due.at_ms),
     )
@@ -250,7 +250,7 @@ def _remaining_skips(commit: Commit, op: Materialise, index: int) -> tuple[int, 
     """
     if op.missed or index < op.caught_up or commit.version < OCCURRENCE_RULES:
         return ()
-    return op.due[index + 1 :] if op.due[index] > commit.cache.line(op.schedule_id).newest_ms else ()
+    return op.due[index + 1 :] if op.due[index] > commit.cache.queue_counts(op.schedule_id).newest_ms else ()
 
 
 def _collect_blocked(commit: Commit, planning: _BatchState, at_ms: int, reason: str) -> None:
@@ -291,7 +291,7 @@ def _record_skip(
     commit.cache.buffer_skip(_audit_new_range(commit, found))
     planning.tail_skip_ms = first_ms
     if reason == MISSED_WINDOW:
-        notices.on_missed(commit, schedule, *skipped)
+        notifications.on_missed(commit, schedule, *skipped)
 
 
 def insert_skip(
@@ -308,9 +308,9 @@ def insert_skip(
 
 def _audit_new_range(commit: Commit, skip: SkipRange) -> SkipRange:
     """Write a new range's audit event, mark it changed and count it for metrics; return it linked to the event."""
-    fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=instant_text(skip.first_ms))
+    fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=format_timestamp(skip.first_ms))
     if skip.count != 1:
-        fact = replace(fact, until=instant_text(skip.last_ms), count=skip.count)
+        fact = replace(fact, until=format_timestamp(skip.last_ms), count=skip.count)
     ordinal = commit.audit(Cause(commit.voter, "materialise", fact=fact), to_state=RunState.SKIPPED.value)
     commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
     commit.cache.count_for_metrics(skip.schedule_id, RunState.SKIPPED, skip.count)

@@ -4,7 +4,7 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, manual_occurrence, notification_occurrence, run_id
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, manual_occurrence, notification_occurrence, run_id
 from fencepost.runner.schedule_spec import max_lateness_ms, required_capability
 from fencepost.worker.protocol import WebhookTarget
 
@@ -35,7 +35,7 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
 
 def planned_run(commit: Commit, schedule: Schedule, at_ms: int, placement: NewRunPlacement) -> Run:
     """Build the run of a scheduled occurrence, without storing it."""
-    return _build_run(commit, schedule, instant_text(at_ms), at_ms, placement, scheduled_for_ms=at_ms)
+    return _build_run(commit, schedule, format_timestamp(at_ms), at_ms, placement, scheduled_for_ms=at_ms)
 
 
 def manual_run(commit: Commit, schedule: Schedule, trigger_id: str, placement: NewRunPlacement) -> Run:
@@ -73,7 +73,7 @@ def _build_run(
     from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms
     closes_ms = from_ms + max_lateness_ms(spec) + 1  # the first millisecond that is too late
     if placement.backlog is not None and not isinstance(spec.target, WebhookTarget):
-        closes_ms = LATEST_INSTANT_MS
+        closes_ms = MAX_TIMESTAMP_MS
     return Run(
         run_id=run_id(commit.head.cluster_id, schedule.schedule_id, occurrence, at_ms),
         schedule_id=schedule.schedule_id,

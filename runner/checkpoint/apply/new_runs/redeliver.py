@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import max_lateness_ms
 from fencepost.worker.protocol import WebhookTarget
 
@@ -67,7 +67,7 @@ def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, st
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     until_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1
-    cause = Cause(op.operation.principal, "redeliver", fact=Fact("redelivered", until=instant_text(until_ms - 1)))
+    cause = Cause(op.operation.principal, "redeliver", fact=Fact("redelivered", until=format_timestamp(until_ms - 1)))
     result = reopen_run(commit, run, history, run_states.Reopen(until_ms), cause)
     assert result.kind == "done", "a delivery that has ended can be opened again"
     return None

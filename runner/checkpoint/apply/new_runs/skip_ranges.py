@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states.occurrence import REPLAYABLE, Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 
 Part = tuple[int, int, int]
 """First time, last time and count."""
@@ -58,7 +58,7 @@ def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause:
     for n, (first_ms, last_ms, count) in enumerate(parts):
         rest = replace(skip, first_ms=first_ms, last_ms=last_ms, count=count, revision=commit.revision)
         if n:
-            first = instant_text(first_ms)
+            first = format_timestamp(first_ms)
             fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=first, count=count)
             ordinal = commit.audit(replace(cause, fact=fact), to_state=RunState.SKIPPED.value)
             rest = replace(rest, line_revision=commit.revision, line_ordinal=ordinal)
@@ -81,7 +81,7 @@ def ranges_with_unknown_times(
         if skip.reason in REPLAYABLE and skip.first_ms not in sliced:
             ends = (queries.run_or_skip_at(db, skip.schedule_id, at_ms) for at_ms in {skip.first_ms, skip.last_ms})
             count = skip.count - sum(not isinstance(each, Run) for each in ends)
-            span = {"from": instant_text(skip.first_ms), "to": instant_text(skip.last_ms)}
+            span = {"from": format_timestamp(skip.first_ms), "to": format_timestamp(skip.last_ms)}
             listed += [{**span, "count": count, "why": skip.reason}] if count > 0 else []
     return listed
 

@@ -14,7 +14,7 @@ from fencepost.models.cluster import (
 )
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.management.api.parameters import plain_body, reject_unknown_params
+from fencepost.runner.management.api.parameters import body_without_query, reject_unknown_params
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replace_voter import replace_disk
 from fencepost.runner.management.api.replies import json_reply
@@ -61,7 +61,7 @@ def get_workers(request: Request) -> ParsedRequest:
 @router.post(REPLACE_VOTER)
 def post_replace_voter(request: Request) -> ParsedRequest:
     """Parse a request to accept a voter's replacement disk. The set of voters does not change."""
-    body = plain_body(request, ReplaceBody)
+    body = body_without_query(request, ReplaceBody)
     return OwnerRequest(
         lambda voter: replace_disk(voter.node, voter.owner, body, request.principal.name), is_change=True
     )

@@ -32,7 +32,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.parameters import plain_body, reject_unknown_params
+from fencepost.runner.management.api.parameters import body_without_query, reject_unknown_params
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.management.api.replies import json_reply
@@ -68,7 +68,7 @@ def get_credentials(request: Request) -> ParsedRequest:
 
     async def answer(voter: Voter) -> Reply:
         """Reply with the replicated credentials and those in this voter's configuration."""
-        return json_reply(await voter.node.read(partial(credential_forms, own=voter.bearers.own)))
+        return json_reply(await voter.node.read(partial(credential_forms, configured=voter.bearers.own)))
 
     return OwnerRequest(answer)
 
@@ -76,7 +76,7 @@ def get_credentials(request: Request) -> ParsedRequest:
 @router.post(ADD_CREDENTIAL, precondition=_require_unused_name)
 def post_add_credential(request: Request) -> ParsedRequest:
     """Parse a request to add a credential by invitation; reject invalid scopes and roles the caller cannot grant."""
-    body, principal = plain_body(request, AddCredentialBody), request.principal
+    body, principal = body_without_query(request, AddCredentialBody), request.principal
     if body.role not in GRANTABLE_ROLES[principal.role]:
         grantable = " or ".join(GRANTABLE_ROLES[principal.role])
         detail = f"A credential of role {principal.role!r} can add the role {grantable}, but not {body.role[:64]!r}."
@@ -100,7 +100,7 @@ def post_add_credential(request: Request) -> ParsedRequest:
 @router.post(ROTATE_CREDENTIAL)
 def post_rotate_credential(request: Request) -> ParsedRequest:
     """Parse a request to open a new invitation for an existing credential."""
-    body, principal = plain_body(request, RotateCredentialBody), request.principal
+    body, principal = body_without_query(request, RotateCredentialBody), request.principal
     return Change(
         lambda operation, _: RotateCredential(operation, body.name, body.invitation, GRANTABLE_ROLES[principal.role]),
         join_fields=JoinConfig.for_invitation,
@@ -110,7 +110,7 @@ def post_rotate_credential(request: Request) -> ParsedRequest:
 @router.post(REVOKE_CREDENTIAL)
 def post_revoke_credential(request: Request) -> ParsedRequest:
     """Parse a request to revoke a credential or, with `older`, only its previous token."""
-    body, principal = plain_body(request, RevokeCredentialBody), request.principal
+    body, principal = body_without_query(request, RevokeCredentialBody), request.principal
     return Change(
         lambda operation, _: RevokeCredential(operation, body.name, body.older, GRANTABLE_ROLES[principal.role])
     )
@@ -119,7 +119,7 @@ def post_revoke_credential(request: Request) -> ParsedRequest:
 @router.post(JOIN_CLUSTER, known_refusal=_known_join_refusal)
 def post_join(request: Request) -> ParsedRequest:
     """Parse a request to redeem the invitation sent as bearer token, registering the digest of a new token."""
-    body = plain_body(request, JoinBody)
+    body = body_without_query(request, JoinBody)
     if not is_one_plain_line(body.host):
         raise parameters.bad_request("host is not one line of plain text.")
     invitation = digest_of(request.headers["authorization"].encode("utf-8", "surrogateescape")).hex()

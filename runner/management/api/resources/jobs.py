@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import jobs, queries
-from fencepost.runner.ids import instant_text, job_id, job_name
+from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.permissions import may_access, require_access
 from fencepost.runner.management.api.replies import TITLES, not_found
@@ -29,7 +29,7 @@ from fencepost.runner.management.api.request_kinds import (
 )
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, job_spec
-from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 
@@ -46,7 +46,7 @@ def post_job(request: Request) -> ParsedRequest:
     require_access(request.principal, body.namespace)
     try:
         spec = job_spec(body, 0 if body.at is None else parameters.parse_timestamp(body.at, "at"))
-    except BadPolicy as error:
+    except InvalidDefinition as error:
         key = ".".join(map(str, error.keys))
         raise Problem(422, TITLES[422], f"Invalid job: {key}: {error}.", "not_done") from error
     delay_ms = (body.delay_ms or 0) if body.at is None else None
@@ -119,12 +119,12 @@ def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm
         state=job.state(run),
         reason=None if run is None else run.reason,
         run_id=None if run is None else run.run_id,
-        at=instant_text(job.at_ms),
+        at=format_timestamp(job.at_ms),
         task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
         endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None,
         pool=spec.pool,
         deadline_s=None if spec.deadline_s == NO_DEADLINE_S else spec.deadline_s,
         retention_s=spec.retention_s,
-        submitted_at=instant_text(job.submitted_ms),
-        ended_at=None if ended_ms is None else instant_text(ended_ms),
+        submitted_at=format_timestamp(job.submitted_ms),
+        ended_at=None if ended_ms is None else format_timestamp(ended_ms),
     )

@@ -25,7 +25,7 @@ from fencepost.models.schedules import (
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.ids import LATEST_INSTANT_MS
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.management.api import backfill, parameters, why
 from fencepost.runner.management.api.dependency_chains import DependencyChains, describe_slot_holder
 from fencepost.runner.management.api.parameters import int_param, namespaced_body, reject_unknown_params
@@ -74,7 +74,7 @@ def get_upcoming(request: Request) -> ParsedRequest:
 
     async def answer(voter: Voter) -> Read:
         """Ask the owner which schedules are due soonest, and return the read that describes them."""
-        last_ms = LATEST_INSTANT_MS if until_ms is None else until_ms
+        last_ms = MAX_TIMESTAMP_MS if until_ms is None else until_ms
         soonest = voter.owner.upcoming(last_ms, limit, request.principal.namespaces)
         return Read(
             partial(list_upcoming, principal=request.principal, schedule_ids=soonest),

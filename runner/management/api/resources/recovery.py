@@ -17,9 +17,9 @@ from fencepost.runner.checkpoint.tables.attestable import FIRST_CURSOR, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.management.api.parameters import (
     bad_request,
+    body_without_query,
     check_statement,
     int_param,
-    plain_body,
     reject_unknown_params,
 )
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
@@ -58,7 +58,7 @@ def get_unknown(request: Request) -> ParsedRequest:
 @router.post(ATTEST, precondition=require_visible_runs)
 def post_attest(request: Request) -> ParsedRequest:
     """Parse an attestation that one attempt has stopped."""
-    body = plain_body(request, AttestBody)
+    body = body_without_query(request, AttestBody)
     check_statement(body)
     return Change(lambda operation, _: attest_op(body, operation), ATTESTING)
 
@@ -66,7 +66,7 @@ def post_attest(request: Request) -> ParsedRequest:
 @router.post(ATTEST_INCARNATION)
 def post_attest_incarnation(request: Request) -> ParsedRequest:
     """Parse an attestation that the listed attempts of one worker incarnation have stopped."""
-    body = plain_body(request, AttestIncarnationBody)
+    body = body_without_query(request, AttestIncarnationBody)
     check_statement(body)
     return Change(lambda operation, _: attest_incarnation_op(body, operation), ATTESTING)
 

@@ -31,13 +31,13 @@ from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.history import count_buckets
 from fencepost.runner.checkpoint.tables.planned import scopes_with_work
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
-from fencepost.runner.ids import instant_text, is_worker_listed
+from fencepost.runner.ids import format_timestamp, is_worker_listed
 from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.parameters import (
+    body_without_query,
     check_statement,
     cursor_param,
     int_param,
-    plain_body,
     qualified_name_param,
     reject_unknown_params,
     state_param,
@@ -125,7 +125,7 @@ def get_history(request: Request) -> ParsedRequest:
 @router.post(RERUN, precondition=require_visible_runs)
 def post_rerun(request: Request) -> ParsedRequest:
     """Parse a request to run a finished run again; `despite_evidence` must be one plain line."""
-    body = plain_body(request, RerunBody)
+    body = body_without_query(request, RerunBody)
     check_statement(body)
     return Change(
         lambda operation, _: Rerun(
@@ -196,7 +196,7 @@ def count_history(
     span_ms, last_ms = span_s * 1_000, queries.head(db).now_ms if until_ms is None else until_ms
     first_ms = max(0, last_ms // span_ms - spans + 1) * span_ms
     found = count_buckets(db, first_ms, span_ms, spans, principal.namespaces)
-    return [SpanForm(instant_text(first_ms + n * span_ms), counts) for n, counts in enumerate(found)]
+    return [SpanForm(format_timestamp(first_ms + n * span_ms), counts) for n, counts in enumerate(found)]
 
 
 def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, diagnose: DiagnoseTarget) -> ShowForm:
@@ -220,7 +220,7 @@ def _read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTar
     if run.state is not RunState.PENDING:
         return None
     freeze = current_freeze(db)
-    if freeze is not None and not run.is_notice:
+    if freeze is not None and not run.is_notification:
         return frozen_waiting_reason(freeze)
     now_ms = queries.head(db).now_ms
     endpoint = None if run.endpoint is None else queries.endpoint(db, run.namespace, run.endpoint)

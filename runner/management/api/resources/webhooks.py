@@ -22,9 +22,9 @@ from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.management.api import deliveries, parameters
 from fencepost.runner.management.api.parameters import (
+    body_without_query,
     cursor_param,
     int_param,
-    plain_body,
     qualified_name_param,
     reject_unknown_params,
     state_param,
@@ -63,7 +63,7 @@ def get_deliveries(request: Request) -> ParsedRequest:
 @router.post(REDELIVER, preview=RedeliveryForm, precondition=deliveries.check_redelivery)
 def post_redeliver(request: Request) -> ParsedRequest:
     """Parse a request to resend one webhook, or an endpoint's since a given time; only the latter has a dry run."""
-    body = plain_body(request, RedeliverBody)
+    body = body_without_query(request, RedeliverBody)
     if body.run_id is not None and (body.endpoint, body.since, body.after, body.dry_run) == (None, None, None, False):
         run_ids = (body.run_id,)
         return Change(lambda operation, _: Redeliver(operation, run_ids, succeeded=body.delivered))

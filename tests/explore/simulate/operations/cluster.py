@@ -67,7 +67,7 @@ class Cluster:
         self._running = self._tasks.create_task(runner.run())
         self._node.elect()
         await asyncio.sleep(0.05)
-        assert runner.drives
+        assert runner.is_owner
         for delay_s in (0.2, 0.4):  # a new owner briefly defers schedules whose worker has not polled yet
             self.pulse_in(delay_s)
 

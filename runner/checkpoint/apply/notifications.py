@@ -40,7 +40,7 @@ from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
-QUIET_MS: Final = 30_000
+MIN_INTERVAL_MS: Final = 30_000
 """Minimum interval between a rule's notifications. Events in between are batched."""
 
 MAX_LISTED: Final = 20
@@ -180,7 +180,7 @@ def target_for_claim(commit: Commit, run: Run, op: ClaimOp) -> Target | OpResult
 
     Returns None for any other claim.
     """
-    draft = draft_of(commit.tables, run) if run.is_notice else None
+    draft = draft_of(commit.tables, run) if run.is_notification else None
     if draft is None:
         return None
     rendered = op.notification if commit.version >= STORED_FACTS else _render_v1(draft)
@@ -207,12 +207,12 @@ def _target_with_text(commit: Commit, run: Run, rendered: RenderedNotification) 
 def finalize_target(commit: Commit, run: Run, target: Target) -> Run:
     """Store a notification's final target, close its batch to later events, and return the updated, unsaved run.
 
-    Closing a batch delays the rule's next one by `QUIET_MS`. An unbatched alert's draft payload is deleted.
+    Closing a batch delays the rule's next one by `MIN_INTERVAL_MS`. An unbatched alert's draft payload is deleted.
     """
     if is_alert(run):
         commit.tables.execute("DELETE FROM payloads WHERE digest = ?", (run.digest,))
     elif not run.occurrence.endswith(TEST_SUFFIX):
-        commit.tables.execute(_WRITE, (run.schedule_id, None, 0, b"", commit.now_ms + QUIET_MS))
+        commit.tables.execute(_WRITE, (run.schedule_id, None, 0, b"", commit.now_ms + MIN_INTERVAL_MS))
     return _store_target(commit, run, target)
 
 
