@@ -5,7 +5,7 @@ from functools import lru_cache
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, DateRange, Exclusions, parse_exclusion, parse_exclusions
-from fencepost.runner.calendar.jitter import jittered_start_ms
+from fencepost.runner.calendar.jitter import start_ms
 from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.timing import Timing, next_occurrence
 from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec
@@ -54,7 +54,7 @@ def jittered_starts_ms(
     for at_ms in due:
         following = next_occurrence(timing, at_ms)
         next_ms = None if following is None else following.at_ms
-        found.append(jittered_start_ms(schedule_id, at_ms, spec.jitter_ms, next_ms=next_ms, window_ms=window_ms))
+        found.append(start_ms(schedule_id, at_ms, spec.jitter_ms, next_ms=next_ms, window_ms=window_ms))
     return tuple(found)
 
 

@@ -13,24 +13,22 @@ from fencepost.runner.ids import format_timestamp
 MAX_JITTER_MS: Final = 86_400_000
 
 
-def check_jitter(jitter_ms: int) -> None:
+def check_jitter(longest_ms: int) -> None:
     """Raise BadExpression if the jitter is out of range."""
-    if not 0 <= jitter_ms <= MAX_JITTER_MS:
-        raise BadExpression("jitter", f"jitter of {jitter_ms} ms is out of range; write 0 s to 24 h")
+    if not 0 <= longest_ms <= MAX_JITTER_MS:
+        raise BadExpression("jitter", f"jitter of {longest_ms} ms is out of range; write 0 s to 24 h")
 
 
-def jittered_start_ms(
-    schedule_id: str, scheduled_for_ms: int, jitter_ms: int, *, next_ms: int | None, window_ms: int
-) -> int:
+def start_ms(schedule_id: str, scheduled_for_ms: int, longest_ms: int, *, next_ms: int | None, window_ms: int) -> int:
     """Return an occurrence's start time, spread evenly over the delays that all three limits allow.
 
     Args:
         schedule_id: lower-case UUID.
-        jitter_ms: the schedule's jitter, or 0.
+        longest_ms: the schedule's jitter, or 0.
         next_ms: the next occurrence, if any; the start is strictly before it.
         window_ms: the catch-up window.
     """
-    max_delay_ms = min(jitter_ms, window_ms)
+    max_delay_ms = min(longest_ms, window_ms)
     if next_ms is not None:
         max_delay_ms = min(max_delay_ms, next_ms - scheduled_for_ms - 1)
     return scheduled_for_ms + _occurrence_hash(schedule_id, scheduled_for_ms) % (max(0, max_delay_ms) + 1)

@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.runner.calendar import BadExpression, Timing, next_run
-from fencepost.runner.calendar.jitter import check_jitter, jittered_start_ms
+from fencepost.runner.calendar.jitter import check_jitter, start_ms
+from fencepost.runner.ids import instant_text
 from fencepost.runner.schedule_spec import Cron, Every
 
 ONE, OTHER = "019ad000-0000-7000-8000-000000000001", "019ad000-0000-7000-8000-000000000002"
@@ -24,7 +25,7 @@ def starts(
         assert at is not None
         after = next_run(timing, at.at_ms)
         assert after is not None
-        start = jittered_start_ms(schedule_id, at.at_ms, longest_ms, next_ms=after.at_ms, window_ms=window_ms)
+        start = start_ms(schedule_id, at.at_ms, longest_ms, next_ms=after.at_ms, window_ms=window_ms)
         found.append((at.at_ms, start))
         at = after
     return found
@@ -51,7 +52,7 @@ def test_c28_no_drift_and_each_schedule_its_own_offsets_whoever_asks() -> None:
 def test_the_offset_is_what_the_page_says() -> None:
     text = f"jitter/{ONE}/2026-12-25T09:00:00Z"
     drawn = int(hashlib.sha256(text.encode()).hexdigest(), 16) % 600_001
-    assert jittered_start_ms(ONE, 1_798_189_200_000, 600_000, next_ms=None, window_ms=HOUR) == 1_798_189_200_000 + drawn
+    assert start_ms(ONE, 1_798_189_200_000, 600_000, next_ms=None, window_ms=HOUR) == 1_798_189_200_000 + drawn
 
 
 @given(
@@ -64,7 +65,7 @@ def test_never_before_its_instant_nor_past_any_edge(
     planned_ms: int, longest_ms: int, until_next_ms: int | None, window_ms: int
 ) -> None:
     next_ms = None if until_next_ms is None else planned_ms + until_next_ms
-    start = jittered_start_ms(ONE, planned_ms, longest_ms, next_ms=next_ms, window_ms=window_ms)
+    start = start_ms(ONE, planned_ms, longest_ms, next_ms=next_ms, window_ms=window_ms)
     assert planned_ms <= start <= planned_ms + min(longest_ms, window_ms)
     assert next_ms is None or start < next_ms
 
@@ -75,7 +76,7 @@ def test_occurrences_keep_their_order_where_the_jitter_is_longer_than_the_interv
 
 
 def test_no_jitter_is_none() -> None:
-    assert jittered_start_ms(ONE, HOUR, 0, next_ms=None, window_ms=HOUR) == HOUR
+    assert start_ms(ONE, HOUR, 0, next_ms=None, window_ms=HOUR) == HOUR
 
 
 @pytest.mark.parametrize("longest_ms", [-1, 86_400_001])
@@ -83,3 +84,9 @@ def test_a_length_has_bounds(longest_ms: int) -> None:
     with pytest.raises(BadExpression, match="write 0 s to 24 h") as caught:
         check_jitter(longest_ms)
     assert caught.value.key == "jitter"
+
+
+def test_the_example_in_the_released_manual_still_works() -> None:
+    schedule_id, planned_ms, hour_ms = "019ad000-0000-7000-8000-000000000001", 1_798_189_200_000, 3_600_000
+    start = start_ms(schedule_id, planned_ms, longest_ms=600_000, next_ms=planned_ms + hour_ms, window_ms=hour_ms)
+    assert instant_text(start) == "2026-12-25T09:06:21.782000Z"
