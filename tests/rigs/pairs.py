@@ -52,7 +52,7 @@ def claim(n: int = 1, **changes: Any) -> words.Claim:
 
 
 def admit(**changes: Any) -> words.Admit:
-    return words.Admit(**{"asked": BINDING, "stored": BINDING, "reservation": "x1", "token": 7, **changes})
+    return words.Admit(**{"requested": BINDING, "stored": BINDING, "reservation": "x1", "token": 7, **changes})
 
 
 def facts(worker: str | None = "w1", **changes: Any) -> words.Facts:
