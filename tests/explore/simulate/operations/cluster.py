@@ -61,7 +61,7 @@ class Cluster:
         shared = {"node": self._node, "memory": self.log.machine, "clock": self.clock}
         runner = self._runner = Runner(**shared, name="node1", voters=1, timing=TIMING)
         self.admission = Admission(**shared, runner=runner, urls=URLS, timing=TIMING)
-        unused = {"relay": None, "timing": {}, "bearers": Bearers([]), "terms": JoinConfig(URLS)}
+        unused = {"relay": None, "timing": {}, "bearers": Bearers([]), "join_config": JoinConfig(URLS)}
         management = Management(**shared, **unused, name="node1", owner=runner, randomness=self._random)
         self._routes = RouteTable((each.method, each.path, each) for each in management_routes(management))
         self._running = self._tasks.create_task(runner.run())
