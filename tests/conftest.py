@@ -11,6 +11,7 @@ from functools import cache
 import pytest
 import structlog
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 from xdist.scheduler import LoadScopeScheduling
 
 import fencepost.main
@@ -18,6 +19,9 @@ from tests.rigs.steady_loop import SteadyLoop
 
 settings.register_profile("repeatable", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("repeatable")
+# Hypothesis also draws literals from every imported project module, so examples would depend on test order.
+assert callable(providers.is_local_module_file)
+providers.is_local_module_file = lambda _: False
 fencepost.main.parser = cache(fencepost.main.parser)  # building it is most of the cost of a command run in-process
 
 SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server

@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from collections import Counter
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -50,7 +51,8 @@ NOT_DONE = (
 
 def setting(cluster: Cluster, run_id: str) -> dict[str, Any]:
     credentials = cluster.dir / "credentials"
-    bodies = json.loads(json.dumps(BODIES).replace('"r1"', json.dumps(run_id)))
+    examples = json.dumps(BODIES).replace('"2027-', f'"{datetime.now(UTC).year + 2}-')  # a past `at` is refused
+    bodies = json.loads(examples.replace('"r1"', json.dumps(run_id)))
     # What others are about stays; an apply makes these anew.
     bodies["/v1/delete"] = {"namespace": "ops", "name": "told"}
     bodies["/v1/endpoints/enable"] = {"namespace": "ops", "name": "hook"}

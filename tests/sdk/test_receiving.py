@@ -76,7 +76,7 @@ def bookings(path: Path) -> int:
 
 
 def book(path: Path, *, dies: bool = False) -> bool:
-    with closing(sqlite3.connect(path)) as db, db:
+    with closing(sqlite3.connect(path, timeout=60)) as db, db:
         first = once(db, KEY)
         if first:
             db.execute("INSERT INTO booking VALUES ('x')")

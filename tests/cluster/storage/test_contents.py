@@ -55,7 +55,7 @@ def test_any_changed_row_changes_it(tmp_path: Path, whole: bytes, n: int, change
 def test_a_reading_sees_the_state_in_which_it_began_and_may_be_stopped(tmp_path: Path, whole: bytes) -> None:
     path = made(tmp_path / "busy", ROWS)
     reading = ContentsScan(path, 2)
-    db = sqlite3.connect(path, isolation_level=None)
+    db = sqlite3.connect(path, isolation_level=None, timeout=0)
     db.execute("DELETE FROM wide")
     while (read := reading.hash_next_slice()) is None:
         pass
