@@ -32,7 +32,7 @@ from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.quarantine import claim_key, plan_key, prune_key, quarantine_key
-from fencepost.runner.owner.turn_view import MAX_OWNER_OPS, ClusterView, TurnQuery, TurnView
+from fencepost.runner.owner.turn_view import MAX_LISTED, MAX_OWNER_OPS, ClusterView, TurnQuery, TurnView
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.due_schedules import (
     MAX_ENUMERATED_PER_TURN,
@@ -77,6 +77,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         edited=frozenset().union(*map(edited_schedules, changes)),
         attested_runs=frozenset().union(*map(_attested_runs, changes)),
         enabled=not owned.fire_times.listed,
+        enabled_after=owned.fire_times.listed_until,
         schedules=owned.fire_times.schedules_to_read(
             now_ms, owned.is_plan_quarantined, _planning_limit(owned, now_ms, budget)
         ),
@@ -138,7 +139,7 @@ def update_epoch(owned: OwnedEpoch, view: TurnView, timing: Timing, *, check_dea
             for attempt in view.attempts
         )
     if not owned.fire_times.listed:
-        owned.fire_times.queue_all(view.enabled)
+        owned.fire_times.queue_all(view.enabled, has_more=len(view.enabled) == MAX_LISTED)
     # Schedules with pending edits go first, but never take the whole turn.
     return [*owned.fire_times.compute(view.edited.values()), *owned.fire_times.compute(view.schedules)]
 

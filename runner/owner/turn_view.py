@@ -28,6 +28,8 @@ from fencepost.worker.protocol.slots import Kind
 
 MAX_OWNER_OPS: Final = 500
 """The largest budget for the owner's own operations."""
+MAX_LISTED: Final = 5_000
+"""Schedule IDs that a new owner reads per turn. Reading 100,000 at once can outlast the election timeout."""
 MAX_CLOSING: Final = 200
 
 
@@ -37,7 +39,7 @@ class TurnQuery:
 
     Attributes:
         edited: namespace and name of the schedules that queued operations edit.
-        enabled: whether to list the IDs of all enabled schedules.
+        enabled: whether to list the IDs of the next `MAX_LISTED` enabled schedules after `enabled_after`.
         schedules: IDs of the schedules to load.
         available_workers: latest polls of workers that may have free slots. Without any, no claimable runs are read.
         poll_s: the workers' poll interval.
@@ -67,6 +69,7 @@ class TurnQuery:
     cluster_version: int = 1
     budget: int = MAX_OWNER_OPS
     quarantined_claims: int = 0
+    enabled_after: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +149,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         head=head,
         edited={name: row for name, row in edited.items() if row is not None},
         attested_runs={run_id: queries.attempts(db, run_id) for run_id in sorted(query.attested_runs)},
-        enabled=queries.enabled_ids(db) if query.enabled else {},
+        enabled=queries.enabled_ids(db, query.enabled_after, MAX_LISTED) if query.enabled else {},
         schedules=_load_schedules(db, query.schedules, memory),
         attempts=tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values())),
         claimable=tuple(map(support.with_extensions, (*found, *deliveries))),

@@ -60,14 +60,15 @@ class NextFireTimes:
 
     Attributes:
         known: by schedule ID; each is valid for one definition and watermark.
-        listed: all enabled schedules have been queued, as happens in an epoch's first turn.
+        listed: all enabled schedules have been queued, as happens in an epoch's first turns.
+        listed_until: the last schedule ID that the listing has reached.
         postponed: by namespace, the blocked schedules whose skips are being collected into one batch.
     """
 
     def __init__(self) -> None:
         """Start empty, and incomplete until `queue_all` has listed the schedules."""
         self.known: dict[str, NextFireTime] = {}
-        self.listed = False
+        self.listed, self.listed_until = False, ""
         self.postponed: dict[str, set[str]] = {}
         # Namespaces in these two are in order of service: the least recently served comes first.
         self._timers: OrderedDict[str, _Timers] = OrderedDict()
@@ -93,11 +94,11 @@ class NextFireTimes:
         entries = merge(*(self._timers[name].expiring(until_ms) for name in names))
         return [schedule_id for _, schedule_id in islice(entries, limit)]
 
-    def queue_all(self, namespaces: Mapping[str, str]) -> None:
-        """Queue all enabled schedules for computation and set `listed`; `namespaces` maps their IDs to namespaces."""
+    def queue_all(self, namespaces: Mapping[str, str], *, has_more: bool = False) -> None:
+        """Queue a page of enabled schedules (ID to namespace), advance `listed_until`, and set `listed` if last."""
         for schedule_id, namespace in namespaces.items():
             self._enqueue(schedule_id, namespace)
-        self.listed = True
+        self.listed, self.listed_until = not has_more, max(namespaces, default="")
 
     def invalidate(self, schedule_ids: Iterable[str], namespaces: Mapping[str, str] | None = None) -> None:
         """Invalidate changed schedules' fire times and queue them; `namespaces` locates new schedules by ID."""

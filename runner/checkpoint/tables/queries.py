@@ -80,9 +80,10 @@ def schedules(db: sqlite3.Connection) -> list[Schedule]:
     return list(map(schedule_of, db.execute(f"{_SCHEDULES} {sql}")))
 
 
-def enabled_ids(db: sqlite3.Connection) -> dict[str, str]:
-    """Map the IDs of enabled schedules, in order, to their namespaces. One-off jobs are excluded."""
-    return dict(db.execute(f"SELECT schedule_id, namespace FROM schedules {_NO_JOBS} AND enabled ORDER BY 1"))
+def enabled_ids(db: sqlite3.Connection, after: str = "", limit: int = -1) -> dict[str, str]:
+    """Map up to `limit` enabled schedules' IDs after `after`, in order, to namespaces. One-off jobs are excluded."""
+    query = f"SELECT schedule_id, namespace FROM schedules {_NO_JOBS} AND enabled AND schedule_id > ?"
+    return dict(db.execute(f"{query} ORDER BY 1 LIMIT ?", (after, limit)))
 
 
 def schedule_named(db: sqlite3.Connection, namespace: str, name: str) -> Schedule | None:

@@ -13,6 +13,7 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.owner import turn, turn_view
 from fencepost.runner.owner.quarantine import plan_key, quarantine_key
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning import next_fire_times as aims_module
@@ -293,3 +294,26 @@ def test_hidden_namespaces_do_not_use_up_the_limit_of_upcoming_schedules():
         fire_times.store(name, due_schedules.NextFireTime(name, True, 1, 0, at_ms))
     assert fire_times.soonest(10, 1, None) == ["hidden"]
     assert fire_times.soonest(10, 1, {"own"}) == ["own"]
+
+
+@pytest.mark.parametrize(("count", "expected"), [(6, [3, 3, 0]), (7, [3, 3, 1])])
+def test_a_new_owner_lists_schedules_in_pages(monkeypatch, count, expected):
+    pages, queue_all = [], NextFireTimes.queue_all
+
+    def record_page(self, namespaces, **options):
+        pages.append(len(namespaces))
+        queue_all(self, namespaces, **options)
+
+    async def scenario():
+        log = FakeLog()
+        await grown(log, *(spec(f"s{n}", Every(3_600), schedule_id=f"id{n}") for n in range(count)))
+        for module in (turn, turn_view):
+            monkeypatch.setattr(module, "MAX_LISTED", 3)
+        monkeypatch.setattr(NextFireTimes, "queue_all", record_page)
+        successor = voter(log, name="node2")
+        async with running(successor):
+            await asyncio.sleep(0.5)
+            assert len(successor.runner.owned.fire_times.known) == count
+
+    simulate(scenario)
+    assert pages == expected
