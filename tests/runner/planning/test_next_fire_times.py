@@ -13,7 +13,6 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
-from fencepost.runner.owner import turn, turn_view
 from fencepost.runner.owner.quarantine import plan_key, quarantine_key
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning import next_fire_times as aims_module
@@ -307,8 +306,8 @@ def test_a_new_owner_lists_schedules_in_pages(monkeypatch, count, expected):
     async def scenario():
         log = FakeLog()
         await grown(log, *(spec(f"s{n}", Every(3_600), schedule_id=f"id{n}") for n in range(count)))
-        for module in (turn, turn_view):
-            monkeypatch.setattr(module, "MAX_LISTED", 3)
+        for module in ("turn", "turn_view"):
+            monkeypatch.setattr(f"fencepost.runner.owner.{module}.MAX_LISTED", 3)
         monkeypatch.setattr(NextFireTimes, "queue_all", record_page)
         successor = voter(log, name="node2")
         async with running(successor):
