@@ -25,7 +25,7 @@ from fencepost.cluster.ports import (
     Status,
     Timing,
 )
-from fencepost.cluster.raft.proposals import Answer, Outcome
+from fencepost.cluster.raft.proposals import Outcome, OutcomeCallback
 from fencepost.cluster.raft.pysyncobj_audit import check_library
 from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
@@ -50,13 +50,13 @@ class Node:
         self.identity: Final[Identity] = replica.identity
         self._replica, self._lock, self._now_s = replica, lock, clock.mono_s
         self._wake = asyncio.Event()
-        self._executor, self._flusher, self._ticking = executor, Flusher(clock), asyncio.Lock()
-        self._changed, self._seen = asyncio.Event(), replica.leadership
+        self._executor, self._flusher, self._tick_lock = executor, Flusher(clock), asyncio.Lock()
+        self._changed, self._seen_leadership = asyncio.Event(), replica.leadership
         self._seen_leader: str | None = None
-        self._trouble: str | None = None
-        self._refused, self._closing = 0, False
-        self._reading: int | None = None
-        self._refusals: dict[str, str] = {}
+        self._not_ready_reason: str | None = None
+        self._logged_refused_frames, self._closing = 0, False
+        self._awaited_read_index: int | None = None
+        self._handshake_rejections: dict[str, str] = {}
 
     @classmethod
     def open(
@@ -94,7 +94,7 @@ class Node:
             identity = read_identity(data_dir)
             check_identity(identity, data_dir, name=name, cluster_id=cluster_id, members=members)
             with advising_restore(alone=len(identity.members) == 1):
-                checkpoint_db_schema.inspect(data_dir / checkpoint_db_schema.FILE_NAME, identity)
+                checkpoint_db_schema.check_file(data_dir / checkpoint_db_schema.FILE_NAME, identity)
                 log = LogStore(data_dir / raft_db_schema.FILE_NAME)
                 undo.callback(log.close)
                 checkpoint = CheckpointStore(
@@ -124,39 +124,41 @@ class Node:
             FailStop: the process must end without answering anything more; no tick follows.
         """
         while not self._closing:
-            async with self._ticking:
+            async with self._tick_lock:
                 for flush in self._replica.step():
                     await self._flusher.run(flush)
-            self._publish()
+            self._publish_changes()
             await self._wait_for_tick()
 
     async def _wait_for_tick(self) -> None:
         """Wait for an event, or until the next tick is due; always give other tasks a turn."""
-        rest_s = self._replica.due_mono_s - self._now_s()
-        if rest_s <= 0 or self._wake.is_set():
+        delay_s = self._replica.due_mono_s - self._now_s()
+        if delay_s <= 0 or self._wake.is_set():
             await asyncio.sleep(0)
         else:
-            timer = asyncio.get_running_loop().call_later(rest_s, self._wake.set)
+            timer = asyncio.get_running_loop().call_later(delay_s, self._wake.set)
             try:
                 await self._wake.wait()
             finally:
                 timer.cancel()
         self._wake.clear()
 
-    def _publish(self) -> None:
+    def _publish_changes(self) -> None:
         """After a tick, log changes in role, health and rejected frames, and wake waiting tasks."""
-        if self._replica.refused_frames != self._refused:
-            self._refused = self._replica.refused_frames
-            _log.warning("frames rejected", since_start=self._refused)
-        was, self._trouble = self._trouble, self._replica.trouble
-        if (was is None) != (self._trouble is None):
-            _log.error("not ready", why=self._trouble) if self._trouble else _log.info("healthy again")
+        if self._replica.refused_frames != self._logged_refused_frames:
+            self._logged_refused_frames = self._replica.refused_frames
+            _log.warning("frames rejected", since_start=self._logged_refused_frames)
+        previous_reason, self._not_ready_reason = self._not_ready_reason, self._replica.trouble
+        if (previous_reason is None) != (self._not_ready_reason is None):
+            _log.error("not ready", why=self._not_ready_reason) if self._not_ready_reason else _log.info(
+                "healthy again"
+            )
         now, leader = self._replica.leadership, self._replica.leader
-        if now != self._seen:
+        if now != self._seen_leadership:
             _log.info("role", role=now.role, term=now.term, leader=leader)
-        can_read = self._reading is not None and not self._replica.lacks(self._reading)
-        if (now, leader) != (self._seen, self._seen_leader) or can_read:
-            self._seen, self._seen_leader, self._reading = now, leader, None
+        can_read = self._awaited_read_index is not None and not self._replica.read_must_wait(self._awaited_read_index)
+        if (now, leader) != (self._seen_leadership, self._seen_leader) or can_read:
+            self._seen_leadership, self._seen_leader, self._awaited_read_index = now, leader, None
             self._notify_waiters()
 
     def _notify_waiters(self) -> None:
@@ -172,7 +174,7 @@ class Node:
         self._closing = True
         self._wake.set()
         self._notify_waiters()
-        async with self._ticking:
+        async with self._tick_lock:
             await self._flusher.close()  # a cancelled tick's flush may still be running
             self._replica.close()
         await asyncio.to_thread(self._executor.shutdown, cancel_futures=True)  # a copy may still be reading files
@@ -193,7 +195,7 @@ class Node:
 
         This also clears the handshake rejections that `status()` reports.
         """
-        self._refusals.clear()
+        self._handshake_rejections.clear()
         self._replica.connected(link)
         self._wake.set()
 
@@ -208,14 +210,14 @@ class Node:
         self._replica.disconnected(link)
         self._wake.set()
 
-    def refused(self, peer: str) -> None:
+    def on_connection_refused(self, peer: str) -> None:
         """Report that a disconnected peer refused a new TCP connection, which suggests that its process is dead."""
-        self._replica.refused(peer)
+        self._replica.on_connection_refused(peer)
         self._wake.set()
 
-    def rejected_by(self, peer: str, why: str) -> None:
+    def record_rejection(self, peer: str, why: str) -> None:
         """Record why a peer rejected this voter's handshake, for `status()`."""
-        self._refusals[peer] = why
+        self._handshake_rejections[peer] = why
 
     # ---- caller interface
 
@@ -233,7 +235,9 @@ class Node:
             NotApplied: the command is in no log and never will be; retrying is safe.
             OutcomeUnknown: timeout, loss of leadership or shutdown; the command may or may not be applied.
         """
-        return await self._submit_and_wait(lambda answer: self._replica.propose(command, answer, within_s, version))
+        return await self._submit_and_wait(
+            lambda on_outcome: self._replica.propose(command, on_outcome, within_s, version)
+        )
 
     async def barrier(self) -> int:
         """Commit a no-op in the current term and return the index applied with it.
@@ -268,7 +272,7 @@ class Node:
             return disk.since
         _log.warning("replacing a disk", voter=name, disk=disk_id)
         return (
-            await self._submit_and_wait(lambda answer: self._replica.replace(name, disk_id, answer, within_s))
+            await self._submit_and_wait(lambda on_outcome: self._replica.replace(name, disk_id, on_outcome, within_s))
         ).index
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
@@ -281,10 +285,12 @@ class Node:
             NotApplied: the voter is closed.
         """
         index = self._replica.catch_up()
-        if self._replica.lacks(index):
+        if self._replica.read_must_wait(index):
             self._wake.set()
-        while self._replica.lacks(index) and not self._closing:
-            self._reading = index if self._reading is None else min(index, self._reading)
+        while self._replica.read_must_wait(index) and not self._closing:
+            self._awaited_read_index = (
+                index if self._awaited_read_index is None else min(index, self._awaited_read_index)
+            )
             await self._changed.wait()
         return self._replica.read(query)
 
@@ -312,10 +318,10 @@ class Node:
         """Yield the current term and role, then each change, until `close()`; a slow reader may miss a change in between."""
         yielded: Leadership | None = None
         while not self._closing:
-            if self._seen == yielded:
+            if self._seen_leadership == yielded:
                 await self._changed.wait()
             else:
-                yielded = self._seen
+                yielded = self._seen_leadership
                 yield yielded
 
     def status(self) -> Status:
@@ -323,11 +329,11 @@ class Node:
         status = self._replica.status()
         if (
             status.trouble
-            or not self._refusals
+            or not self._handshake_rejections
             or any(voter.connected for voter in status.voters if voter.name != status.name)
         ):
             return status
-        peer, why = min(self._refusals.items())
+        peer, why = min(self._handshake_rejections.items())
         return replace(status, trouble=f"{peer} rejects this voter: {why}")
 
     @property
@@ -341,7 +347,7 @@ class Node:
 
     def resign(self, why: str) -> None:
         """Step down as leader or candidate, and let another voter win the next election; `why` is for the log."""
-        _log.warning("resign", why=why, role=self._seen.role, term=self._seen.term)
+        _log.warning("resign", why=why, role=self._seen_leadership.role, term=self._seen_leadership.term)
         self._replica.resign()
         self._wake.set()
 
@@ -366,7 +372,7 @@ class Node:
         Returns:
             The other voter that leads now, as far as this one knows, or None.
         """
-        _log.info("transfer", role=self._seen.role, term=self._seen.term)
+        _log.info("transfer", role=self._seen_leadership.role, term=self._seen_leadership.term)
         self._replica.transfer_leadership()
         self._wake.set()
         with contextlib.suppress(TimeoutError):
@@ -381,15 +387,15 @@ class Node:
     def _awaits_successor(self) -> bool:
         """Whether this voter still leads, or the voters that are linked and can vote may yet elect another leader."""
         status = self._replica.status()
-        able = sum(voter.connected and not voter.full for voter in status.voters)  # this one included
-        electable = 1 < able > len(status.voters) // 2
+        available = sum(voter.connected and not voter.full for voter in status.voters)  # this one included
+        electable = 1 < available > len(status.voters) // 2
         return status.role == "leader" or (status.leader is None and electable)
 
-    async def _submit_and_wait(self, ask: Callable[[Answer], None]) -> Applied:
-        """Call `ask` with an outcome callback, wake the node, and return the applied result or raise its failure."""
+    async def _submit_and_wait(self, submit: Callable[[OutcomeCallback], None]) -> Applied:
+        """Call `submit` with an outcome callback, wake the node, and return the applied result or raise its failure."""
         future: asyncio.Future[Applied] = asyncio.get_running_loop().create_future()
 
-        def answer(outcome: Outcome) -> None:
+        def on_outcome(outcome: Outcome) -> None:
             """Resolve the caller's future with the result or the error, unless it is already done or cancelled."""
             if future.done():
                 return  # the caller was cancelled
@@ -398,7 +404,7 @@ class Node:
             else:
                 future.set_exception(outcome)
 
-        ask(answer)
+        submit(on_outcome)
         self._wake.set()
         return await future
 

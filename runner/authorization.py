@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
-from fencepost.cluster.http.access import VOTERS, Access, Reach
+from fencepost.cluster.http.access import VOTERS, Access, NamespaceScope
 from fencepost.cluster.http.auth import INVITED
 
 VIEWER: Final = "viewer"
@@ -23,14 +23,14 @@ _READERS: Final = frozenset({"operator", "recovery", VIEWER})
 _OPERATOR: Final = frozenset({"operator"})
 _RECOVERY: Final = frozenset({"recovery"})
 
-_WORKERS: Final = Access(frozenset({"worker"}), Reach.GIVEN)
-_HEALTH_CHECK: Final = Access(_READERS, Reach.ALIKE, stdin=True)
-_READ: Final = Access(_READERS, Reach.OWN, stdin=True, remote=True)
-_INVITED: Final = Access(frozenset({INVITED}), Reach.ALIKE)
-_MANAGE_CREDENTIALS: Final = Access(frozenset(GRANTABLE_ROLES), Reach.NOTHING)
-_CHANGE_NAMED: Final = Access(_OPERATOR, Reach.NAMED, stdin=True, remote=True)
-_CHANGE_FOUND: Final = Access(_OPERATOR, Reach.OWN, stdin=True, remote=True)
-_CHANGE_ALL: Final = Access(_OPERATOR, Reach.NOTHING, stdin=True)
+_WORKERS: Final = Access(frozenset({"worker"}), NamespaceScope.PER_ITEM)
+_HEALTH_CHECK: Final = Access(_READERS, NamespaceScope.UNRESTRICTED, stdin=True)
+_READ: Final = Access(_READERS, NamespaceScope.OWN, stdin=True, remote=True)
+_INVITED: Final = Access(frozenset({INVITED}), NamespaceScope.UNRESTRICTED)
+_MANAGE_CREDENTIALS: Final = Access(frozenset(GRANTABLE_ROLES), NamespaceScope.CLUSTER_WIDE)
+_CHANGE_NAMED: Final = Access(_OPERATOR, NamespaceScope.NAMED, stdin=True, remote=True)
+_CHANGE_FOUND: Final = Access(_OPERATOR, NamespaceScope.OWN, stdin=True, remote=True)
+_CHANGE_ALL: Final = Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE, stdin=True)
 
 RoutePermissions = Mapping[tuple[str, str], Access]
 """Permissions by method and route pattern."""
@@ -55,17 +55,19 @@ ADMISSION: Final[RoutePermissions] = MappingProxyType(
     }
 )
 CERTIFICATES: Final[RoutePermissions] = MappingProxyType(
-    {("POST", "/v1/certificate"): Access(frozenset({"worker"}), Reach.ALIKE)}
+    {("POST", "/v1/certificate"): Access(frozenset({"worker"}), NamespaceScope.UNRESTRICTED)}
 )
 """On the admission listener, too."""
-SCOPE: Final[RoutePermissions] = MappingProxyType({("GET", "/v1/scope"): Access(frozenset({"worker"}), Reach.ALIKE)})
+SCOPE: Final[RoutePermissions] = MappingProxyType(
+    {("GET", "/v1/scope"): Access(frozenset({"worker"}), NamespaceScope.UNRESTRICTED)}
+)
 MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
     {
         ("GET", "/healthz"): _HEALTH_CHECK,
         ("GET", "/readyz"): _HEALTH_CHECK,
-        ("GET", "/metrics"): Access(_READERS, Reach.OWN, stdin=True),
+        ("GET", "/metrics"): Access(_READERS, NamespaceScope.OWN, stdin=True),
         ("GET", "/v1/status"): _READ,
-        ("GET", "/v1/workers"): Access(_READERS, Reach.ALIKE, stdin=True, remote=True),
+        ("GET", "/v1/workers"): Access(_READERS, NamespaceScope.UNRESTRICTED, stdin=True, remote=True),
         ("GET", "/v1/schedules"): _READ,
         ("GET", "/v1/schedules/count"): _READ,
         ("GET", "/v1/endpoints"): _READ,
@@ -82,7 +84,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("GET", "/v1/events"): _READ,
         ("GET", "/v1/unknown"): _READ,
         # A command's output and arguments may contain secrets.
-        ("GET", "/v1/runs/{id}/output"): Access(_READERS - {VIEWER}, Reach.OWN, stdin=True, remote=True),
+        ("GET", "/v1/runs/{id}/output"): Access(_READERS - {VIEWER}, NamespaceScope.OWN, stdin=True, remote=True),
         ("GET", "/v1/schedules/{namespace}/{name}"): _CHANGE_FOUND,
         ("POST", "/v1/apply"): _CHANGE_NAMED,
         ("POST", "/v1/delete"): _CHANGE_NAMED,
@@ -102,12 +104,12 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/drain"): _CHANGE_ALL,
         ("POST", "/v1/undrain"): _CHANGE_ALL,
         ("POST", "/v1/clock/accept"): _CHANGE_ALL,
-        ("GET", "/v1/backup"): Access(_OPERATOR, Reach.NOTHING),  # it contains all data
-        ("POST", "/v1/backup"): Access(_OPERATOR, Reach.NOTHING),
-        ("POST", "/v1/voters/replace"): Access(_OPERATOR, Reach.NOTHING),
-        ("POST", "/v1/attest"): Access(_RECOVERY, Reach.OWN),
-        ("POST", "/v1/attest/incarnation"): Access(_RECOVERY, Reach.NOTHING),
-        ("GET", "/v1/credentials"): Access(_READERS - {VIEWER}, Reach.NOTHING, stdin=True),
+        ("GET", "/v1/backup"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),  # it contains all data
+        ("POST", "/v1/backup"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),
+        ("POST", "/v1/voters/replace"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),
+        ("POST", "/v1/attest"): Access(_RECOVERY, NamespaceScope.OWN),
+        ("POST", "/v1/attest/incarnation"): Access(_RECOVERY, NamespaceScope.CLUSTER_WIDE),
+        ("GET", "/v1/credentials"): Access(_READERS - {VIEWER}, NamespaceScope.CLUSTER_WIDE, stdin=True),
         ("POST", "/v1/credentials/add"): _MANAGE_CREDENTIALS,
         ("POST", "/v1/credentials/rotate"): _MANAGE_CREDENTIALS,
         ("POST", "/v1/credentials/revoke"): _MANAGE_CREDENTIALS,
@@ -116,9 +118,11 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
 )
 PROBES: Final[RoutePermissions] = MappingProxyType(
     {
-        ("GET", "/healthz"): Access(frozenset(), Reach.ALIKE, anyone=True),
-        ("GET", "/readyz"): Access(frozenset(), Reach.ALIKE, anyone=True),
-        ("GET", "/metrics"): Access(frozenset({VIEWER}), Reach.OWN),  # keeps privileged tokens off this listener
+        ("GET", "/healthz"): Access(frozenset(), NamespaceScope.UNRESTRICTED, anyone=True),
+        ("GET", "/readyz"): Access(frozenset(), NamespaceScope.UNRESTRICTED, anyone=True),
+        ("GET", "/metrics"): Access(
+            frozenset({VIEWER}), NamespaceScope.OWN
+        ),  # keeps privileged tokens off this listener
     }
 )
 """For the optional `listen.probes` listener."""

@@ -27,7 +27,7 @@ class CredentialSync:
         self._catching_up = asyncio.Lock()
         self.loaded = asyncio.Event()
         memory.on_credentials = self._changed.set
-        bearers.catch_up = self.catch_up
+        bearers.refresh_replicated = self.catch_up
 
     async def run(self) -> NoReturn:
         """Reload the credentials on every change or token expiry, until cancelled; set `loaded` after the first load."""
@@ -60,7 +60,7 @@ class CredentialSync:
         self._changed.clear()
         rows, checkpoint_ms = await self._node.read(lambda db: (credentials.list_all(db), queries.head(db).now_ms))
         now_ms = max(self._clock.wall_ms(), checkpoint_ms)  # a backward clock step must not revive an expired token
-        self._bearers.share(principals_by_digest(rows, now_ms))
+        self._bearers.set_replicated(principals_by_digest(rows, now_ms))
         expiries_ms = [
             row.older_until_ms for row in rows if row.older_until_ms is not None and now_ms < row.older_until_ms
         ]

@@ -21,7 +21,7 @@ from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
 from fencepost.worker.ledger.incarnation import Incarnation, random_id
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.ledger.row import Consume, Denied, End, Fence, KeepReceipt, Lose, NoteStop, Reserve
+from fencepost.worker.ledger.row import Consume, Denied, End, Fence, MarkLost, RecordStop, Reserve, StoreReceipt
 from fencepost.worker.observation import await_result
 from fencepost.worker.outcome import refused_outcome
 from fencepost.worker.ports import Clock, Randomness
@@ -58,7 +58,7 @@ class Invocation:
     """Drives one attempt. A lock serializes its steps, including cancellation.
 
     Each step is durable before the next begins and is never repeated. A crash between two steps leaves a row from which
-    no later incarnation can launch (`ledger.row.MOVES`).
+    no later incarnation can launch (`ledger.row.TRANSITIONS`).
     """
 
     def __init__(self, claim: Claim, context: InvocationContext) -> None:
@@ -105,7 +105,7 @@ class Invocation:
         await self._store_and_report(await await_result(work, self.key, self._store_and_report))
         work.release()
 
-    async def _store_and_report(self, command: KeepReceipt | End | Lose) -> None:
+    async def _store_and_report(self, command: StoreReceipt | End | MarkLost) -> None:
         """Apply the command to the attempt's ledger row, then wake the reporter."""
         async with self._lock:
             await self._context.ledger.step(*self.key, command)
@@ -125,7 +125,7 @@ class Invocation:
             return
         self._stopping = True
         async with self._lock:
-            await self._context.ledger.step(*self.key, NoteStop())
+            await self._context.ledger.step(*self.key, RecordStop())
             self._context.changed()
             self._context.permits.withdraw(self.key)
             if self._work is not None:
@@ -176,7 +176,7 @@ class Invocation:
                 await self._record_unknown_submission(str(fault))
                 return None
             if work.receipt is not None:
-                await self._context.ledger.step(*self.key, KeepReceipt(work.receipt))
+                await self._context.ledger.step(*self.key, StoreReceipt(work.receipt))
                 self._context.changed()
             self._work = work
             return work
@@ -216,5 +216,7 @@ class Invocation:
         """Mark the attempt lost in the ledger, with the engine's evidence of live work, then wake the reporter."""
         kind = ISOLATED_TASK if self._is_isolated else self.kind
         host = self._context.engine.check_liveness(WorkRef(*self.key, execution_id=None, kind=kind))
-        await self._context.ledger.step(*self.key, Lose(f"submission_unknown: {why}; {host.description}", host.alive))
+        await self._context.ledger.step(
+            *self.key, MarkLost(f"submission_unknown: {why}; {host.description}", host.alive)
+        )
         self._context.changed()

@@ -7,7 +7,7 @@ from typing import Protocol
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import OutcomeUnknown, Work
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.row import End, KeepReceipt, LedgerRow, Lose, NoteStop
+from fencepost.worker.ledger.row import End, LedgerRow, MarkLost, RecordStop, StoreReceipt
 from fencepost.worker.outcome import Receipt
 
 _log = get_logger("worker.observation")
@@ -50,7 +50,9 @@ class ActiveAttempt(Protocol):
         ...
 
 
-async def await_result(work: Work, key: Key, store_receipt: Callable[[KeepReceipt], Awaitable[None]]) -> End | Lose:
+async def await_result(
+    work: Work, key: Key, store_receipt: Callable[[StoreReceipt], Awaitable[None]]
+) -> End | MarkLost:
     """Wait for work to finish or be lost, and return the ledger command that records it.
 
     Cancellation leaves the work running.
@@ -59,21 +61,21 @@ async def await_result(work: Work, key: Key, store_receipt: Callable[[KeepReceip
         store_receipt: stores a receipt that arrives late because the response to the submission was lost.
     """
     while isinstance(result := await _observe_once(work, key), Receipt):
-        await store_receipt(KeepReceipt(result))
+        await store_receipt(StoreReceipt(result))
     return result
 
 
-async def _observe_once(work: Work, key: Key) -> End | Lose | Receipt:
-    """Await `work.observe()` and return its receipt, `End` for an outcome, or `Lose` for an error, which is logged."""
+async def _observe_once(work: Work, key: Key) -> End | MarkLost | Receipt:
+    """Await `work.observe()` and return its receipt, `End` for an outcome, or `MarkLost` for an error, which is logged."""
     try:
         result = await work.observe()
         return result if isinstance(result, Receipt) else End(result)
     except OutcomeUnknown as fault:
         _log.error("outcome_unknown", run_id=key[0], attempt=key[1], why=str(fault))
-        return Lose(f"outcome_unknown: {fault}", fault.alive)
+        return MarkLost(f"outcome_unknown: {fault}", fault.alive)
     except OSError as fault:  # a host error affects only this attempt
         _log.exception("host_error", run_id=key[0], attempt=key[1])
-        return Lose(f"outcome_unknown: a host error prevented monitoring the job: {fault}")
+        return MarkLost(f"outcome_unknown: a host error prevented monitoring the job: {fault}")
 
 
 class ResumedAttempt:
@@ -97,7 +99,7 @@ class ResumedAttempt:
         await self._store_and_report(await await_result(self._work, self.key, self._store_and_report))
         self._work.release()
 
-    async def _store_and_report(self, result: KeepReceipt | End | Lose) -> None:
+    async def _store_and_report(self, result: StoreReceipt | End | MarkLost) -> None:
         """Apply the result to the attempt's ledger row, then wake the reporter."""
         async with self._lock:
             await self._ledger.step(*self.key, result)
@@ -112,7 +114,7 @@ class ResumedAttempt:
             return
         self._stopping = True
         async with self._lock:
-            await self._ledger.step(*self.key, NoteStop())
+            await self._ledger.step(*self.key, RecordStop())
             self._changed()
             self._work.stop()
 

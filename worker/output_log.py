@@ -22,9 +22,9 @@ from fencepost.worker.ledger.row import RowState
 from fencepost.worker.log_sink import MAX_LINE_BYTES, LogSink, SinkClosed
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, Count, Ordinal
-from fencepost.worker.protocol.slots import MAX_PLACES
+from fencepost.worker.protocol.slots import MAX_SLOTS
 
-MAX_BACKLOG: Final = 2 * MAX_PLACES
+MAX_BACKLOG: Final = 2 * MAX_SLOTS
 """While this many attempts are running or waiting to be logged, further ones are only counted."""
 FLUSH_S: Final = 2.0
 _STDERR: Final = 2

@@ -23,13 +23,13 @@ from fencepost.worker.ledger import recovery
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, Lineage
-from fencepost.worker.ledger.row import Denied, LedgerRow, NoteStop, RowState
+from fencepost.worker.ledger.row import Denied, LedgerRow, RecordStop, RowState
 from fencepost.worker.lost_work import LostWorkMonitor
 from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
-from fencepost.worker.protocol.slots import MAX_PLACES, Kind, Occupancy, Places
+from fencepost.worker.protocol.slots import MAX_SLOTS, Kind, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
@@ -69,9 +69,9 @@ class Worker:
 
         It fills the slots in `places` with work from `pools` of the kinds in `serves` (None: all). At shutdown it waits
         for running work, or with `hands_over` leaves work that can outlive it to the next incarnation.
-        Raises ValueError unless the slot count is between 1 and `MAX_PLACES`.
+        Raises ValueError unless the slot count is between 1 and `MAX_SLOTS`.
         """
-        _check_slot_count(places.in_all)
+        _check_slot_count(places.total)
         me = _new_incarnation(ledger, randomness)
         self.incarnation = me.id
         self._ledger, self._engine, self._timing = ledger, engine, timing
@@ -189,7 +189,7 @@ class Worker:
         elif row.quiet:  # the proof predates the cancellation; repeating it confirms the stop
             self._track_task(self._group.create_task(self._lost_work.repeat_stop_proof(row)))
         else:  # affects only a fenced row or a lost pod; other rows are reported unchanged
-            self._track_task(self._group.create_task(self._ledger.step(*key, NoteStop())))
+            self._track_task(self._group.create_task(self._ledger.step(*key, RecordStop())))
 
     def _stop_lost_remote_job(self, row: LedgerRow) -> None:
         """Resume polling a lost remote job in the background, occupying a slot, and request its stop."""
@@ -209,10 +209,10 @@ class Worker:
         assert self._group is not None, "output requests arrive only while the worker runs"
         self._track_task(self._group.create_task(self._outputs.send(wanted, self.live)))
 
-    def adopt(self, lineage: Lineage) -> None:
+    def adopt_lineage(self, lineage: Lineage) -> None:
         """Store a new lineage, fence earlier generations' reservations, and withdraw their permit requests."""
         why = f"the checkpoint was restored (generation {lineage.generation}): earlier permits are invalid"
-        fenced = self._ledger.adopt(lineage, why)
+        fenced = self._ledger.adopt_lineage(lineage, why)
         for key in fenced:
             self._permits.withdraw(key)
         log = _log.info if fenced else _log.debug  # routine unless an attempt was fenced
@@ -300,9 +300,9 @@ class Worker:
 
 
 def _check_slot_count(count: int) -> None:
-    """Raise ValueError unless `count` is between 1 and `MAX_PLACES`."""
-    if not 1 <= count <= MAX_PLACES:
-        raise ValueError(f"invalid slot count {count}: use a number between 1 and {MAX_PLACES}")
+    """Raise ValueError unless `count` is between 1 and `MAX_SLOTS`."""
+    if not 1 <= count <= MAX_SLOTS:
+        raise ValueError(f"invalid slot count {count}: use a number between 1 and {MAX_SLOTS}")
 
 
 def _new_incarnation(ledger: Ledger, randomness: Randomness) -> Incarnation:

@@ -20,7 +20,7 @@ from bench.support.plan import Plan
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.access import VOTERS
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, Reply, Request, Route, SocketRoute, bound
+from fencepost.cluster.http.listener import Listener, Reply, Request, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.node import Node
@@ -73,7 +73,7 @@ async def serve(plan: Plan, name: str) -> None:
     stopping = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
     async with AsyncExitStack() as stack:
-        socket = stack.enter_context(bound("bench", "127.0.0.1", plan.ports[name]))
+        socket = stack.enter_context(bind_socket("bench", "127.0.0.1", plan.ports[name]))
         randomness = secrets.SystemRandom()
         node = Node.open(
             Path(plan.folder) / name,
@@ -97,7 +97,7 @@ async def serve(plan: Plan, name: str) -> None:
             routes=served,
             access={(each.method, each.path): VOTERS for each in served},
             max_body_bytes=MAX_BODY_BYTES,
-            limits=Limits(requests_of_one=DEFAULT_LIMITS.requests),
+            limits=Limits(requests_per_caller=DEFAULT_LIMITS.requests),
         )
         await listener.start()
         stack.push_async_callback(listener.close)

@@ -8,22 +8,22 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 
 
-class Reach(Enum):
+class NamespaceScope(Enum):
     """How a route treats a credential that is limited to some namespaces.
 
     Attributes:
-        ALIKE: like any other credential.
+        UNRESTRICTED: like any other credential.
         OWN: lists omit other namespaces, and their resources return 404.
         NAMED: a request that names another namespace returns 403.
-        GIVEN: each item is checked against the worker's namespaces and pools.
-        NOTHING: the route is cluster-wide and returns 403.
+        PER_ITEM: each item is checked against the worker's namespaces and pools.
+        CLUSTER_WIDE: the route is cluster-wide and returns 403.
     """
 
-    ALIKE = "the same"
+    UNRESTRICTED = "the same"
     OWN = "theirs, else 404"
     NAMED = "theirs, else 403"
-    GIVEN = "work of theirs"
-    NOTHING = "403"
+    PER_ITEM = "work of theirs"
+    CLUSTER_WIDE = "403"
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Access:
     """
 
     roles: frozenset[str]
-    reach: Reach
+    reach: NamespaceScope
     stdin: bool = False
     anyone: bool = False
     remote: bool = False
@@ -48,10 +48,10 @@ class Access:
             allowed_roles = " or ".join(sorted(self.roles))
             detail = f"The role {principal.role!r} may not use this path; it needs: {allowed_roles}."
             raise Problem(403, "Forbidden", detail, "not_done")
-        if self.reach is Reach.NOTHING and principal.namespaces is not None:
+        if self.reach is NamespaceScope.CLUSTER_WIDE and principal.namespaces is not None:
             detail = f"This request covers all namespaces, but the credential of {principal.name!r} is limited to some; use an unrestricted one."
             raise Problem(403, "Forbidden", detail, "not_done")
 
 
-VOTERS: Final = Access(frozenset({"cluster"}), Reach.ALIKE)
+VOTERS: Final = Access(frozenset({"cluster"}), NamespaceScope.UNRESTRICTED)
 """For requests between voters."""

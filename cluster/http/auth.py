@@ -49,17 +49,17 @@ class Bearers:
     """A listener's credentials. Only digests are stored, so tokens cannot leak from it.
 
     Attributes:
-        catch_up: refreshes the replicated credentials through `share`; called for unknown tokens.
+        refresh_replicated: refreshes the replicated credentials through `set_replicated`; called for unknown tokens.
     """
 
     def __init__(self, entries: Iterable[tuple[Principal, bytes]]) -> None:
-        """Load the local credentials; raises like `keep`."""
+        """Load the local credentials; raises like `set_local`."""
         self._local: dict[bytes, Principal] = {}
         self._replicated: dict[bytes, Principal] = {}
-        self.catch_up: Callable[[], Awaitable[None]] | None = None
-        self.keep(entries)
+        self.refresh_replicated: Callable[[], Awaitable[None]] | None = None
+        self.set_local(entries)
 
-    def keep(self, entries: Iterable[tuple[Principal, bytes]]) -> None:
+    def set_local(self, entries: Iterable[tuple[Principal, bytes]]) -> None:
         """Validate and replace the credentials from this voter's configuration. A principal may have several.
 
         Raises:
@@ -77,9 +77,9 @@ class Bearers:
                 )
             principals[digest] = principal
         self._local = principals
-        self.share(self._replicated)
+        self.set_replicated(self._replicated)
 
-    def share(self, principals: Mapping[bytes, Principal]) -> None:
+    def set_replicated(self, principals: Mapping[bytes, Principal]) -> None:
         """Replace the replicated credentials, keyed by token SHA-256.
 
         Local principals override those of the same name.
@@ -97,8 +97,8 @@ class Bearers:
     async def recognise(self, authorization: Sequence[bytes]) -> Principal | None:
         """Authenticate; on failure, refresh the replicated credentials and retry, in case the token is new."""
         found = self.authenticate(authorization)
-        if found is None and self.catch_up is not None:
-            await self.catch_up()
+        if found is None and self.refresh_replicated is not None:
+            await self.refresh_replicated()
             found = self.authenticate(authorization)
         return found
 

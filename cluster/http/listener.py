@@ -30,7 +30,7 @@ from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.cluster.http.tls_protocol import TlsProtocolFactory
 
-BODY_S: Final = 15.0
+BODY_TIMEOUT_S: Final = 15.0
 
 ACCEPT_BACKLOG: Final = 1024
 """The kernel's accept backlog. Beyond it, clients retry after 1 s."""
@@ -53,13 +53,15 @@ async def read_body(request: web.BaseRequest, max_bytes: int) -> bytes:
         raise too_large
     body = bytearray()
     try:
-        async with asyncio.timeout(BODY_S):
+        async with asyncio.timeout(BODY_TIMEOUT_S):
             while chunk := await request.content.readany():
                 body += chunk
                 if len(body) > max_bytes:
                     raise too_large
     except TimeoutError:
-        raise Problem(408, "Request Timeout", f"The body did not arrive within {BODY_S:g} s.", "not_done") from None
+        raise Problem(
+            408, "Request Timeout", f"The body did not arrive within {BODY_TIMEOUT_S:g} s.", "not_done"
+        ) from None
     except (web.RequestPayloadError, ConnectionError):
         raise Problem(400, "Bad Request", "The body is truncated or incorrectly framed.", "not_done") from None
     return bytes(body)
@@ -154,7 +156,7 @@ class SocketRoute:
 
 
 @contextmanager
-def bound(name: str, host: str, port: int) -> Iterator[sockets.socket]:
+def bind_socket(name: str, host: str, port: int) -> Iterator[sockets.socket]:
     """Bind and reserve an address for the listener `name`. Port 0 selects a free port.
 
     Raises:
@@ -192,7 +194,7 @@ class Listener:
 
         Args:
             name: used in logs and errors.
-            socket: from `bound`; closed by `close`.
+            socket: from `bind_socket`; closed by `close`.
             access: the permissions of each route, by method and path.
             max_body_bytes: a longer body gets 413.
             max_header_bytes: a longer request line or header gets 431.
@@ -223,14 +225,14 @@ class Listener:
         self._stopped = asyncio.Event()
 
     async def start(self) -> int:
-        """Start serving, including connections queued since `bound`, and return the port."""
+        """Start serving, including connections queued since `bind_socket`, and return the port."""
         http = GuardedServer(
             self._handle_request,
             has_valid_token=lambda authorization: self._authenticator.authenticate(authorization) is not None,
             fail_stop=self._record_fatal_error,
             max_header_bytes=self._max_header_bytes,
             max_connections=self._limits.connections,
-            max_slow_per_caller=self._limits.requests_of_one,
+            max_slow_per_caller=self._limits.requests_per_caller,
         )
         protocol_factory = http if self._tls is None else TlsProtocolFactory(http, self._tls)
         server = await asyncio.get_running_loop().create_server(

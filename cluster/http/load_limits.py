@@ -21,13 +21,13 @@ class Limits:
     Attributes:
         connections: beyond this, a new connection evicts a waiting one or gets 503.
         requests: requests in progress, including held polls; more get 503.
-        requests_of_one: the same per credential; more get 429. It separately limits the credential's connections that
+        requests_per_caller: the same per credential; more get 429. It separately limits the credential's connections that
             are still sending a body or reading a response, evicting the oldest.
     """
 
     connections: int = 4_096
     requests: int = 4_096
-    requests_of_one: int = 128
+    requests_per_caller: int = 128
 
 
 DEFAULT_LIMITS: Final = Limits()
@@ -49,7 +49,7 @@ class RequestLimiter:
             Problem: 429 if that credential has too many open requests, 503 if the listener has; the request did nothing.
         """
         in_progress = self._per_caller.get(name, 0)
-        if in_progress >= self._limits.requests_of_one:
+        if in_progress >= self._limits.requests_per_caller:
             detail = f"{name!r} has {in_progress} requests in progress; wait for some to finish."
             raise Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_S)
         if self._total >= self._limits.requests:
@@ -93,17 +93,17 @@ class LoopBudget:
         self._used_s: dict[str, float] = {}  # in this round of the event loop
         self._next_round = asyncio.Event()
 
-    def has_one(self, name: str) -> bool:
+    def has_time_left(self, name: str) -> bool:
         """Whether a credential has time left in this loop iteration."""
         return self._used_s.get(name, 0.0) < ROUND_S
 
     async def wait(self, name: str) -> None:
         """Wait, in FIFO order, until a credential has time left."""
-        while not self.has_one(name):
+        while not self.has_time_left(name):
             await self._next_round.wait()
 
     @contextmanager
-    def taken(self, name: str, mono_s: Callable[[], float]) -> Iterator[None]:
+    def charging(self, name: str, mono_s: Callable[[], float]) -> Iterator[None]:
         """Charge the block's duration to a credential; the first charge schedules a reset for the next iteration."""
         if not self._used_s:
             asyncio.get_running_loop().call_soon(self._reset_budgets)

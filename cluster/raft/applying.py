@@ -33,7 +33,7 @@ class ApplyScheduler:
         log: LogStore,
         checkpoint: CheckpointStore,
         now_s: Callable[[], float],
-        patience: float = 1.0,
+        deferral_factor: float = 1.0,
         *,
         alone: bool = False,
     ) -> None:
@@ -41,25 +41,28 @@ class ApplyScheduler:
 
         Args:
             now_s: monotonic clock.
-            patience: the fraction of `MAX_DEFERRED_S` and `MAX_DEFERRED_BYTES` to use. It differs between voters, so that
+            deferral_factor: the fraction of `MAX_DEFERRED_S` and `MAX_DEFERRED_BYTES` to use. It differs between voters, so that
                 they rarely apply at the same time and one can always acknowledge promptly.
             alone: this is a single-voter cluster.
         """
         self._log, self._checkpoint, self._now_s = log, checkpoint, now_s
-        self._max_deferred_s, self._max_deferred_bytes = patience * MAX_DEFERRED_S, patience * MAX_DEFERRED_BYTES
-        self._counted, self._bytes, self._since_s = 0, 0, 0.0
-        self._wanted, self._alone = 0, alone
+        self._max_deferred_s, self._max_deferred_bytes = (
+            deferral_factor * MAX_DEFERRED_S,
+            deferral_factor * MAX_DEFERRED_BYTES,
+        )
+        self._counted_index, self._backlog_bytes, self._since_s = 0, 0, 0.0
+        self._read_index, self._alone = 0, alone
         self._yielded = False
 
-    def due(self, *, follows: bool) -> Iterable[Entry]:
+    def entries_to_apply(self, *, follows: bool) -> Iterable[Entry]:
         """Return this tick's entries to apply, rolling back a partly committed trial. A follower may defer them."""
-        committed = self._committed
+        committed = self._apply_limit
         applied, tried = self._checkpoint.applied_index, self._checkpoint.tried
         if tried and applied < committed < applied + tried:
             self._checkpoint.roll_back_trial()  # apply the committed prefix alone; committing the rest may depend on it
         elif tried:
-            return self._log.after(applied, committed - applied)  # the batch and any trailing no-ops, or none
-        if not self.pending(follows=follows) or self._yields_to_ack(follows=follows):
+            return self._log.entries_after(applied, committed - applied)  # the batch and any trailing no-ops, or none
+        if not self.must_apply_now(follows=follows) or self._yields_to_ack(follows=follows):
             return ()
         return self._next_batch(applied, committed)
 
@@ -68,49 +71,49 @@ class ApplyScheduler:
         self._yielded = follows and not self._yielded and self._log.last_index > self._log.synced_index
         return self._yielded
 
-    def pending(self, *, follows: bool) -> bool:
+    def must_apply_now(self, *, follows: bool) -> bool:
         """Return whether a committed entry must be applied now, updating a follower's backlog counters."""
-        applied, committed = self._checkpoint.applied_index, self._committed
+        applied, committed = self._checkpoint.applied_index, self._apply_limit
         if committed <= applied:
             return False
-        return not follows or applied < self._wanted or not self._may_wait(applied, committed)
+        return not follows or applied < self._read_index or not self._may_defer(applied, committed)
 
     @property
     def due_mono_s(self) -> float:
         """When deferred entries must be applied; infinity if there are none."""
-        waits = self._checkpoint.applied_index < self._committed
+        waits = self._checkpoint.applied_index < self._apply_limit
         return self._since_s + self._max_deferred_s if waits else float("inf")
 
     def catch_up(self) -> int:
         """Stop deferring the entries committed so far, for a reader; return the last one's index."""
-        self._wanted = self._committed
-        return self._wanted
+        self._read_index = self._apply_limit
+        return self._read_index
 
     @property
-    def _committed(self) -> int:
+    def _apply_limit(self) -> int:
         """The last index that may be applied. Tables in doubt are frozen until a snapshot replaces them."""
-        if self._log.doubt is not None and not self._alone:
+        if self._log.corruption is not None and not self._alone:
             return self._checkpoint.applied_index
         return min(self._log.commit_index, self._log.synced_index)
 
-    def _may_wait(self, applied: int, committed: int) -> bool:
+    def _may_defer(self, applied: int, committed: int) -> bool:
         """Add newly committed entries to the backlog counters; return whether it is within all deferral limits.
 
         Cluster entries other than no-ops are never deferred, because voting rights depend on them.
         """
-        if self._counted <= applied:
-            self._counted, self._bytes, self._since_s = applied, 0, self._now_s()
-        for entry in self._log.after(self._counted, committed - self._counted):
-            content = entry.command[:1] == REGULAR or entry.command == NO_OP
-            self._bytes += len(entry.command) if content else MAX_DEFERRED_BYTES
-            self._counted = entry.index
-        few = committed - applied < MAX_DEFERRED_ENTRIES and self._bytes < self._max_deferred_bytes
-        return few and self._now_s() < self._since_s + self._max_deferred_s
+        if self._counted_index <= applied:
+            self._counted_index, self._backlog_bytes, self._since_s = applied, 0, self._now_s()
+        for entry in self._log.entries_after(self._counted_index, committed - self._counted_index):
+            is_deferrable = entry.command[:1] == REGULAR or entry.command == NO_OP
+            self._backlog_bytes += len(entry.command) if is_deferrable else MAX_DEFERRED_BYTES
+            self._counted_index = entry.index
+        is_small = committed - applied < MAX_DEFERRED_ENTRIES and self._backlog_bytes < self._max_deferred_bytes
+        return is_small and self._now_s() < self._since_s + self._max_deferred_s
 
     def _next_batch(self, applied: int, committed: int) -> Iterable[Entry]:
         """Yield one tick's worth of entries, so that a long replay cannot delay heartbeats."""
         size = 0
-        for entry in self._log.after(applied, min(MAX_ENTRIES_PER_TICK, committed - applied)):
+        for entry in self._log.entries_after(applied, min(MAX_ENTRIES_PER_TICK, committed - applied)):
             yield entry
             size += len(entry.command)
             if size >= MAX_BYTES_PER_TICK:

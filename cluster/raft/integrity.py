@@ -43,7 +43,9 @@ def _reason_to_abort(wal_bytes: int, disk_space: DiskSpace) -> str | None:
     """Return why a scan must release a WAL of this size, or None if it may continue."""
     if wal_bytes > MAX_WAL_BYTES:
         return f"over {MAX_WAL_BYTES >> 20} MiB were written during the scan; retain fewer runs to shorten it"
-    if wal_bytes > SMALL_WAL_BYTES and not disk_space.has(2 * wal_bytes):  # copying the WAL needs its size again
+    if wal_bytes > SMALL_WAL_BYTES and not disk_space.has_space_for(
+        2 * wal_bytes
+    ):  # copying the WAL needs its size again
         return "too little free disk space for the writes made during the scan"
     return None
 
@@ -80,7 +82,7 @@ class IntegrityMonitor:
             self._log.set_corruption(why)
             self.comparison.drop_digests(self._name)
 
-    def installed(self) -> None:
+    def on_snapshot_installed(self) -> None:
         """Clear the doubt and drop this voter's old digests after a snapshot was installed."""
         self._log.set_corruption(None)
         self.comparison.drop_digests(self._name)  # its digests describe the replaced state
@@ -89,7 +91,7 @@ class IntegrityMonitor:
     @property
     def is_corrupt(self) -> bool:
         """Whether there is evidence that the tables are corrupt."""
-        return self._log.doubt is not None
+        return self._log.corruption is not None
 
     @property
     def must_not_lead(self) -> bool:
@@ -106,11 +108,11 @@ class IntegrityMonitor:
         return self.comparison.dispute or self._contents.dispute
 
     @property
-    def trouble(self) -> str | None:
+    def problem(self) -> str | None:
         """The corruption or divergence message for operators, or None."""
-        if self._log.doubt is None:
+        if self._log.corruption is None:
             return self.dispute
-        return f"checkpoint.db is corrupt: {self._log.doubt}; " + (
+        return f"checkpoint.db is corrupt: {self._log.corruption}; " + (
             _RESTORE_NEEDED if self._alone else _AWAITING_SNAPSHOT
         )
 
@@ -149,7 +151,7 @@ class IntegrityMonitor:
         A finished scan's digest is compared with the peers'. A read error, or a WAL too large for its limit or for the
         free disk space, aborts the scan and is logged.
         """
-        scan = self._checkpoint.reading
+        scan = self._checkpoint.scan
         if self._slice is not None and self._slice.done():
             done, self._slice = self._slice, None
             try:

@@ -16,14 +16,14 @@ from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.peers import Peers
 from fencepost.cluster.raft.pysyncobj_shim import Post
 from fencepost.cluster.raft.voter import Voter
-from fencepost.cluster.snapshot.compaction import Bounds, start_of_log
-from fencepost.cluster.snapshot.copy import NAMELESS, Copy, OpenCopy, freeing_in_background, make_open_copy
+from fencepost.cluster.snapshot.compaction import Bounds, first_index_to_keep
+from fencepost.cluster.snapshot.copy import BACKUP_COPY, Copy, OpenCopy, freeing_in_background, make_open_copy
 from fencepost.cluster.snapshot.installer import install_steps
 from fencepost.cluster.snapshot.receiver import SnapshotReceiver
 from fencepost.cluster.snapshot.sender import SnapshotSender
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
-from fencepost.cluster.storage.checkpoint_db_file import CHANGED
+from fencepost.cluster.storage.checkpoint_db_file import QUARANTINE_FILE
 from fencepost.cluster.storage.disk_space import LOW_BYTES, RESERVE_BYTES, DiskSpace
 from fencepost.cluster.storage.raft_db import LogStore
 
@@ -53,16 +53,16 @@ def staggered_save_delay_s(rank: int, wall_ms: int) -> float:
     return MAX_UNSAVED_S - (wall_ms / 1000 - offset_s) % MAX_UNSAVED_S
 
 
-def _is_still_open(made: Future[OpenCopy]) -> bool:
+def _is_still_open(job: Future[OpenCopy]) -> bool:
     """Return whether a finished backup copy succeeded and its file has not been closed yet."""
-    return not made.cancelled() and made.exception() is None and not made.result().file.closed
+    return not job.cancelled() and job.exception() is None and not job.result().file.closed
 
 
 class Maintenance:
     """The maintenance of one replica, which calls it in each tick.
 
     Attributes:
-        installed: snapshots installed since the start.
+        snapshots_installed: snapshots installed since the start.
     """
 
     def __init__(
@@ -78,25 +78,25 @@ class Maintenance:
         bounds: Bounds,
         disk_space: DiskSpace,
         peers: Peers,
-        trust: IntegrityMonitor,
+        integrity: IntegrityMonitor,
     ) -> None:
         """Set up snapshot transfer, and delete any temporary backup copy left by an earlier process."""
-        self.installed = 0
+        self.snapshots_installed = 0
         self._log, self._checkpoint, self._voter = log, checkpoint, voter
         self._post, self._executor, self._bounds = post, executor, bounds
         self._log_path = checkpoint.path.with_name(LOG_FILE)
-        self._disk_space, self._peers, self._trust = disk_space, peers, trust
+        self._disk_space, self._peers, self._integrity = disk_space, peers, integrity
         self._sender = SnapshotSender(checkpoint.path, clock, executor, bounds)
         self._receiver = SnapshotReceiver(checkpoint.path.parent, identity, checkpoint.supported_version, executor)
         self._now_s = clock.mono_s
         self._backfill: Future[int] | None = None
         self._copying: Future[OpenCopy] | None = None
         self._backups: list[Future[OpenCopy]] = []
-        checkpoint.path.with_name(NAMELESS).unlink(missing_ok=True)  # left by a killed process
+        checkpoint.path.with_name(BACKUP_COPY).unlink(missing_ok=True)  # left by a killed process
         self._wall_ms, self._rank = clock.wall_ms, sorted(identity.members).index(identity.name)
         self._saved_mono_s, self._saved_wall_ms = clock.mono_s(), clock.wall_ms()
         self._not_before_mono_s = clock.mono_s()
-        self._looked_at: tuple[int, int, bool] | None = None  # at the last WAL check: last, applied, scanning
+        self._wal_checked_at: tuple[int, int, bool] | None = None  # at the last WAL check: last, applied, scanning
 
     # ---- between ticks: memory and disk agree
 
@@ -108,11 +108,11 @@ class Maintenance:
         """
         self._finish_wal_checkpoint()
         if self._disk_space.full:
-            self._receiver.give_up()
+            self._receiver.discard_unless_verifying()
             return
-        copy = self._receiver.checked()
+        copy = self._receiver.verified_copy()
         if copy is not None and not self._sender.copying and self._backfill is None and not self._backup_in_progress:
-            self._install(copy)
+            self._install_snapshot(copy)
 
     def _finish_wal_checkpoint(self) -> None:
         """After a background checkpoint, finish both WALs and compact the log; raise `FailStop` if it failed.
@@ -121,7 +121,7 @@ class Maintenance:
         would then copy all of it.
         """
         if self._backfill is not None and self._backfill.done() and self._checkpoint.request_idle():
-            done, self._backfill, self._looked_at = self._backfill, None, None
+            done, self._backfill, self._wal_checked_at = self._backfill, None, None
             try:
                 held_back_bytes = done.result()
             except (sqlite3.Error, OSError) as error:
@@ -134,34 +134,34 @@ class Maintenance:
 
     def _compact_log(self) -> None:
         """Drop old log entries within the bounds, keeping those not yet durably applied or pinned by a snapshot."""
-        pin = self._sender.pin
+        pin = self._sender.pinned_index
         durable = self._checkpoint.durable_index
-        start = start_of_log(self._log.entries, durable if pin is None else min(pin, durable), self._bounds)
+        start = first_index_to_keep(self._log.entries, durable if pin is None else min(pin, durable), self._bounds)
         self._log.compact_to(start)
 
-    def _install(self, copy: Copy) -> None:
+    def _install_snapshot(self, copy: Copy) -> None:
         """Install a verified snapshot if it is newer than the applied index and this voter does not lead.
 
         Installation waits for a later tick if the WAL cannot be emptied. Success is acknowledged to the leader.
         Discard it while the voters' state digests disagree: installing one side's state would destroy the evidence of
         which side is wrong.
         """
-        stale = not self._trust.wants_snapshot(copy.index) or self._voter.role == "leader"
-        if stale or self._trust.dispute is not None:
-            self._receiver.done()
+        stale = not self._integrity.wants_snapshot(copy.index) or self._voter.role == "leader"
+        if stale or self._integrity.dispute is not None:
+            self._receiver.reset()
             return
         self._checkpoint.stop_scan()
         if not self._checkpoint.finish_wal():
             return  # the WAL is large or a reader holds it; the next tick tries again
         self._log.sync()  # a doubt may have come up since the last write
         path, executor = self._checkpoint.path, self._executor
-        with freeing_in_background(path, executor), freeing_in_background(path.with_name(CHANGED), executor):
+        with freeing_in_background(path, executor), freeing_in_background(path.with_name(QUARANTINE_FILE), executor):
             for step in install_steps(self._log, self._checkpoint, copy):
                 step()
-        self._receiver.done()
-        self._voter.installed()
-        self._trust.installed()
-        self.installed += 1
+        self._receiver.reset()
+        self._voter.on_snapshot_installed()
+        self._integrity.on_snapshot_installed()
+        self.snapshots_installed += 1
         _log.info("snapshot installed", index=copy.index, bytes=copy.total)
         leader = self._voter.leader
         if leader is not None:
@@ -177,9 +177,9 @@ class Maintenance:
             FailStop: the disk failed.
         """
         size = self._checkpoint.path.stat().st_size + wal.size(self._checkpoint.path)
-        if (why := self._trust.trouble) is not None:
+        if (why := self._integrity.problem) is not None:
             raise NotApplied(Why.NO_COPY, why)
-        if not self._disk_space.has(size + LOW_BYTES - RESERVE_BYTES):
+        if not self._disk_space.has_space_for(size + LOW_BYTES - RESERVE_BYTES):
             raise NotApplied(Why.NO_COPY, f"not enough space in the data directory for a copy of {size >> 20} MiB")
         if self._backup_in_progress:
             raise NotApplied(Why.NO_COPY, "another copy is in progress")
@@ -198,7 +198,7 @@ class Maintenance:
 
     # ---- within a tick
 
-    def take(self, peer: str, frame: Frame) -> None:
+    def handle_frame(self, peer: str, frame: Frame) -> None:
         """Handle a snapshot chunk or acknowledgement from a peer's current link; ignore other frames.
 
         Chunks never change the commit index, log or term. Frames from another term are dropped.
@@ -206,46 +206,46 @@ class Maintenance:
         message, current = frame.message, frame.term == self._voter.term
         match message:
             case Piece():
-                fresh = self._trust.wants_snapshot(message.index) and message.term <= frame.term
-                fits = self._disk_space.has(message.total - message.offset)
-                if current and fresh and fits and self._voter.leader == peer and self._voter.role == "follower":
-                    answer = self._receiver.take(peer, message)
+                is_wanted = self._integrity.wants_snapshot(message.index) and message.term <= frame.term
+                fits = self._disk_space.has_space_for(message.total - message.offset)
+                if current and is_wanted and fits and self._voter.leader == peer and self._voter.role == "follower":
+                    answer = self._receiver.store_chunk(peer, message)
                     if answer is not None:
                         self._post(peer, frame.term, answer)
             case PieceKept():
                 if current and self._voter.role == "leader":
-                    self._sender.kept(peer, message)
+                    self._sender.record_ack(peer, message)
             case _:
                 pass
 
     def link_down(self, peer: str) -> None:
         """Abort snapshot transfers to and from a disconnected peer."""
-        self._sender.drop(peer)
-        self._receiver.drop(peer)
+        self._sender.abort_transfer(peer)
+        self._receiver.abandon_partial(peer)
 
     def after_commit(self) -> None:
         """Save, scan, send snapshots and checkpoint WALs as due, after the tick's commit and before its messages."""
-        self._save()
-        self._trust.advance_scan(self._disk_space)
-        if self._voter.role == "leader" and self._trust.dispute is None:
+        self._commit_if_due()
+        self._integrity.advance_scan(self._disk_space)
+        if self._voter.role == "leader" and self._integrity.dispute is None:
             self._send_snapshots()
         else:
             self._sender.stop()
-        state = self._log.last_index, self._checkpoint.applied_index, self._checkpoint.reading is not None
-        if self._backfill is None and state != self._looked_at and self._now_s() >= self._not_before_mono_s:
-            self._looked_at, self._not_before_mono_s = state, self._now_s() + PERIOD_S
+        state = self._log.last_index, self._checkpoint.applied_index, self._checkpoint.scan is not None
+        if self._backfill is None and state != self._wal_checked_at and self._now_s() >= self._not_before_mono_s:
+            self._wal_checked_at, self._not_before_mono_s = state, self._now_s() + PERIOD_S
             if self._wal_checkpoint_due():
                 self._backfill = self._executor.submit(self._copy_wals)
 
-    def _save(self) -> None:
+    def _commit_if_due(self) -> None:
         """Commit checkpoint.db once the unsaved changes reach their size or age limit; large saves are staggered."""
-        gathered, now_s = self._checkpoint.unsaved_bytes, self._now_s()
-        is_large = gathered >= LARGE_SAVE_BYTES
+        unsaved_bytes, now_s = self._checkpoint.unsaved_bytes, self._now_s()
+        is_large = unsaved_bytes >= LARGE_SAVE_BYTES
         delay_s = staggered_save_delay_s(self._rank, self._saved_wall_ms) if is_large else MAX_UNSAVED_S
-        if gathered == 0:
+        if unsaved_bytes == 0:
             self._saved_mono_s, self._saved_wall_ms = now_s, self._wall_ms()
         elif (
-            (gathered >= MAX_UNSAVED_BYTES or now_s >= self._saved_mono_s + delay_s)
+            (unsaved_bytes >= MAX_UNSAVED_BYTES or now_s >= self._saved_mono_s + delay_s)
             and not self._disk_space.full
             and self._checkpoint.request_idle()
         ):
@@ -255,17 +255,17 @@ class Maintenance:
     def _send_snapshots(self) -> None:
         """Send snapshots to peers that need one, space permitting; mark our tables corrupt if the copy is corrupt."""
         saved, last = self._checkpoint.durable_index, self._log.last_index
-        able, first, path = self._peers.able(), self._log.first_index, self._checkpoint.path
-        linked = self._voter.followers.linked
-        progress = {name: linked[name] for name in able if name in linked}
-        doubting = self._peers.doubting()
-        lagging = [name for name, (_, next_index) in progress.items() if next_index <= first or name in doubting]
+        writable, first, path = self._peers.with_disk_space(), self._log.first_index, self._checkpoint.path
+        linked = self._voter.followers.positions
+        progress = {name: linked[name] for name in writable if name in linked}
+        corrupt = self._peers.with_corrupt_tables()
+        lagging = [name for name, (_, next_index) in progress.items() if next_index <= first or name in corrupt]
         matched = {name: match for name, (match, _) in progress.items()}
-        may_copy = self._disk_space.has(path.stat().st_size + wal.size(path)) if lagging else True
-        self._sender.lead(lagging, matched, saved, last, may_copy=may_copy)
-        self._sender.pieces(lambda peer, piece: self._post(peer, self._voter.term, piece))
+        may_copy = self._disk_space.has_space_for(path.stat().st_size + wal.size(path)) if lagging else True
+        self._sender.update_transfers(lagging, matched, saved, last, may_copy=may_copy)
+        self._sender.send_chunks(lambda peer, piece: self._post(peer, self._voter.term, piece))
         if (corruption := self._sender.take_corruption()) is not None:
-            self._trust.mark_corrupt(corruption)
+            self._integrity.mark_corrupt(corruption)
 
     def _wal_checkpoint_due(self) -> bool:
         """Return whether enough entries or WAL bytes have accumulated, and the disk has space to copy them.
@@ -274,9 +274,9 @@ class Maintenance:
         makes the pinned WAL grow faster.
         """
         sizes = wal.size(self._log_path), wal.size(self._checkpoint.path)
-        if not self._disk_space.has(sum(sizes) - MOVABLE_BYTES):
+        if not self._disk_space.has_space_for(sum(sizes) - MOVABLE_BYTES):
             return False
-        if self._checkpoint.reading is not None:
+        if self._checkpoint.scan is not None:
             return sizes[0] >= self._bounds.wal_bytes
         behind = self._checkpoint.applied_index - self._checkpoint.durable_index
         return behind >= self._bounds.every_entries or max(sizes) >= self._bounds.wal_bytes

@@ -97,17 +97,17 @@ class Peers:
             )
         )
 
-    def able(self) -> tuple[str, ...]:
+    def with_disk_space(self) -> tuple[str, ...]:
         """Return the connected peers whose disks are not full."""
         return tuple(peer for peer, state in self._states.items() if peer in self.links and not state.full)
 
-    def doubting(self) -> frozenset[str]:
+    def with_corrupt_tables(self) -> frozenset[str]:
         """Return the connected peers that consider their tables corrupt. They cannot lead and need a snapshot."""
         return frozenset(peer for peer, state in self._states.items() if state.doubts)
 
     def transfer_targets(self) -> tuple[str, ...]:
         """Return the linked peers that can take leadership over."""
-        return tuple(peer for peer in self.able() if not self._states[peer].doubts)
+        return tuple(peer for peer in self.with_disk_space() if not self._states[peer].doubts)
 
     def common_version(self, counting: Collection[str]) -> int:
         """Return the highest cluster version that every peer can apply; 0 if one is disconnected, unconfirmed or not counting.

@@ -34,7 +34,7 @@ class InFlightWindow:
         heartbeat = True
         while True:
             previous = log.entry(next_index - 1)
-            batch = self.next_batch(log.after(previous.index, MAX_BATCH_ENTRIES))
+            batch = self.next_batch(log.entries_after(previous.index, MAX_BATCH_ENTRIES))
             if batch or heartbeat:
                 entries = tuple((entry.term, entry.command) for entry in batch)
                 yield Append(log.commit_index, previous.index, previous.term, entries)
@@ -156,7 +156,7 @@ class Followers:
         self._progress[peer].on_disconnect()
 
     @property
-    def linked(self) -> dict[str, tuple[int, int]]:
+    def positions(self) -> dict[str, tuple[int, int]]:
         """The match index and next index of each connected peer."""
         linked = ((peer, self._progress[peer]) for peer in sorted(self._linked))
         return {peer: (progress.matched, progress.next_index) for peer, progress in linked}

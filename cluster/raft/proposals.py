@@ -18,7 +18,7 @@ MAX_BYTES_PER_TICK: Final = MAX_BATCH_BYTES // 2
 _NEVER: Final = float("inf")
 
 Outcome = Applied | NotApplied | OutcomeUnknown
-Answer = Callable[[Outcome], None]
+OutcomeCallback = Callable[[Outcome], None]
 
 
 @dataclass(slots=True)
@@ -31,7 +31,7 @@ class Proposal:
     """
 
     command: bytes
-    callbacks: list[Answer] = field(default_factory=list)
+    callbacks: list[OutcomeCallback] = field(default_factory=list)
     expires_mono_s: float = _NEVER
 
 
@@ -63,7 +63,7 @@ class Proposals:
         return self._queued_barrier is not None and len(self._queued) == 1
 
     def enqueue(
-        self, command: bytes, on_outcome: Answer, expires_mono_s: float = _NEVER, kind: bytes = REGULAR
+        self, command: bytes, on_outcome: OutcomeCallback, expires_mono_s: float = _NEVER, kind: bytes = REGULAR
     ) -> None:
         """Queue a command for the next tick.
 
@@ -82,7 +82,7 @@ class Proposals:
         self._queued.append(Proposal(kind + command, [on_outcome], expires_mono_s))
         self.due_mono_s = min(self.due_mono_s, expires_mono_s)
 
-    def enqueue_barrier(self, on_outcome: Answer) -> None:
+    def enqueue_barrier(self, on_outcome: OutcomeCallback) -> None:
         """Queue a no-op, or join one that is not appended yet.
 
         Raises:

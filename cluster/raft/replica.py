@@ -37,7 +37,7 @@ from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.maintenance import Maintenance
 from fencepost.cluster.raft.outbox import Outbox
 from fencepost.cluster.raft.peers import Peers, implausible_frame_reason
-from fencepost.cluster.raft.proposals import Answer, Proposals
+from fencepost.cluster.raft.proposals import OutcomeCallback, Proposals
 from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, patched_library
 from fencepost.cluster.raft.status import build_status
 from fencepost.cluster.raft.tick_timer import TickTimer
@@ -117,7 +117,7 @@ class Replica:
             bounds=bounds,
             disk_space=self._disk_space,
             peers=self._peers,
-            trust=self._integrity,
+            integrity=self._integrity,
         )
         self._timer = TickTimer(timing, clock.mono_s())
 
@@ -142,9 +142,9 @@ class Replica:
         """Queue the removal of a closed link for the next tick."""
         self._queue_event(lambda: self._drop_link(link))
 
-    def refused(self, peer: str) -> None:
+    def on_connection_refused(self, peer: str) -> None:
         """Report a refused TCP connection; the next tick starts a fast failover if `peer` is the unlinked leader."""
-        self._queue_event(lambda: None if peer in self._peers.links else self._voter.refused(peer))
+        self._queue_event(lambda: None if peer in self._peers.links else self._voter.on_connection_refused(peer))
 
     def distrust(self, why: str) -> None:
         """Mark this voter's tables as corrupt at the next tick. Operators see `why`."""
@@ -165,23 +165,23 @@ class Replica:
 
     # ---- proposals
 
-    def propose(self, command: bytes, on_outcome: Answer, within_s: float = math.inf, version: int = 1) -> None:
-        """Queue a command. A later tick or `close()` calls `on_outcome` exactly once with the outcome.
+    def propose(self, command: bytes, callback: OutcomeCallback, within_s: float = math.inf, version: int = 1) -> None:
+        """Queue a command. A later tick or `close()` calls `callback` exactly once with the outcome.
 
         Args:
             within_s: timeout, enforced by the first tick after it.
             version: the cluster version that the command needs.
 
         Raises:
-            NotApplied: the command was not queued, and `on_outcome` is never called.
+            NotApplied: the command was not queued, and `callback` is never called.
         """
         self._require_leader()
         check_version(version, self._checkpoint)
-        self._proposals.enqueue(command, on_outcome, self._clock.mono_s() + within_s)
+        self._proposals.enqueue(command, callback, self._clock.mono_s() + within_s)
         self.urgent = True
 
-    def barrier(self, on_outcome: Answer) -> None:
-        """Queue any due version raise, then a no-op; `on_outcome` is called as in `propose`, with the result None.
+    def barrier(self, callback: OutcomeCallback) -> None:
+        """Queue any due version raise, then a no-op; `callback` is called as in `propose`, with the result None.
 
         Raises:
             NotApplied: as `propose`.
@@ -189,18 +189,18 @@ class Replica:
         self._require_leader()
         # Raise the version first, so that the first owner of a new cluster already runs at the latest one.
         propose_version_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.voting_peers)
-        self._proposals.enqueue_barrier(on_outcome)
+        self._proposals.enqueue_barrier(callback)
         self.urgent = True
 
-    def replace(self, name: str, disk_id: str, on_outcome: Answer, within_s: float = math.inf) -> None:
-        """Queue a disk replacement; `on_outcome` is called as in `propose`.
+    def replace(self, name: str, disk_id: str, callback: OutcomeCallback, within_s: float = math.inf) -> None:
+        """Queue a disk replacement; `callback` is called as in `propose`.
 
         Raises:
             NotApplied: as for `propose`, or the disk cannot be replaced now.
         """
         self._require_leader()
         change = replacement_entry(name, disk_id, self.leader_view(queued=self._proposals.has_queued_replacement))
-        self._proposals.enqueue(change, on_outcome, self._clock.mono_s() + within_s, CONFIGURE)
+        self._proposals.enqueue(change, callback, self._clock.mono_s() + within_s, CONFIGURE)
         self.urgent = True
 
     def _require_leader(self) -> None:
@@ -313,7 +313,7 @@ class Replica:
         last_index, followers = self._log.last_index, self._voter.followers
         if (self._voter.role, self._voter.term, Matched(last_index)) != ("leader", frame.term, frame.message):
             return True
-        return followers.linked.get(peer) != (last_index, last_index + 1) or not followers.counts_for_commit(peer)
+        return followers.positions.get(peer) != (last_index, last_index + 1) or not followers.counts_for_commit(peer)
 
     def _handle_frame(self, link: Link, frame: Frame, mono_s: float) -> None:
         """Record peer status and dispatch a frame, unless its link is stale. An impossible frame closes the link."""
@@ -333,7 +333,7 @@ class Replica:
         elif isinstance(frame.message, Consensus):
             self._voter.deliver(link.peer, frame.term, frame.message)
         else:
-            self._maintenance.take(link.peer, frame)
+            self._maintenance.handle_frame(link.peer, frame)
 
     def _decline_on_full_disk(self, peer: str, frame: Frame) -> None:
         """On a full disk, track the leader and respond to its appends with `Full`; ignore all other frames."""
@@ -367,14 +367,14 @@ class Replica:
     @property
     def trouble(self) -> str | None:
         """Why this voter is not ready, for operators; None if it is healthy."""
-        return self._disk_space.problem or self._log.problem or self._integrity.trouble or self._rights.no_vote_reason
+        return self._disk_space.problem or self._log.problem or self._integrity.problem or self._rights.no_vote_reason
 
     def catch_up(self) -> int:
         """Ask the next ticks to apply all committed entries for a reader; return the index to wait for."""
         self._checkpoint.request_idle()
         return self._voter.apply_scheduler.catch_up()
 
-    def lacks(self, index: int) -> bool:
+    def read_must_wait(self, index: int) -> bool:
         """Whether a read at the index from `catch_up` must wait for further ticks."""
         waits = self._checkpoint.applied_index < index or self._checkpoint.tried > 0
         return waits and not (self._closed or self._disk_space.full)

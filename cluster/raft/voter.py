@@ -117,7 +117,7 @@ class Voter(RaftCore):
         """Whether another tick is needed immediately, to apply entries or to commit a single voter's."""
         if not self._nodes and self.role == "leader":
             return self._checkpoint.applied_index < self._log.last_index
-        return self.apply_scheduler.pending(follows=self._follows_leader)
+        return self.apply_scheduler.must_apply_now(follows=self._follows_leader)
 
     def deadlines(self) -> tuple[float, ...]:
         """Return the deadlines at which a tick is needed even without an event.
@@ -161,7 +161,7 @@ class Voter(RaftCore):
         self._link_down(self._nodes[name])
         self.followers.link_down(name)
 
-    def refused(self, name: str) -> None:
+    def on_connection_refused(self, name: str) -> None:
         """Start a fast failover if the disconnected peer that refuses connections is the leader."""
         if (campaign_at_s := self._elections.record_leader_gone(name, self._view)) is not None:
             self.leader_node, self.election_deadline_s = None, campaign_at_s
@@ -252,7 +252,7 @@ class Voter(RaftCore):
         """Send each connected follower its next batches and restart the heartbeat timer."""
         self.heartbeat_due_s = self._now_s() + self._timing.heartbeat_s
         self._notifier.record_sent(self._log.last_index, self.commit_index)
-        for name in self.followers.linked:
+        for name in self.followers.positions:
             for batch in self.followers[name].batches(self._log):
                 self._send(self._nodes[name], batch)
 
@@ -328,7 +328,7 @@ class Voter(RaftCore):
 
     def _apply_committed(self) -> None:
         """Apply the committed entries that are due, advance the applied index and record their proposals' results."""
-        for entry in self.apply_scheduler.due(follows=self._follows_leader):
+        for entry in self.apply_scheduler.entries_to_apply(follows=self._follows_leader):
             result = self._checkpoint.apply(entry)
             self.applied_index = entry.index
             self._proposals.mark_applied(entry, result)
@@ -338,7 +338,7 @@ class Voter(RaftCore):
         """Whether this voter is a follower with a known leader."""
         return self.role == "follower" and self.leader_node is not None
 
-    def installed(self) -> None:
+    def on_snapshot_installed(self) -> None:
         """Reload the commit and applied indices from the stores after a snapshot was installed."""
         self.commit_index = self._log.commit_index
         self.applied_index = self._checkpoint.applied_index

@@ -36,7 +36,7 @@ class Bounds:
 DEFAULT_BOUNDS: Final = Bounds()
 
 
-def start_of_log(entries: Sequence[Entry], limit: int, bounds: Bounds) -> int:
+def first_index_to_keep(entries: Sequence[Entry], limit: int, bounds: Bounds) -> int:
     """Return the log's first index after compaction.
 
     Args:

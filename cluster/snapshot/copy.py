@@ -17,7 +17,7 @@ from fencepost.cluster.storage.sqlite import open_reader
 
 OUTGOING: Final = "checkpoint.db.outgoing"
 INCOMING: Final = "checkpoint.db.incoming"
-NAMELESS: Final = "checkpoint.db.copy"
+BACKUP_COPY: Final = "checkpoint.db.copy"
 _BLOCK_BYTES: Final = 1 << 20
 LARGE_BYTES: Final = 32 << 20
 SYNC_EVERY_BYTES: Final = 8 << 20
@@ -95,7 +95,7 @@ def make_copy(source: Path, target: Path) -> Copy:
 
 def make_open_copy(source: Path) -> OpenCopy:
     """Like `make_copy`, but return an open, unlinked file. A failure leaves no file behind."""
-    target = source.with_name(NAMELESS)
+    target = source.with_name(BACKUP_COPY)
     try:
         copy = make_copy(source, target)
         return OpenCopy(target.open("rb"), copy.digest)

@@ -29,9 +29,9 @@ def fully_applied_tables(data_dir: Path, identity: Identity, machine: StateMachi
             recover_stores(log, checkpoint, alone=True)
             if log.problem is not None:
                 raise Unfit(f"{data_dir}: {log.problem}")
-            if log.doubt is not None:
-                raise Unfit(f"{path}: the file is corrupt: {log.doubt}; {RESTORE}")
-            for entry in log.after(checkpoint.applied_index, log.last_index - checkpoint.applied_index):
+            if log.corruption is not None:
+                raise Unfit(f"{path}: the file is corrupt: {log.corruption}; {RESTORE}")
+            for entry in log.entries_after(checkpoint.applied_index, log.last_index - checkpoint.applied_index):
                 checkpoint.apply(entry)
             checkpoint.finish_wal()
             return Tables(path, checkpoint.cluster_version)

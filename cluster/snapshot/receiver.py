@@ -39,7 +39,7 @@ class SnapshotReceiver:
         self._check: Future[Checksums] | None = None
         self._path.unlink(missing_ok=True)
 
-    def take(self, sender: str, piece: Piece) -> PieceKept | None:
+    def store_chunk(self, sender: str, piece: Piece) -> PieceKept | None:
         """Store a chunk and return its acknowledgement, or None if dropped. The last chunk starts verification.
 
         Offset 0 restarts the file. Corrupt or out-of-order chunks are dropped; a write error abandons the transfer.
@@ -61,7 +61,7 @@ class SnapshotReceiver:
             self._offset += len(piece.content)
         except OSError as error:  # a full disk: the leader tries again later
             _log.warning("cannot store snapshot", error=str(error))
-            self.drop()
+            self.abandon_partial()
             return None
         if self._offset == piece.total:
             self._check = self._executor.submit(check_copy, copy, self._identity, self._supported_version)
@@ -69,18 +69,18 @@ class SnapshotReceiver:
             self._syncs.append(self._executor.submit(fsync.sync_file, self._path))
         return PieceKept(piece.digest, self._offset)
 
-    def give_up(self) -> None:
+    def discard_unless_verifying(self) -> None:
         """Free the copy's space on a full disk, unless a thread still reads the copy."""
         if self._check is None or self._check.done():
-            self.done()
+            self.reset()
 
-    def drop(self, sender: str | None = None) -> None:
+    def abandon_partial(self, sender: str | None = None) -> None:
         """Abandon a partial snapshot, optionally only one from `sender`. A complete one is kept for verification."""
         if self._check is None and sender in {None, self._sender}:
             self._sender = self._copy = None
 
-    def checked(self) -> Copy | None:
-        """Return the verified snapshot, if any, until `done()` is called. Log and delete one that failed."""
+    def verified_copy(self) -> Copy | None:
+        """Return the verified snapshot, if any, until `reset()` is called. Log and delete one that failed."""
         if self._check is None or not self._check.done() or not all(sync.done() for sync in self._syncs):
             return None
         try:
@@ -89,14 +89,14 @@ class SnapshotReceiver:
             checksums = self._check.result()
         except (InvalidCopy, sqlite3.Error, OSError) as error:
             _log.warning("snapshot rejected", sender=self._sender, error=str(error))
-            self.done()
+            self.reset()
             return None
         return self._copy and replace(self._copy, page_checksums=checksums)
 
-    def done(self) -> None:
+    def reset(self) -> None:
         """Reset the transfer and delete the copy, after its installation or instead of it."""
         self._check = None
-        self.drop()
+        self.abandon_partial()
         self._delete_file()
 
     def _delete_file(self) -> None:

@@ -72,17 +72,17 @@ class SnapshotSender:
         return self._job is not None
 
     @property
-    def pin(self) -> int | None:
+    def pinned_index(self) -> int | None:
         """The log must keep its entries from this index on; None if no transfer needs them."""
         pins = [transfer.matched for transfer in self._transfers.values() if transfer.goal is not None]
         if self._job is not None or self._copy is not None:
             pins.append(self._pin)
         return min(pins, default=None)
 
-    def lead(
+    def update_transfers(
         self, lagging: Collection[str], matched: Mapping[str, int], saved: int, last: int, *, may_copy: bool
     ) -> None:
-        """Start, update and finish transfers. Call it after a leader's tick commits and before `pieces`.
+        """Start, update and finish transfers. Call it after a leader's tick commits and before `send_chunks`.
 
         Stalled transfers back off. The copy is made in the background, and deleted once no transfer remains.
 
@@ -147,7 +147,7 @@ class SnapshotSender:
             transfer.progress_mono_s = self._now_s()
         return transfer.goal is not None and (lagging or matched >= transfer.goal)
 
-    def pieces(self, post: Callable[[str, Piece], None]) -> None:
+    def send_chunks(self, post: Callable[[str, Piece], None]) -> None:
         """Post the chunks that fit in each voter's window. A read error aborts all transfers."""
         if self._copy is None:
             return
@@ -178,7 +178,7 @@ class SnapshotSender:
             post(name, Piece(copy.index, copy.term, copy.digest, copy.total, transfer.sent, crc, content))
             transfer.sent += len(content)
 
-    def kept(self, name: str, ack: PieceKept) -> None:
+    def record_ack(self, name: str, ack: PieceKept) -> None:
         """Advance a transfer's acknowledged offset and reset its stall timer; ignore a stale acknowledgement."""
         transfer, copy = self._transfers.get(name), self._copy
         if transfer is None or copy is None or ack.digest != copy.digest:
@@ -186,7 +186,7 @@ class SnapshotSender:
         if transfer.acked < ack.offset <= transfer.sent:
             transfer.acked, transfer.progress_mono_s = ack.offset, self._now_s()
 
-    def drop(self, name: str) -> None:
+    def abort_transfer(self, name: str) -> None:
         """Abort the transfer to a disconnected voter and reset its backoff. It restarts on the next link."""
         self._transfers.pop(name, None)
         self._backoffs.pop(name, None)

@@ -38,7 +38,7 @@ from fencepost.cluster.membership.configuration import Configuration
 from fencepost.cluster.ports import Identity, StateMachine
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
 from fencepost.cluster.storage.checkpoint_db_file import (
-    CHANGED,
+    QUARANTINE_FILE,
     is_quarantined,
     quarantine_file,
     remove_wal_and_checksums,
@@ -132,7 +132,7 @@ class CheckpointStore:
         unsaved_bytes: size of the commands applied since the last `commit()`.
         kept_digests: (index, digest) at the latest multiples of `DIGEST_EVERY`, oldest first.
         idle_requested: the next trial must wait, because a reader or maintenance needs the committed state.
-        reading: the contents scan started by the latest comparison entry, unless it was stopped.
+        scan: the contents scan started by the latest comparison entry, unless it was stopped.
         is_corrupt: the file is corrupt; the only valid next call is `discard()`.
         is_unverified: the file had no checksums, so it was not verified.
     """
@@ -154,7 +154,7 @@ class CheckpointStore:
         self._in_transaction, self._needs_flush, self._trial = False, False, None
         self.unsaved_bytes = 0
         self.idle_requested = False
-        self.reading: ContentsScan | None = None
+        self.scan: ContentsScan | None = None
         self.cluster_version, self.configuration = BASE_VERSION, Configuration()
         self.kept_digests: deque[IndexedDigest] = deque(maxlen=DIGESTS_KEPT)
         self._checksum_lock = Lock()
@@ -274,7 +274,7 @@ class CheckpointStore:
             self.stop_scan()
             self.commit()
             with suppress(Unfit, sqlite3.Error):  # the next comparison entry retries
-                self.reading = ContentsScan(self.path, entry.index)
+                self.scan = ContentsScan(self.path, entry.index)
         return result
 
     def _apply_or_reuse_trial(self, entry: Entry) -> PackedResult:
@@ -453,9 +453,9 @@ class CheckpointStore:
 
     def stop_scan(self) -> None:
         """Stop the contents scan, which pins the WAL. Idempotent."""
-        if self.reading is not None:
-            self.reading.stop()
-            self.reading = None
+        if self.scan is not None:
+            self.scan.stop()
+            self.scan = None
 
     def close_for_replacement(self) -> None:
         """Close the file and remove its empty WAL, so that a snapshot can replace it. Call `reopen()` next.
@@ -465,7 +465,7 @@ class CheckpointStore:
         self.close()
         with fail_stop_on_error("removing the WAL of checkpoint.db"):
             remove_wal_and_checksums(self.path)
-            self.path.with_name(CHANGED).unlink(missing_ok=True)
+            self.path.with_name(QUARANTINE_FILE).unlink(missing_ok=True)
             fsync.sync_folder(self.path.parent)
 
     def reopen(self, page_checksums: "Checksums | None" = None) -> None:

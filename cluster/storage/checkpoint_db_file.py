@@ -16,7 +16,7 @@ from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
 from fencepost.cluster.storage.page_checksums import Checksums, PageChecksums
 from fencepost.cluster.storage.sqlite import UNREADABLE, unusable_file_error
 
-CHANGED: Final = "checkpoint.db.changed"
+QUARANTINE_FILE: Final = "checkpoint.db.changed"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ def verify_file(
 
 def is_quarantined(path: Path) -> bool:
     """Whether a corrupt file was moved aside and no snapshot has replaced it yet."""
-    return path.with_name(CHANGED).exists()
+    return path.with_name(QUARANTINE_FILE).exists()
 
 
 def quarantine_file(path: Path, *, is_needed: bool) -> None:
@@ -77,7 +77,7 @@ def quarantine_file(path: Path, *, is_needed: bool) -> None:
         OSError: the disk failed.
     """
     if is_needed and not is_quarantined(path):
-        path.replace(path.with_name(CHANGED))
+        path.replace(path.with_name(QUARANTINE_FILE))
     else:
         path.unlink()
     remove_wal_and_checksums(path)

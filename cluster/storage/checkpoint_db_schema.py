@@ -79,7 +79,7 @@ def read_applied_state(path: Path, db: sqlite3.Connection, identity: Identity) -
     return int(row[3]), int(row[4]), int(row[5]), bytes(row[6])
 
 
-def inspect(path: Path, identity: Identity) -> None:
+def check_file(path: Path, identity: Identity) -> None:
     """Check a voter's file, if it exists, before any file in its folder is opened for writing.
 
     Raises:

@@ -58,7 +58,7 @@ class DiskSpace:
         enough = LOW_BYTES + (RECOVERY_BYTES // 2 if self.low else 0)
         self.low = self._free < enough and (self.full or self._free + self._reusable_bytes() < enough)
 
-    def has(self, needed_bytes: int) -> bool:
+    def has_space_for(self, needed_bytes: int) -> bool:
         """Whether background work can write this much without using the reserve."""
         return not self.full and self._free >= RESERVE_BYTES + needed_bytes
 

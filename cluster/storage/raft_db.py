@@ -33,7 +33,7 @@ class LogStore:
         config_entries: the retained configuration entries, oldest first.
         floor: the log position before a rollback, if any. The voter has no voting rights until it is past it again.
         corrupt_indices: indices of corrupt entries. `recover_stores` drops them before they can be read.
-        doubt: why checkpoint.db is considered corrupt, or None.
+        corruption: why checkpoint.db is considered corrupt, or None.
     """
 
     def __init__(self, path: Path, open_mark: Callable[[Path], MarkFile] = MarkFile) -> None:
@@ -48,7 +48,8 @@ class LogStore:
         self._db = open_writer(path, "NORMAL")  # a commit reaches the WAL, `flush` makes it durable
         self._path, self._wal_flush = path, WalFlush(path)
         try:
-            term, voted_for, self.commit_index, self._syncs, self.doubt = raft_db_schema.read_raft_state(path, self._db)
+            stored = raft_db_schema.read_raft_state(path, self._db)
+            term, voted_for, self.commit_index, self._syncs, self.corruption = stored
             rows, self.corrupt_indices = raft_db_schema.read_log(path, self._db, term, self.commit_index)
             self.entries = [Entry(*row) for row in rows]
             identity = raft_db_schema.read_identity(path, self._db)
@@ -138,7 +139,7 @@ class LogStore:
         """Return the entry at an index from `first_index` to `last_index`."""
         return self.entries[self._offset_of(index)]
 
-    def after(self, index: int, limit: int) -> Sequence[Entry]:
+    def entries_after(self, index: int, limit: int) -> Sequence[Entry]:
         """Return at most `limit` entries after `index`."""
         offset = self._offset_of(index) + 1
         return self.entries[offset : offset + limit]
@@ -219,8 +220,8 @@ class LogStore:
 
     def set_corruption(self, why: str | None) -> None:
         """Record why checkpoint.db is considered corrupt, or None once it is replaced. Durable after `sync()`."""
-        if why != self.doubt:
-            self.doubt, self._unsynced = why, True
+        if why != self.corruption:
+            self.corruption, self._unsynced = why, True
 
     def set_commit(self, index: int) -> None:
         """Set the commit index; it is saved by the next sync.
@@ -360,7 +361,7 @@ class LogStore:
     def _commit(self) -> None:
         """Store the term, vote, commit index and an incremented sync count, and commit without an fsync."""
         self._syncs += 1
-        row = (self.term, self.voted_for, self.commit_index, self._syncs, self.doubt)
+        row = (self.term, self.voted_for, self.commit_index, self._syncs, self.corruption)
         self._db.execute(_SET_STATE, (*row, state_checksum(row)))
         self._db.execute("COMMIT")
 

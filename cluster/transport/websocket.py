@@ -38,7 +38,7 @@ PROBE_DELAYS_S: Final = (0.0, 0.01, 0.03, 0.1)  # delay before each probe of a d
 _log = structlog.get_logger("cluster.websocket")
 
 
-async def refused(url: str, within_s: float) -> bool:
+async def refuses_connections(url: str, within_s: float) -> bool:
     """Probe a URL's host for at most `within_s`; return whether all its addresses refused the connection."""
     parts = urlsplit(url)
     port = parts.port or _PORTS[parts.scheme]
@@ -90,11 +90,11 @@ class Voter(Protocol):
         """Remove a closed link. Called once, after its last frame."""
         ...
 
-    def refused(self, peer: str) -> None:
+    def on_connection_refused(self, peer: str) -> None:
         """Report that a disconnected peer refused a new TCP connection."""
         ...
 
-    def rejected_by(self, peer: str, why: str) -> None:
+    def record_rejection(self, peer: str, why: str) -> None:
         """Report that a peer rejected this voter's handshake."""
         ...
 
@@ -217,8 +217,8 @@ class PeerLinks:
                 await asyncio.sleep(delay_s)
                 if peer in self._links:
                     break
-                if await refused(self._urls[peer], self._timing.handshake_s):
-                    self._node.refused(peer)
+                if await refuses_connections(self._urls[peer], self._timing.handshake_s):
+                    self._node.on_connection_refused(peer)
                     break
 
     async def _dial(self, session: aiohttp.ClientSession, peer: str) -> bool:
@@ -330,7 +330,7 @@ class PeerLinks:
         """Log the refusal and close the socket; send our own refusal to the peer, or report theirs to the node."""
         self._log_failure(refused.peer, f"{'refused' if refused.here else 'it refused'}: {refused.why}")
         if not refused.here and refused.peer in self._urls:
-            self._node.rejected_by(refused.peer, refused.why)
+            self._node.record_rejection(refused.peer, refused.why)
         await close_socket(socket, messages.encode_goodbye("", refused.why) if refused.here else None, refused.why)
 
     def _log_failure(self, peer: str, why: str) -> None:

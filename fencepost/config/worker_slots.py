@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.toml_lines import Keys
-from fencepost.worker.protocol.slots import KINDS, MAX_PLACES, Kind, Places
+from fencepost.worker.protocol.slots import KINDS, MAX_SLOTS, Kind, Places
 
 
 class SlotsForm(Struct, forbid_unknown_fields=True):
@@ -52,22 +52,22 @@ def parse_slots(
         kinds,
         {pool: _check_slot_count(file, ("slots", "pool", pool), limit) for pool, limit in slots.pool.items()},
     )
-    if limits.in_all > MAX_PLACES:
-        raise file.error_at(("slots",), f"slots has {limits.in_all} in total; {MAX_PLACES} is the maximum")
+    if limits.total > MAX_SLOTS:
+        raise file.error_at(("slots",), f"slots has {limits.total} in total; {MAX_SLOTS} is the maximum")
     for pool, limit in limits.pools.items():
         if pool not in pools:
             raise file.error_at(
                 ("slots", "pool", pool), f"slots.pool.{pool} has no effect, because pools does not list it"
             )
-        if limit > limits.in_all:
-            message = f"slots.pool.{pool} = {limit}, but there are only {limits.in_all} slots in total"
+        if limit > limits.total:
+            message = f"slots.pool.{pool} = {limit}, but there are only {limits.total} slots in total"
             raise file.error_at(("slots", "pool", pool), message)
     return limits
 
 
 def _check_slot_count(file: TomlFile, keys: Keys, number: int) -> int:
-    """Return `number`; raise a configuration error unless it is from 1 to MAX_PLACES."""
-    if not 1 <= number <= MAX_PLACES:
+    """Return `number`; raise a configuration error unless it is from 1 to MAX_SLOTS."""
+    if not 1 <= number <= MAX_SLOTS:
         name = ".".join(map(str, keys))
-        raise file.error_at(keys, f"{name} = {number}; it must be from 1 to {MAX_PLACES}")
+        raise file.error_at(keys, f"{name} = {number}; it must be from 1 to {MAX_SLOTS}")
     return number

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Final, TypeVar
 
 from fencepost.client import api, health
-from fencepost.cluster.http.access import Reach
+from fencepost.cluster.http.access import NamespaceScope
 from fencepost.console.account import FRESH_S, Fetched
 from fencepost.console.sessions import Session
 from fencepost.console.times import Times
@@ -57,5 +57,5 @@ class PageContext:
         """Return whether the user may call a route. This only hides controls; the voters enforce access."""
         access = MANAGEMENT[method, path]
         return self.session.role in access.roles and not (
-            access.reach is Reach.NOTHING and self.session.is_namespace_scoped
+            access.reach is NamespaceScope.CLUSTER_WIDE and self.session.is_namespace_scoped
         )

@@ -9,7 +9,7 @@ import structlog
 from aiohttp import web
 
 from fencepost.client.aio import async_client
-from fencepost.cluster.http.listener import bound
+from fencepost.cluster.http.listener import bind_socket
 from fencepost.config.address import bracketed
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.console.api_proxy import api_proxy
@@ -45,7 +45,7 @@ def run(config: ConsoleConfig) -> int:
 async def _serve(config: ConsoleConfig) -> None:
     """Bind the listener, log its address and serve the console until a shutdown signal."""
     clock, randomness, stopping = SystemClock(), SystemRandom(), asyncio.Event()
-    with bound("console", config.listen.host, config.listen.port) as socket:
+    with bind_socket("console", config.listen.host, config.listen.port) as socket:
         port = socket.getsockname()[1]
         async with (
             async_client(config.management_urls, clock.mono_s) as voters,

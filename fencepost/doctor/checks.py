@@ -341,7 +341,7 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
     yield (
         "configuration",
         "good",
-        f"{config.name}, {config.slots.in_all} slots, pools {', '.join(sorted(config.pools))}",
+        f"{config.name}, {config.slots.total} slots, pools {', '.join(sorted(config.pools))}",
     )
     if facts.stopped:
         yield "process", "wrong", f"{config.name} is not running: start it with {_start_command('worker', facts.file)}"
@@ -371,7 +371,7 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
     yield (
         ("limits", "wrong", facts.limits_error)
         if facts.limits_error
-        else ("limits", "good", f"file and process limits allow {config.slots.in_all} slots")
+        else ("limits", "good", f"file and process limits allow {config.slots.total} slots")
     )
 
 

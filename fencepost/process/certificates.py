@@ -10,7 +10,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.ports import Clock
 from fencepost.config.files import NodeConfig, WorkerConfig
 from fencepost.config.tls import WorkerTls, read_pem
-from fencepost.worker.admission.client import NotAnswered
+from fencepost.worker.admission.client import RequestFailed
 from fencepost.worker.admission.http_client import HttpAdmission
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ async def _open_tls_admission(
         """Ask a voter to sign the certificate request; raise NotIssued if the call fails."""
         try:
             return await admission.certificate(request)
-        except NotAnswered as error:
+        except RequestFailed as error:
             raise NotIssued(str(error)) from error
 
     try:

@@ -22,7 +22,7 @@ from fencepost.worker.engine.isolated_tasks import check_importable, isolated_na
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
-from fencepost.worker.ledger.copies import open_copy
+from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.protocol.slots import Kind
@@ -55,7 +55,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
         if not tasks:
             raise Unfit("this program has no task: import the modules that use `@task` first")
         check_importable(tasks)
-        ledger, folder = open_copy(settings.data_dir, credential=settings.name, clock=clock, randomness=randomness)
+        ledger, folder = open_instance(settings.data_dir, credential=settings.name, clock=clock, randomness=randomness)
     except errors.Unfit as error:
         raise Unfit(str(error)) from error
     engine = TaskEngine(tasks, clock, folder)

@@ -52,11 +52,11 @@ class FileCredentials:
         """
         try:
             config = self._load()
-            self.callers.keep(config.principals)
+            self.callers.set_local(config.principals)
         except (InputError, Unfit) as error:
             _log.error("credential reload failed; keeping the current credentials", why=str(error))
             return
-        self.voters.keep((VOTER, token) for token in config.cluster_tokens)
+        self.voters.set_local((VOTER, token) for token in config.cluster_tokens)
         self._relay.token = self._peers.token = config.cluster_tokens[0]
         others = replace(config, principals=self._config.principals, cluster_tokens=self._config.cluster_tokens)
         names = sorted({principal.name for principal, _ in config.principals})

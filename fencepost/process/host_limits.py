@@ -79,7 +79,7 @@ def _require_limit(slots: Places, needed: int, limit: int, resource_name: str, s
     """Raise Unfit if `limit` is below `needed`. `resource_name` names the resource, and `settings_hint` the settings that raise it."""
     if limit != resource.RLIM_INFINITY and limit < needed:
         raise Unfit(
-            f"{slots.in_all} slots need {needed} {resource_name}, but the limit is {limit}: reduce slots, or raise {settings_hint}"
+            f"{slots.total} slots need {needed} {resource_name}, but the limit is {limit}: reduce slots, or raise {settings_hint}"
         )
 
 

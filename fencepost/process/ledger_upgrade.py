@@ -10,7 +10,7 @@ from fencepost.cluster.ports import Clock
 from fencepost.config.files import WorkerConfig
 from fencepost.process.certificates import open_admission
 from fencepost.process.shutdown import on_signal
-from fencepost.worker.admission.client import NotAnswered
+from fencepost.worker.admission.client import RequestFailed
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.lineage import Lineage
 from fencepost.worker.protocol import VERSION, Outputs
@@ -38,7 +38,7 @@ async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: C
             try:
                 await admission.outputs(probe)
                 break
-            except NotAnswered as error:
+            except RequestFailed as error:
                 if error.status == HTTPStatus.NOT_FOUND:
                     raise Unfit(
                         "the voters run release 052dd86 (HTTP 404 for /v1/outputs): run `fencepost migrate DIR` on them"

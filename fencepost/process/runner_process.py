@@ -18,7 +18,7 @@ from fencepost.cluster.api.relay import RelayClient
 from fencepost.cluster.api.routes import cluster_routes
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.http.auth import Bearers
-from fencepost.cluster.http.listener import Listener, Route, SocketRoute, bound
+from fencepost.cluster.http.listener import Listener, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.load_limits import Limits
 from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Clock, Status
@@ -91,7 +91,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: St
     """Assemble and run all components. Ports are bound first, so an address in use leaves the data folder untouched."""
     async with AsyncExitStack() as stack:
         sockets = {
-            name: stack.enter_context(bound(name, address.host, address.port))
+            name: stack.enter_context(bind_socket(name, address.host, address.port))
             for name, address in config.listen.addresses.items()
         }
         clock, randomness = SystemClock(), secrets.SystemRandom()
@@ -167,7 +167,7 @@ def _build_listeners(
     relayed = relay_handler(management, credentials.callers, refusals.note)
     limits = Limits(connections=reserve_listener_connections())
     renewal_route = certificate_route(None if tls is None else tls.issue_to_worker)
-    relayed_limits = dataclasses.replace(limits, requests_of_one=limits.requests)  # all voters have one credential
+    relayed_limits = dataclasses.replace(limits, requests_per_caller=limits.requests)  # all voters have one credential
     served: dict[str, tuple[Bearers, list[Route | SocketRoute], int]] = {
         "cluster": (
             credentials.voters,

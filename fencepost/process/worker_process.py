@@ -31,7 +31,7 @@ from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.errors import LedgerBroken
-from fencepost.worker.ledger.copies import open_copy
+from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.file import LOCK, legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
@@ -96,7 +96,7 @@ def run(
 def _enter_own_cgroup() -> str | None:
     """Enter a new child cgroup and return its path; None, with a warning, if the host cannot support that."""
     try:
-        return cgroup.enter_own()
+        return cgroup.enter_new_cgroup()
     except cgroup.CgroupsUnsupported as error:
         _log.warning("own_cgroup_unavailable", why=str(error), effect="an empty cgroup cannot resolve Unknown runs")
         return None
@@ -107,7 +107,7 @@ def _enter_own_cgroup() -> str | None:
 def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRandom) -> tuple[Ledger, Path]:
     """Open this instance's ledger, and return it with its data folder. Raises like `Ledger.open`."""
     if config.copies:
-        return open_copy(config.data_dir, credential=config.name, clock=clock, randomness=randomness)
+        return open_instance(config.data_dir, credential=config.name, clock=clock, randomness=randomness)
     return Ledger.open(config.data_dir, worker=config.name, clock=clock, randomness=randomness), config.data_dir
 
 
@@ -133,7 +133,7 @@ async def _run_worker(
         async with (
             WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
             RemoteEngine(
-                secrets, networks=config.networks, proxy=config.proxy, clock=clock, pace=poll_settings
+                secrets, networks=config.networks, proxy=config.proxy, clock=clock, polling=poll_settings
             ) as remote,
             open_pod_engine(config, ledger.id, folder, clock) as pods,
             open_admission(config, folder.name if config.copies else "", clock) as admission,
@@ -165,7 +165,7 @@ async def _run_worker(
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
             )
             on_signal(worker.drain)
-            _log.info("working", incarnation=worker.incarnation, slots=config.slots.in_all)
+            _log.info("working", incarnation=worker.incarnation, slots=config.slots.total)
             await exit_on(worker.run(), LedgerBroken)
     if task_engine.calls:  # the loop would wait for their threads, possibly forever
         exit_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, task_engine.calls)))}")

@@ -14,7 +14,7 @@ from fencepost.cluster.errors import NotApplied, Why
 from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
-from fencepost.worker.protocol.slots import Group, Kind, Occupancy, Places, Taken
+from fencepost.worker.protocol.slots import Kind, Occupancy, Places, SlotGroup, Taken
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 
@@ -111,7 +111,7 @@ class Contact:
             return None
         return Occupancy(self.places, self.taken)
 
-    def slot_group(self, kind: Kind, pool: str) -> Group:
+    def slot_group(self, kind: Kind, pool: str) -> SlotGroup:
         """Return the kind and pool whose slot limits apply; each is None if it has no separate limit."""
         return (None, None) if self.places is None else self.places.group_of(kind, pool)
 

@@ -11,10 +11,10 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Attempt, Pool
 from fencepost.runner.checkpoint.tables.planned import WorkScope
 from fencepost.runner.workers.registry import Contact
-from fencepost.worker.protocol.slots import Group, Kind
+from fencepost.worker.protocol.slots import Kind, SlotGroup
 from fencepost.worker.protocol.task_form import TaskForm
 
-SlotScope = tuple[frozenset[str] | None, frozenset[str] | None, frozenset[str] | None, frozenset[TaskForm], Group]
+SlotScope = tuple[frozenset[str] | None, frozenset[str] | None, frozenset[str] | None, frozenset[TaskForm], SlotGroup]
 """Identifies interchangeable worker slots: pools, namespaces, kinds, task signatures and slot group."""
 
 
@@ -144,7 +144,7 @@ class WorkerSlotHolders:
             self._by_worker[key] = self._by_scope[scope]
         return self._by_worker[key]
 
-    def _competing_namespaces(self, contact: Contact, group: Group) -> set[str]:
+    def _competing_namespaces(self, contact: Contact, group: SlotGroup) -> set[str]:
         """Return the namespaces that schedule work for a worker's slot group."""
         return {
             each.namespace

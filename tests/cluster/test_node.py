@@ -57,7 +57,7 @@ async def test_a_lone_voter_serves(alone: Node) -> None:
 
 async def test_a_voter_without_a_link_says_who_refuses_it(alone: Node) -> None:
     assert alone.status().trouble is None
-    alone.rejected_by("node2", "it is a copy")
+    alone.record_rejection("node2", "it is a copy")
     assert alone.status().trouble == "node2 rejects this voter: it is a copy"
 
 

@@ -67,7 +67,7 @@ async def test_a_voter_that_was_away_is_sent_a_snapshot_while_the_others_work(tm
             (count,) = db.execute("SELECT count(*) FROM appended").fetchone()
             return int(count)
 
-        while back._replica._maintenance.installed == 0:
+        while back._replica._maintenance.snapshots_installed == 0:
             number += 1
             await leader.propose(b"%d" % number)
             seen.add(await back.read(count))
@@ -76,7 +76,7 @@ async def test_a_voter_that_was_away_is_sent_a_snapshot_while_the_others_work(tm
             await asyncio.sleep(0)
         assert await back.read(appended) == await leader.read(appended)
         assert seen, "nobody read while the snapshot was on its way"
-        assert (back.status().digest, back._replica._maintenance.installed) == (leader.status().digest, 1)
+        assert (back.status().digest, back._replica._maintenance.snapshots_installed) == (leader.status().digest, 1)
         for node in nodes.values():
             await node.close()
     left = {file.name for name in NAMES for file in (tmp_path / name).iterdir()}

@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import UNSET
 
-from fencepost.cluster.http.access import Reach
+from fencepost.cluster.http.access import NamespaceScope
 from fencepost.models import cluster, common, credentials, definitions, deliveries, jobs, recovery, runs, schedules
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
@@ -36,11 +36,11 @@ ABOUT: Final = (
     "this order: 431; 401; 421; 404 and 405 for paths; 403; 413; 429 and 503 for overload; 400 and 415; then "
     "the operation's own errors."
 )
-REACH: Final[Mapping[Reach, str]] = {
-    Reach.ALIKE: "",
-    Reach.OWN: "",
-    Reach.NAMED: "Returns 403 for a namespace outside the credential's scope.",
-    Reach.NOTHING: "Requires a credential for all namespaces; otherwise returns 403.",
+REACH: Final[Mapping[NamespaceScope, str]] = {
+    NamespaceScope.UNRESTRICTED: "",
+    NamespaceScope.OWN: "",
+    NamespaceScope.NAMED: "Returns 403 for a namespace outside the credential's scope.",
+    NamespaceScope.CLUSTER_WIDE: "Requires a credential for all namespaces; otherwise returns 403.",
 }
 
 HEADERS: Final = {

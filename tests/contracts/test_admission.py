@@ -14,7 +14,7 @@ import pytest
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.http import listener as request_parts
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, bound
+from fencepost.cluster.http.listener import Listener, bind_socket
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission import service
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
@@ -213,7 +213,7 @@ class Rig:
 @asynccontextmanager
 async def rig() -> AsyncIterator[Rig]:
     one = voter()
-    with bound("test", "127.0.0.1", 0) as socket:
+    with bind_socket("test", "127.0.0.1", 0) as socket:
         async with running(one), serving(one, socket) as port:
             yield Rig(one, port)
 
@@ -293,7 +293,7 @@ async def refusals(at: Rig, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     assert status(await at.send(path, message, kind="text/plain"), "not_done") == 415
     assert status(await at.send(path, message, b"X: " + b"x" * 9_000), "not_done") == 431
     with monkeypatch.context() as patch:
-        patch.setattr(request_parts, "BODY_S", 0.01)
+        patch.setattr(request_parts, "BODY_TIMEOUT_S", 0.01)
         waits = request_bytes("POST", path, b"Authorization: Bearer " + TOKENS["w1"], b"Content-Length: 9")
         assert status(await at.raw(path, waits), "not_done") == 408
     name = path.rpartition("/")[2]
@@ -310,7 +310,7 @@ async def refusals(at: Rig, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
             raise fault
 
         monkeypatch.setattr(at.one.admission, name, fails)
-        with bound("test", "127.0.0.1", 0) as socket:
+        with bind_socket("test", "127.0.0.1", 0) as socket:
             async with serving(at.one, socket) as port:
                 other = Rig(at.one, port)
                 assert status(await other.send(path, message), certainty) == stated

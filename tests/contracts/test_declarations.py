@@ -4,26 +4,26 @@ from msgspec.structs import fields
 
 from fencepost.cli.commands import parser
 from fencepost.cli.declared import COMMANDS
-from fencepost.cluster.http.access import Reach
+from fencepost.cluster.http.access import NamespaceScope
 from fencepost.models.calls import Subject
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.management.api.declared import ROUTES
 
 SUBJECTS = {
-    Subject.SCHEDULE: (Reach.NAMED, {"namespace", "name"}),
-    Subject.ENDPOINT: (Reach.NAMED, {"namespace", "name"}),
-    Subject.JOB: (Reach.NAMED, {"namespace", "id"}),
-    Subject.RUN: (Reach.OWN, {"run_id"}),
-    Subject.WORKER: (Reach.NOTHING, {"worker"}),
-    Subject.VOTER: (Reach.NOTHING, {"voter"}),
-    None: (Reach.NOTHING, set()),
+    Subject.SCHEDULE: (NamespaceScope.NAMED, {"namespace", "name"}),
+    Subject.ENDPOINT: (NamespaceScope.NAMED, {"namespace", "name"}),
+    Subject.JOB: (NamespaceScope.NAMED, {"namespace", "id"}),
+    Subject.RUN: (NamespaceScope.OWN, {"run_id"}),
+    Subject.WORKER: (NamespaceScope.CLUSTER_WIDE, {"worker"}),
+    Subject.VOTER: (NamespaceScope.CLUSTER_WIDE, {"voter"}),
+    None: (NamespaceScope.CLUSTER_WIDE, set()),
 }
 
 
 def test_routes_open_to_scoped_credentials_have_a_subject_with_a_namespace_check():
     for mutation in (route.mutation for route in ROUTES):
         reach, _ = SUBJECTS[mutation.subject]
-        assert MANAGEMENT["POST", mutation.path].reach in {reach, Reach.NOTHING}, mutation.path
+        assert MANAGEMENT["POST", mutation.path].reach in {reach, NamespaceScope.CLUSTER_WIDE}, mutation.path
 
 
 def test_subject_sets_the_required_fields_and_options_set_optional_ones():

@@ -14,7 +14,7 @@ import pytest
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.http import listener as request_parts
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
+from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bind_socket
 from fencepost.cluster.http.load_limits import Limits
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.models.deliveries import Redelivered
@@ -166,7 +166,7 @@ def minted(n: int) -> str:
 
 @asynccontextmanager
 async def serving(voter: Voter, routes: list[Route] | None = None, limits: Limits | None = None) -> AsyncIterator[Rig]:
-    with bound("management", "127.0.0.1", 0) as socket:
+    with bind_socket("management", "127.0.0.1", 0) as socket:
         listener = Listener(
             name="management",
             socket=socket,
@@ -436,7 +436,7 @@ async def refused_alike(at: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
         foreign = request_bytes(method, path, right).replace(b"fencepost", b"evil.example", 1)
         assert (await at.raw(method, path, foreign)).status == 421
         with monkeypatch.context() as patch:
-            patch.setattr(request_parts, "BODY_S", 0.01)
+            patch.setattr(request_parts, "BODY_TIMEOUT_S", 0.01)
             assert (await at.raw(method, path, request_bytes(method, path, right, b"Content-Length: 9"))).status == 408
         if method == "POST":
             text = request_bytes(method, path, right, b"Content-Type: text/plain", body=b"{}")
@@ -461,7 +461,7 @@ async def without_room(voter: Voter) -> set[tuple[str, str, int]]:
         for method, path in MANAGEMENT:
             assert (await at.ask(500, f"{method} {path}"))["certainty"] == "unknown"
         seen |= at.seen
-    for status, limits in ((429, Limits(requests_of_one=1)), (503, Limits(requests=3))):
+    for status, limits in ((429, Limits(requests_per_caller=1)), (503, Limits(requests=3))):
         async with serving(voter, [replace(each, handler=hangs) for each in routes], limits) as at:
             begun = asyncio.Semaphore(0)
             of_each_role = (("GET", "/healthz"), ("POST", "/v1/attest"), ("POST", JOIN))

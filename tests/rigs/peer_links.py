@@ -11,7 +11,7 @@ import msgspec
 from fencepost.cluster import messages
 from fencepost.cluster.http.access import VOTERS
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, SocketRoute, bound
+from fencepost.cluster.http.listener import Listener, SocketRoute, bind_socket
 from fencepost.cluster.ports import Identity, Link
 from fencepost.cluster.transport.websocket import MAX_MESSAGE_BYTES, PATH, LinkTiming, PeerLinks
 from fencepost.tls.contexts import TlsContexts
@@ -65,10 +65,10 @@ class FakeVoter:
     def disconnected(self, link: Link) -> None:
         self.notes.put_nowait(("disconnected", link.peer, link.session.encode()))
 
-    def refused(self, peer: str) -> None:
+    def on_connection_refused(self, peer: str) -> None:
         self.refusals.put_nowait(peer)
 
-    def rejected_by(self, peer: str, why: str) -> None:
+    def record_rejection(self, peer: str, why: str) -> None:
         self.turned.append((peer, why))
 
     async def seen(self, what: str) -> bytes:
@@ -99,7 +99,7 @@ async def serving(
         timing=timing,
         tls=None if tls is None else tls.client,
     )
-    with bound("cluster", "127.0.0.1", port) as socket:
+    with bind_socket("cluster", "127.0.0.1", port) as socket:
         listener = Listener(
             name="cluster",
             socket=socket,

@@ -138,7 +138,7 @@ class Bench:
     def catch_up(self) -> None:
         """Apply all committed entries, as a follower does before a read."""
         index = self.replica.catch_up()
-        while self.replica.lacks(index):
+        while self.replica.read_must_wait(index):
             self.replica.tick()
 
 

@@ -123,5 +123,5 @@ async def remote(folder: Path, pace: PollSettings = QUICK) -> AsyncIterator[Remo
     """Yield the remote engine of one worker incarnation."""
     keep_secret(folder, "engine", f"Bearer {TOKEN}")
     secrets = SecretFiles(folder / "secrets")
-    async with RemoteEngine(secrets, networks=LOOPBACK, clock=LoopClock(), pace=pace) as engine:
+    async with RemoteEngine(secrets, networks=LOOPBACK, clock=LoopClock(), polling=pace) as engine:
         yield engine

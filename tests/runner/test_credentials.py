@@ -106,9 +106,9 @@ def test_a_name_of_the_voters_files_is_theirs_alone() -> None:
         one = voter()
         async with following(one) as bearers:
             await joined(one)
-            bearers.keep([(Principal("w1", "operator"), b"a-value-in-the-files")])
+            bearers.set_local([(Principal("w1", "operator"), b"a-value-in-the-files")])
             assert (named(bearers, VALUE), named(bearers, b"a-value-in-the-files")) == (None, "w1 operator")
-            bearers.keep([(OWN, b"a-value-of-olga-0001")])
+            bearers.set_local([(OWN, b"a-value-of-olga-0001")])
             assert named(bearers, VALUE) == "w1 worker"
 
     simulate(story)

@@ -1,6 +1,6 @@
 """A worker goes back to an earlier program, and its ledger holds work of a kind that this one does not know."""
 
-from fencepost.worker.ledger.row import Consume, KeepReceipt, Reserve
+from fencepost.worker.ledger.row import Consume, Reserve, StoreReceipt
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.protocol import Accept, CannotTell
 from tests.rigs.clock import VirtualLoop
@@ -15,7 +15,7 @@ def test_nobody_says_that_nothing_is_left_of_it(loop: VirtualLoop, world: World)
     steps = (
         Reserve(launched.binding, "x", kind="container"),
         Consume("before", 7, 0.0, 60.0),
-        KeepReceipt(Receipt("job 9", 1)),
+        StoreReceipt(Receipt("job 9", 1)),
     )
     loop.run_until_complete(ledger.steps([(RUN, step) for step in steps]))
     ledger.close()

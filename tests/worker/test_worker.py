@@ -462,7 +462,7 @@ def test_room_that_answers_make_is_offered_at_once(
     loop: VirtualLoop, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A poll lists all rows that have something to say: a worker has room for as many as it could list."""
-    monkeypatch.setattr("fencepost.worker.admission.poller.MAX_PLACES", 2)
+    monkeypatch.setattr("fencepost.worker.admission.poller.MAX_SLOTS", 2)
     world.owner.ready = [(f"r{n}", 1) for n in range(8)]
     world.work_s = 0.0
     begun_s = loop.time()

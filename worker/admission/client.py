@@ -6,7 +6,7 @@ from typing import Protocol
 from fencepost.worker.protocol import Answer, Fences, Outputs, Permits, Poll, PollReply, Reports
 
 
-class NotAnswered(Exception):
+class RequestFailed(Exception):
     """A request to the owner failed. Any message may be retried under a new sequence number.
 
     Attributes:
@@ -20,20 +20,20 @@ class NotAnswered(Exception):
         self.status = status
 
 
-class Unreachable(NotAnswered):
+class Unreachable(RequestFailed):
     """The request had no effect: each voter refused the connection or is not the owner."""
 
 
-class ReplyLost(NotAnswered):
+class ReplyLost(RequestFailed):
     """The request may have reached the owner; its effect is unknown until it is retried."""
 
 
-class Rejected(NotAnswered):
+class Rejected(RequestFailed):
     """The request had no effect: it was rejected as unauthorized or malformed, or because of load."""
 
 
 class Admission(Protocol):
-    """The owner's admission API. Each call sends one message and may raise NotAnswered.
+    """The owner's admission API. Each call sends one message and may raise RequestFailed.
 
     Batch calls are idempotent and return one answer per item, in order.
     """

@@ -20,7 +20,7 @@ class HeldListing:
         """Subscribe to the ledger's changes and begin a full listing."""
         self._ledger = ledger
         self._to_entry = to_entry
-        self._changed = ledger.changes()
+        self._changed = ledger.subscribe()
         self._due: dict[Key, None] = {}
         self._sent: list[Key] = []  # in the last poll
         self._listed: set[Key] = set()  # rows that the owner may believe are held
@@ -42,7 +42,7 @@ class HeldListing:
         self._sent.clear()
         found: list[Held] = []
         for key in tuple(self._due):
-            row = self._ledger.open_row(key)
+            row = self._ledger.unanswered_row(key)
             if row is not None:
                 found.append(self._to_entry(row))
                 self._listed.add(key)
@@ -62,6 +62,6 @@ class HeldListing:
         for key in self._sent:
             if key not in self._changed:
                 del self._due[key]
-                if self._ledger.open_row(key) is None:
+                if self._ledger.unanswered_row(key) is None:
                     self._listed.discard(key)
         self._sent.clear()

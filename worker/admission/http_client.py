@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.tls.faults import describe_tls_error
-from fencepost.worker.admission.client import NotAnswered, Rejected, ReplyLost, Unreachable, UrlOrder
+from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable, UrlOrder
 from fencepost.worker.admission.poll_replies import read_poll_reply
 from fencepost.worker.protocol import (
     COPY_HEADER,
@@ -90,44 +90,44 @@ class HttpAdmission:
             self._session = None
 
     async def poll(self, message: Poll) -> PollReply:
-        """Long-poll the owner for claims and instructions; raise NotAnswered on failure."""
+        """Long-poll the owner for claims and instructions; raise RequestFailed on failure."""
         return await self._send("/v1/poll", msgspec.json.encode(message), read_poll_reply, message.wait_s + _REPLY_S)
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
-        """Request launch permits and return one answer per item; raise NotAnswered on failure."""
+        """Request launch permits and return one answer per item; raise RequestFailed on failure."""
         return await self._send_batch("/v1/permits", message)
 
     async def fences(self, message: Fences) -> Sequence[Answer]:
-        """Request that these attempts never get a permit, with one answer each; raise NotAnswered on failure."""
+        """Request that these attempts never get a permit, with one answer each; raise RequestFailed on failure."""
         return await self._send_batch("/v1/fences", message)
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
-        """Send attempt reports and return one answer per item; raise NotAnswered on failure."""
+        """Send attempt reports and return one answer per item; raise RequestFailed on failure."""
         return await self._send_batch("/v1/reports", message)
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
-        """Send requested job output and return one answer per item; raise NotAnswered on failure."""
+        """Send requested job output and return one answer per item; raise RequestFailed on failure."""
         return await self._send_batch("/v1/outputs", message)
 
     async def certificate(self, request: bytes) -> bytes:
         """Have any voter sign a PEM certificate request, and return the PEM certificate.
 
-        May wait a few seconds per voter. Raises NotAnswered.
+        May wait a few seconds per voter. Raises RequestFailed.
         """
-        last_error: NotAnswered | None = None
+        last_error: RequestFailed | None = None
         for url in self._route.order():
             try:
                 status, headers, raw = await self._post(url, "/v1/certificate", request, _REPLY_S)
                 if status == _OK:
                     return raw
                 raise _error_for_response(url, status, headers, raw)
-            except NotAnswered as fault:
+            except RequestFailed as fault:
                 last_error = fault
         assert last_error is not None, "a route has a URL"
         raise last_error
 
     async def _send_batch(self, path: str, message: Permits | Fences | Reports | Outputs) -> Sequence[Answer]:
-        """Send a batch, halving it until it fits the body limit; return one answer per item or raise NotAnswered."""
+        """Send a batch, halving it until it fits the body limit; return one answer per item or raise RequestFailed."""
         body, count = msgspec.json.encode(message), len(message.items)
         if len(body) > MAX_BODY_BYTES:
             first, second = message.items[: count // 2], message.items[count // 2 :]
@@ -141,7 +141,7 @@ class HttpAdmission:
     async def _send(self, path: str, body: bytes, decode: Callable[[bytes], T], timeout_s: float) -> T:
         """Try each URL until one is the owner. Stop at a rejection or a lost reply.
 
-        Returns the response decoded with `decode`. Raises NotAnswered, and moves a failing URL down the order.
+        Returns the response decoded with `decode`. Raises RequestFailed, and moves a failing URL down the order.
         """
         tried: dict[str, str] = {}
         for _ in self._route.order():
@@ -152,13 +152,13 @@ class HttpAdmission:
                 return await self._send_to(url, path, body, decode, timeout_s)
             except Unreachable as fault:
                 tried[url] = str(fault)
-            except NotAnswered:
+            except RequestFailed:
                 self._route.demote(url)
                 raise
         raise Unreachable(f"no owner found; {'; '.join(tried.values())}")
 
     async def _send_to(self, url: str, path: str, body: bytes, decode: Callable[[bytes], T], timeout_s: float) -> T:
-        """POST once to one voter and decode the response with `decode`; raise NotAnswered on failure."""
+        """POST once to one voter and decode the response with `decode`; raise RequestFailed on failure."""
         return self._decode_response(url, *await self._post(url, path, body, timeout_s), decode)
 
     async def _post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, Mapping[str, str], bytes]:
@@ -193,7 +193,7 @@ class HttpAdmission:
     def _decode_response(
         self, url: str, status: int, headers: Mapping[str, str], raw: bytes, decode: Callable[[bytes], T]
     ) -> T:
-        """Decode a 200 response with `decode`, or raise NotAnswered. A 421 also updates the route."""
+        """Decode a 200 response with `decode`, or raise RequestFailed. A 421 also updates the route."""
         try:
             if status == _OK:
                 return decode(raw)
@@ -218,7 +218,7 @@ class _Problem(msgspec.Struct):
         return "".join(letter if letter.isprintable() else " " for letter in self.detail[:_MAX_DETAIL_CHARS])
 
 
-def _error_for_response(url: str, status: int, headers: Mapping[str, str], raw: bytes) -> NotAnswered:
+def _error_for_response(url: str, status: int, headers: Mapping[str, str], raw: bytes) -> RequestFailed:
     """Return the exception for an error response: ReplyLost if the request may have had an effect, else Rejected."""
     problem = _parse_problem(raw)
     text = ": ".join(part for part in (f"{url}: status {status}", problem.title, problem.printable_detail) if part)

@@ -5,7 +5,7 @@ from base64 import b64encode
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from fencepost.log import get_logger
-from fencepost.worker.admission.client import Admission, NotAnswered
+from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
@@ -44,7 +44,7 @@ class OutputSender:
         lineage = (self._incarnation.lineage.cluster_id, self._incarnation.lineage.generation)
         try:
             await self._admission.outputs(Outputs(VERSION, self._incarnation.next_number(), chunks, *lineage))
-        except NotAnswered as fault:
+        except RequestFailed as fault:
             _log.debug("request_failed", why=str(fault))
 
     def _read_chunk(self, wanted: OutputWanted, *, may_grow: bool) -> OutputPiece:

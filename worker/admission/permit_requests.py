@@ -4,7 +4,7 @@ import asyncio
 
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import BatchSize
-from fencepost.worker.admission.client import Admission, NotAnswered
+from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.reports import RETRYABLE_DENIALS
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key
@@ -48,7 +48,7 @@ class PermitRequests:
             self._wakeup.clear()
             try:
                 answered, retry_after_s = await self._send_batch(), 0.0
-            except NotAnswered as fault:
+            except RequestFailed as fault:
                 answered, retry_after_s = False, fault.retry_after_s or 0.0
                 self._batch.shrink()
             if answered:
@@ -58,7 +58,7 @@ class PermitRequests:
                 self._wakeup.set()
 
     async def _send_batch(self) -> bool:
-        """Send the oldest batch and deliver its answers; return whether all were final. Raises NotAnswered.
+        """Send the oldest batch and deliver its answers; return whether all were final. Raises RequestFailed.
 
         Success grows the batch size. Requests beyond this batch wake `run` again.
         """

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Final
 
 from fencepost.log import get_logger
-from fencepost.worker.admission.client import Admission, NotAnswered
+from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.reports import last_report, status_report
 from fencepost.worker.engine.pods.api import ApiError
 from fencepost.worker.engine.pods.engine import PodEngine
@@ -68,7 +68,7 @@ class PodReconciler:
         while True:
             await asyncio.sleep(_INTERVAL_S)
             self._engine.check_watches()
-            with suppress(NotAnswered):
+            with suppress(RequestFailed):
                 await self._report_statuses()
                 if self._clock.mono_s() >= ask_at_s:
                     await self._resend_lost_reports()
@@ -103,7 +103,7 @@ class PodReconciler:
         self._reported = {key: texts for key, texts in self._reported.items() if key in pods}
         reports: dict[Key, AnyReport] = {}
         for key, pod in pods.items():
-            row, sent = self._ledger.open_row(key), self._reported.get(key, ())
+            row, sent = self._ledger.unanswered_row(key), self._reported.get(key, ())
             if row is None or row.state is not RowState.ACCEPTED:
                 continue
             is_notable = len(sent) < _MAX_STATUS_REPORTS if any(problems(pod)) else sent and is_running(pod)
@@ -124,7 +124,7 @@ class PodReconciler:
         self._lost_answers = await self._send_reports(reports)
 
     async def _send_reports(self, reports: Mapping[Key, AnyReport]) -> dict[Key, Answer]:
-        """Send reports in batches and return their answers. Raises NotAnswered."""
+        """Send reports in batches and return their answers. Raises RequestFailed."""
         answers: list[Answer] = []
         remaining, lineage = iter(reports.values()), self._incarnation.lineage
         while batch := list(islice(remaining, _BATCH)):

@@ -6,7 +6,7 @@ from typing import Final, Protocol
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
-from fencepost.worker.admission.client import Admission, NotAnswered
+from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.held_listing import HeldListing
 from fencepost.worker.admission.reports import poll_entry
 from fencepost.worker.ledger.incarnation import Incarnation, lineage_of
@@ -25,7 +25,7 @@ from fencepost.worker.protocol import (
     Stop,
     kind_of,
 )
-from fencepost.worker.protocol.slots import KINDS, MAX_PLACES, Group, Kind, Occupancy
+from fencepost.worker.protocol.slots import KINDS, MAX_SLOTS, Kind, Occupancy, SlotGroup
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
@@ -58,7 +58,7 @@ class ClaimHandler(Protocol):
         """Return whether the host has enough disk space for more work."""
         ...
 
-    def adopt(self, lineage: Lineage) -> None:
+    def adopt_lineage(self, lineage: Lineage) -> None:
         """Durably switch to a lineage, and fence the unconsumed reservations of earlier generations."""
         ...
 
@@ -103,7 +103,7 @@ class Poller:
         self._in_contact = True
         self._poll_timeout: asyncio.Timeout | None = None
         self._offered_slots = 0
-        self._full_groups: frozenset[Group] = frozenset()
+        self._full_groups: frozenset[SlotGroup] = frozenset()
         self._close_acknowledged = asyncio.Event()
 
     async def wait_close_acknowledged(self) -> None:
@@ -146,7 +146,7 @@ class Poller:
             sent_mono_s = self._clock.mono_s()
             try:
                 reply = await self._send_poll(message)
-            except NotAnswered as fault:
+            except RequestFailed as fault:
                 self._listing.restart()
                 self._log_contact(answered=False, why=str(fault))
                 await asyncio.sleep(max(self._backoff.next_delay_s(), fault.retry_after_s or 0.0))
@@ -201,7 +201,7 @@ class Poller:
 
     def _free_slots(self) -> int:
         """Return the number of slots to offer, limited by unacknowledged rows; 0 during shutdown or on a full disk."""
-        free = min(self._occupied.total_free, MAX_PLACES - self._ledger.open_rows)
+        free = min(self._occupied.total_free, MAX_SLOTS - self._ledger.unanswered_count)
         return 0 if self._closed or not self._handler.has_disk_space() else max(0, free)
 
     def _poll_entry(self, row: LedgerRow) -> Held:
@@ -228,7 +228,7 @@ class Poller:
         if relation is LineageRelation.EARLIER:
             return False
         if relation is LineageRelation.LATER:
-            self._handler.adopt(lineage_of(reply))
+            self._handler.adopt_lineage(lineage_of(reply))
         self._incarnation.adopt_epoch_and_lineage(reply)
         if reply.retired:
             self._handler.retire()

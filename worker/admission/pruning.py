@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from fencepost.log import get_logger
-from fencepost.worker.admission.client import Admission, NotAnswered
+from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.reports import PendingReport, key_of, last_report
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Ledger
@@ -59,9 +59,9 @@ class LedgerPruner:
 
         Retention is extended for the other attempts.
         """
-        too_many = self._ledger.answered > MAX_ANSWERED_ROWS
+        too_many = self._ledger.answered_count > MAX_ANSWERED_ROWS
         before_ms = self._clock.wall_ms() - (0 if too_many else int(self._timing.retention_s * 1_000))
-        rows = self._ledger.settled(before_ms=before_ms, limit=BATCH)
+        rows = self._ledger.answered_rows(before_ms=before_ms, limit=BATCH)
         if not rows:
             return self._timing.prune_every_s
         known_gone = [row for row in rows if row.answer == GONE]
@@ -69,7 +69,7 @@ class LedgerPruner:
         asked = [row for row in rows if row.answer != GONE]
         try:
             answers = await self._resend([last_report(row) for row in asked])
-        except NotAnswered as fault:
+        except RequestFailed as fault:
             _log.debug("request_failed", why=str(fault))
             return max(RETRY_S, fault.retry_after_s or 0.0)
         gone = [row for row in asked if answers[_key(row)].kind == GONE]
@@ -85,10 +85,10 @@ class LedgerPruner:
         """Delete each attempt's files and then its row, so that a crash leaves no orphaned files."""
         for row in rows:
             self._delete_files(*_key(row))
-        self._ledger.forget([_key(row) for row in rows])
+        self._ledger.delete_rows([_key(row) for row in rows])
 
     async def _resend(self, due: Sequence[PendingReport]) -> dict[tuple[str, int], Answer]:
-        """Resend reports and return the answers by attempt. Raises NotAnswered."""
+        """Resend reports and return the answers by attempt. Raises RequestFailed."""
         fences = [report for report in due if isinstance(report, FenceRequest)]
         reports = [report for report in due if not isinstance(report, FenceRequest)]
         lineage = (

@@ -7,7 +7,7 @@ from contextlib import suppress
 from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import BatchSize
-from fencepost.worker.admission.client import Admission, NotAnswered
+from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.reports import (
     FINAL,
     PendingReport,
@@ -60,7 +60,7 @@ class Reporter:
         self._batch = BatchSize()
         self._wakeup = asyncio.Event()
         self._flushed = asyncio.Event()
-        self._changed = ledger.changes()
+        self._changed = ledger.subscribe()
         self._pending = {
             key_of(reports[0]): (row, reports) for row in ledger.unanswered() if (reports := pending_reports(row))
         }
@@ -127,7 +127,7 @@ class Reporter:
         mono_s, now_ms = self._clock.mono_s(), self._clock.wall_ms()
         self._not_before_mono_s = {key: at_s for key, at_s in self._not_before_mono_s.items() if at_s > mono_s}
         for key in sorted(self._changed):  # only changed rows: most have no new report for hours
-            row = self._ledger.open_row(key)
+            row = self._ledger.unanswered_row(key)
             self._pending.pop(key, None)
             if row is not None and (reports := pending_reports(row)):
                 self._pending[key] = row, reports
@@ -163,7 +163,7 @@ class Reporter:
             if reports:
                 batch = Reports(VERSION, self._incarnation.next_number(), reports, *lineage)
                 await self._store_answers(reports, await self._admission.reports(batch))
-        except NotAnswered as fault:
+        except RequestFailed as fault:
             _log.debug("request_failed", why=str(fault), items=len(due))
             self._batch.shrink()
             await asyncio.sleep(fault.retry_after_s or 0.0)  # `wake` must not shorten Retry-After

@@ -4,7 +4,15 @@ from typing import Final, TypedDict
 
 from msgspec.structs import replace
 
-from fencepost.worker.ledger.row import MAX_EVIDENCE, Command, LearnPermit, LedgerRow, RowState, Settle, SettleAccept
+from fencepost.worker.ledger.row import (
+    MAX_EVIDENCE,
+    Acknowledge,
+    AcknowledgeAccept,
+    Command,
+    LedgerRow,
+    RecordPermit,
+    RowState,
+)
 from fencepost.worker.protocol import (
     Accept,
     Acceptance,
@@ -86,13 +94,13 @@ def status_report(row: LedgerRow, status: str) -> Accept:
 def command_for_answer(report: PendingReport, answer: Answer) -> Command | None:
     """Return the ledger command that records an answer, or None if the report must be repeated."""
     if isinstance(report, Accept):
-        return SettleAccept()  # not retried even if denied: the final report supersedes it
+        return AcknowledgeAccept()  # not retried even if denied: the final report supersedes it
     if answer.kind in FINAL:
-        return Settle(answer.kind)
+        return Acknowledge(answer.kind)
     if isinstance(report, FenceRequest):
-        return Settle("fenced") if answer.kind == "fenced" else LearnPermit(exists=True)
+        return Acknowledge("fenced") if answer.kind == "fenced" else RecordPermit(exists=True)
     if isinstance(report, Forfeit):
-        return LearnPermit(exists=False)  # denied: request the fence again to learn the permit's state
+        return RecordPermit(exists=False)  # denied: request the fence again to learn the permit's state
     return None
 
 

@@ -17,7 +17,7 @@ class CgroupsUnsupported(OSError):
     """Cgroups cannot serve as proof on this host, however the service is configured."""
 
 
-def enter_own() -> str:
+def enter_new_cgroup() -> str:
     """Remove earlier workers' empty cgroups, move this process into a new child cgroup and return its path.
 
     Raises:

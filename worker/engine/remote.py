@@ -82,12 +82,12 @@ class RemoteEngine:
         *,
         networks: Sequence[Network],
         clock: Clock,
-        pace: PollSettings | None = None,
+        polling: PollSettings | None = None,
         proxy: Proxy | None = None,
     ) -> None:
         """Configure access to public addresses and `networks`. The HTTP client opens in `__aenter__`."""
         self.clock = clock
-        self.polling = pace or PollSettings()
+        self.polling = polling or PollSettings()
         self._secrets = secrets
         self._networks = networks
         self._proxy = proxy
@@ -262,9 +262,9 @@ class RemoteEngine:
 class PollFailures:
     """Decides when consecutive failed polls make a job's outcome unknown."""
 
-    def __init__(self, pace: PollSettings, now_s: float) -> None:
+    def __init__(self, polling: PollSettings, now_s: float) -> None:
         """`now_s` is the time of the last successful poll, or the start of polling."""
-        self._polling = pace
+        self._polling = polling
         self._since_s = now_s
         self._missing_s: float | None = None
 
@@ -328,27 +328,29 @@ class RemoteJob:
 
         Raises OutcomeUnknown if the service stays unreachable, or cannot find the job, for too long.
         """
-        pace, failures = self._engine.polling, PollFailures(self._engine.polling, self._now_s())
-        delay_s, next_s = self._first_delay_s, pace.first_s
+        polling, failures = self._engine.polling, PollFailures(self._engine.polling, self._now_s())
+        delay_s, next_s = self._first_delay_s, polling.first_s
         while True:
             await self._wait_for_next_poll(delay_s)
-            delay_s, next_s = next_s, min(next_s * 2, max(pace.max_s, self._engine.poll_cycle_s))
+            delay_s, next_s = next_s, min(next_s * 2, max(polling.max_s, self._engine.poll_cycle_s))
             try:
                 job, requested_s = await self._engine.fetch_status(self._claim, self._status_path)
             except InconclusiveResponse as fault:
                 failures.record(fault, self._now_s())
-                delay_s = max(delay_s, min(fault.retry_after_s, pace.silent_s))
+                delay_s = max(delay_s, min(fault.retry_after_s, polling.silent_s))
             else:
                 if job.state != "running":
                     return self._outcome_from_status(job)
-                failures = PollFailures(pace, self._now_s())
-                delay_s = delay_s if requested_s is None else max(requested_s, pace.first_s, self._engine.poll_cycle_s)
+                failures = PollFailures(polling, self._now_s())
+                delay_s = (
+                    delay_s if requested_s is None else max(requested_s, polling.first_s, self._engine.poll_cycle_s)
+                )
                 if self.receipt is None:
                     self.receipt, self._first_delay_s = Receipt(self._status_path, self._began_ms), delay_s
                     return self.receipt
             if self._stop_reason is None:
                 self._stop_reason = self._reason_to_stop()
-                next_s = next_s if self._stop_reason is None else pace.first_s
+                next_s = next_s if self._stop_reason is None else polling.first_s
             if self._stop_reason is not None:
                 await self._engine.request_stop(self._claim, self._status_path)
                 delay_s = min(delay_s, next_s)

@@ -12,7 +12,7 @@ from fencepost.worker.protocol import COPY_PATTERN
 _BITS: Final = 32
 
 
-def open_copy(data_dir: Path, *, credential: str, clock: Clock, randomness: Randomness) -> tuple[Ledger, Path]:
+def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: Randomness) -> tuple[Ledger, Path]:
     """Open an unused ledger under a shared directory, or create one; return it and its subdirectory.
 
     Reusing the ledger of an exited process gets its attempts reported. The subdirectory's name is the instance ID, and

@@ -62,7 +62,7 @@ Stored = tuple[str, int, str, int | None, str, int | None]  # as `COLUMNS`
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class OpenLedgerFile:
     """A locked ledger file and the state loaded from it.
 
     Attributes:
@@ -84,25 +84,25 @@ class Opened:
     answered: int
 
 
-def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> Opened:
+def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> OpenLedgerFile:
     """Lock a data directory, open, migrate or create its ledger, and increment its start counter. Raises Unfit."""
     path = data_dir / "ledger.db"
     with ExitStack() as undoing:
         locks = []
         for name, mode in _COPY_LOCKS if is_copy else _LOCKS:
-            locks.append(_lock(data_dir, name, mode))
+            locks.append(_acquire_lock(data_dir, name, mode))
             undoing.callback(os.close, locks[-1])
         try:
-            _inspect(path, worker)
+            _check_existing(path, worker)
             _make_private(path)
             db = undoing.enter_context(closing(sqlite3.connect(path, isolation_level=None)))
-            opened = _prepare(db, locks, worker, randomness)
+            opened = _initialize_and_load(db, locks, worker, randomness)
             _sync_folder(data_dir)
         except msgspec.ValidationError as fault:
             raise Unfit(f"{path} contains an attempt from a newer version ({fault}): run that version") from fault
         except (sqlite3.Error, UnicodeDecodeError, OSError, msgspec.MsgspecError) as fault:
             why = " ".join(str(fault).split())  # SQLite may quote a statement of several lines
-            raise Unfit(f"{path} cannot be used as a ledger ({why}): {_advice(fault)}") from fault
+            raise Unfit(f"{path} cannot be used as a ledger ({why}): {_open_error_advice(fault)}") from fault
         undoing.pop_all()
     return opened
 
@@ -113,15 +113,15 @@ def legacy_lineage(data_dir: Path) -> Lineage | None:
     # `open_file` reports a ledger that cannot be read.
     with suppress(sqlite3.Error, OSError, ValueError), ExitStack() as held:
         if path.exists():
-            held.callback(os.close, _lock(data_dir, LOCK, fcntl.LOCK_EX))
-            db = held.enter_context(_read_only(path))
+            held.callback(os.close, _acquire_lock(data_dir, LOCK, fcntl.LOCK_EX))
+            db = held.enter_context(_open_read_only(path))
             if 0 < db.execute("PRAGMA user_version").fetchone()[0] < FORMAT:
                 values = dict(db.execute("SELECT name, value FROM ledger"))
                 return Lineage(values.get("cluster_id", ""), int(values.get("generation", 0)))
     return None
 
 
-def _advice(fault: Exception) -> str:
+def _open_error_advice(fault: Exception) -> str:
     """Return the fix for a ledger that cannot be opened. SQLite may report a full disk as a generic I/O error."""
     if isinstance(fault, sqlite3.OperationalError | OSError):
         return (
@@ -165,7 +165,7 @@ def _row_checksum(run_id: str, attempt: int, state: str, answered_ms: int | None
     return crc32(body.encode(errors="replace"), crc32(of.encode(errors="replace")))
 
 
-def _lock(data_dir: Path, name: str, mode: int) -> int:
+def _acquire_lock(data_dir: Path, name: str, mode: int) -> int:
     """Lock a file in the data directory and return its descriptor. Creates the directory, but not its parent.
 
     Raises Unfit, without waiting, if the lock is held or the directory is unusable.
@@ -192,23 +192,23 @@ def _make_private(path: Path) -> None:
 
 
 @contextmanager
-def _read_only(path: Path) -> Iterator[sqlite3.Connection]:
+def _open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
     """Open a ledger without changing any file, even if a crash has left a WAL.
 
     The caller holds the folder's lock, so SQLite needs neither its own locks nor a WAL index on disk.
     """
     wal = path.with_name(path.name + "-wal")
-    how = "vfs=unix-none" if wal.exists() and wal.stat().st_size > 0 else "immutable=1"
-    with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&{how}", uri=True)) as db:
+    options = "vfs=unix-none" if wal.exists() and wal.stat().st_size > 0 else "immutable=1"
+    with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&{options}", uri=True)) as db:
         db.execute("PRAGMA locking_mode = EXCLUSIVE")
         yield db
 
 
-def _inspect(path: Path, worker: str) -> None:
+def _check_existing(path: Path, worker: str) -> None:
     """Raise Unfit if an existing ledger is too new, another worker's or corrupt. Opens it read-only."""
     if not path.exists() or path.stat().st_size == 0:
         return
-    with _read_only(path) as db:
+    with _open_read_only(path) as db:
         (version,) = db.execute("PRAGMA user_version").fetchone()
         if version > FORMAT:
             raise Unfit(f"{path} has format {version} but this version supports {FORMAT}: upgrade Fencepost")
@@ -221,16 +221,20 @@ def _inspect(path: Path, worker: str) -> None:
             raise Unfit(f"{path} is corrupt (the worker name is missing): check the disk, and use another data_dir")
         if owner != worker:
             raise Unfit(f"{path} is the ledger of worker {owner!r}, not of {worker!r}: give each its own data_dir")
-        kept = db.execute("SELECT value FROM ledger WHERE name = 'sum'").fetchone()
+        checksum = db.execute("SELECT value FROM ledger WHERE name = 'sum'").fetchone()
         # A corrupt page would otherwise crash the worker at a later write.
         damaged = db.execute("PRAGMA integrity_check(1)").fetchone() != ("ok",)
         if damaged or (
-            version == FORMAT and kept is not None and kept[0] != str(_checksum(db.execute(_METADATA).fetchall()))
+            version == FORMAT
+            and checksum is not None
+            and checksum[0] != str(_checksum(db.execute(_METADATA).fetchall()))
         ):
             raise Unfit(f"{path} is corrupt: check the disk, and use another data_dir")
 
 
-def _prepare(db: sqlite3.Connection, locks: Sequence[int], worker: str, randomness: Randomness) -> Opened:
+def _initialize_and_load(
+    db: sqlite3.Connection, locks: Sequence[int], worker: str, randomness: Randomness
+) -> OpenLedgerFile:
     """Enable durable commits, create or migrate the schema, increment the start counter and load the open rows."""
     db.execute("PRAGMA journal_mode = WAL")
     db.execute("PRAGMA synchronous = FULL")
@@ -259,7 +263,7 @@ def _prepare(db: sqlite3.Connection, locks: Sequence[int], worker: str, randomne
     (answered,) = db.execute("SELECT COUNT(*) FROM attempt WHERE answered_ms IS NOT NULL").fetchone()
     db.execute("COMMIT")
     lineage = Lineage(values["cluster_id"], int(values["generation"]))
-    return Opened(db, locks, values["id"], int(values["life"]), lineage, unanswered, lost, answered)
+    return OpenLedgerFile(db, locks, values["id"], int(values["life"]), lineage, unanswered, lost, answered)
 
 
 def _sync_folder(folder: Path) -> None:

@@ -1,6 +1,6 @@
 """The ledger: a SQLite file of attempts, synced before any action that depends on it.
 
-Rows follow only `row.MOVES`, so a restart can never make a consumed permit usable again.
+Rows follow only `row.TRANSITIONS`, so a restart can never make a consumed permit usable again.
 """
 
 # ruff: noqa: S608 -- the names of the columns are constants; values are always bound
@@ -20,7 +20,7 @@ from fencepost.worker.engine import forks
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.file import (
     COLUMNS,
-    Opened,
+    OpenLedgerFile,
     decode_valid_rows,
     encode_row,
     open_file,
@@ -55,16 +55,16 @@ class Ledger:
         worker: the name of the worker that owns the ledger.
         life: the start counter, including this start; it orders incarnations.
         lineage: the ledger's cluster and the highest generation seen.
-        answered: the number of rows with a final acknowledgement.
+        answered_count: the number of rows with a final acknowledgement.
     """
 
-    def __init__(self, file: Opened, clock: Clock, worker: str) -> None:
+    def __init__(self, file: OpenLedgerFile, clock: Clock, worker: str) -> None:
         """Take over an opened ledger file, and arrange for forked children to close its locks."""
         self.id = file.ledger_id
         self.worker = worker
         self.life = file.life
         self.lineage = file.lineage
-        self.answered = file.answered
+        self.answered_count = file.answered
         self._db = file.db
         self._locks = list(file.locks)
         forks.close_in_children(self, Ledger._close_locks)
@@ -107,15 +107,15 @@ class Ledger:
         return tuple(self._unanswered.values())
 
     @property
-    def open_rows(self) -> int:
+    def unanswered_count(self) -> int:
         """The number of rows without a final acknowledgement."""
         return len(self._unanswered)
 
-    def open_row(self, key: Key) -> LedgerRow | None:
+    def unanswered_row(self, key: Key) -> LedgerRow | None:
         """Return an attempt's row if it has no final acknowledgement yet, otherwise None."""
         return self._unanswered.get(key)
 
-    def changes(self) -> set[Key]:
+    def subscribe(self) -> set[Key]:
         """Subscribe to changes: return a set that receives the key of every row written. The subscriber clears it."""
         changed = set[Key]()
         self._subscribers.append(changed)
@@ -140,7 +140,7 @@ class Ledger:
             try:
                 await asyncio.sleep(0)  # let other ready callers join this commit
             finally:
-                self._commit()
+                self._commit_queued()
         return await decided
 
     async def consume(self, run_id: str, attempt: int, command: Consume) -> LaunchCapability | Denied:
@@ -151,7 +151,7 @@ class Ledger:
         expires_at_s = self._clock.mono_s() + command.limit_s - command.waited_s
         return LaunchCapability(run_id, attempt, command.token, mint=MINT, expires_at_s=expires_at_s)
 
-    def adopt(self, lineage: Lineage, why: str) -> list[Key]:
+    def adopt_lineage(self, lineage: Lineage, why: str) -> list[Key]:
         """Store a lineage and fence earlier generations' unconsumed reservations in one commit; return their keys.
 
         Synchronous, so that no request or launch can happen between learning of the lineage and storing it.
@@ -167,21 +167,21 @@ class Ledger:
         self.lineage = lineage
         return list(fenced)
 
-    def settled(self, *, before_ms: int, limit: int) -> list[LedgerRow]:
+    def answered_rows(self, *, before_ms: int, limit: int) -> list[LedgerRow]:
         """Return up to `limit` rows that were last acknowledged before `before_ms`, oldest first."""
         query = f"SELECT {COLUMNS} FROM attempt WHERE answered_ms < ? ORDER BY answered_ms, run_id, attempt LIMIT ?"
         return self._select_rows(query, (before_ms, limit))
 
-    def forget(self, keys: Iterable[Key]) -> None:
+    def delete_rows(self, keys: Iterable[Key]) -> None:
         """Delete rows, except those with an unacknowledged report."""
-        named = [key for key in keys if key not in self._unanswered]
+        deletable = [key for key in keys if key not in self._unanswered]
         with self._transaction():
-            gone = self._db.executemany("DELETE FROM attempt WHERE run_id = ? AND attempt = ?", named)
-        for key in named:
+            deleted = self._db.executemany("DELETE FROM attempt WHERE run_id = ? AND attempt = ?", deletable)
+        for key in deletable:
             self._lost.pop(key, None)
-        self.answered -= gone.rowcount
+        self.answered_count -= deleted.rowcount
 
-    def _commit(self) -> None:
+    def _commit_queued(self) -> None:
         """Apply all queued commands in one transaction and wake their callers. On failure, all get LedgerBroken."""
         queued, self._queued = self._queued, []
         now_ms = self._clock.wall_ms()
@@ -189,7 +189,7 @@ class Ledger:
         try:
             acknowledged = self._load_acknowledged(key for commands, _ in queued for key, _ in commands)
             decisions = [
-                [self._decide(rows, acknowledged, key, command, now_ms) for key, command in commands]
+                [self._stage_command(rows, acknowledged, key, command, now_ms) for key, command in commands]
                 for commands, _ in queued
             ]
             if rows:
@@ -209,7 +209,7 @@ class Ledger:
         found = self._select_rows(_SELECT_BY_KEYS, (msgspec.json.encode(uncached).decode(),)) if uncached else ()
         return {(row.binding.run_id, row.binding.attempt): row for row in found}
 
-    def _decide(
+    def _stage_command(
         self, rows: dict[Key, LedgerRow], acknowledged: Mapping[Key, LedgerRow], key: Key, command: Command, now_ms: int
     ) -> Decision:
         """Apply a command on top of the uncommitted changes in `rows`, and add its change to them."""
@@ -223,8 +223,8 @@ class Ledger:
         """Commit rows and an optional lineage together, then update the caches and notify subscribers."""
         with self._transaction():
             if lineage is not None:
-                kept = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
-                self._db.executemany("UPDATE ledger SET value = ? WHERE name = ?", kept)
+                metadata = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
+                self._db.executemany("UPDATE ledger SET value = ? WHERE name = ?", metadata)
                 update_metadata_checksum(self._db)
             stored = [encode_row(*key, row) for key, row in rows.items()]
             stay_open = rows.keys() <= self._unanswered.keys() and all(row.answered_ms is None for row in rows.values())
@@ -237,10 +237,10 @@ class Ledger:
             if row.state is RowState.LOST:
                 self._lost[key] = row
             if row.answered_ms is None:
-                self.answered -= before is not None and before.answered_ms is not None
+                self.answered_count -= before is not None and before.answered_ms is not None
                 self._unanswered[key] = row
             elif self._unanswered.pop(key, None) is not None:
-                self.answered += 1
+                self.answered_count += 1
 
     def _select_rows(self, query: str, values: tuple[object, ...]) -> list[LedgerRow]:
         """Run a query, logging and skipping corrupt rows; raise LedgerBroken if reading or decoding fails."""

@@ -8,7 +8,7 @@ from fencepost.worker.engine.base import ENDS_WITH_WORKER, LIVES_ON_HOST, Engine
 from fencepost.worker.engine.engines import ISOLATED_TASK
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.ledger.row import End, KeepReceipt, LedgerRow, Lose, RowState
+from fencepost.worker.ledger.row import End, LedgerRow, MarkLost, RowState, StoreReceipt
 
 _RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
 _EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
@@ -19,7 +19,7 @@ _log = get_logger("worker.recovery")
 
 def recover_rows(
     rows: Iterable[LedgerRow], engine: HostEngine, incarnation: str, host: Host | None = None
-) -> tuple[list[tuple[LedgerRow, Work]], list[tuple[Key, Lose | KeepReceipt]]]:
+) -> tuple[list[tuple[LedgerRow, Work]], list[tuple[Key, MarkLost | StoreReceipt]]]:
     """Reattach to the unfinished rows of earlier incarnations where possible, and plan to mark the others lost.
 
     Args:
@@ -31,7 +31,7 @@ def recover_rows(
     """
     open_states = {RowState.RESERVED, RowState.CONSUMED, RowState.ACCEPTED}
     resumed: list[tuple[LedgerRow, Work]] = []
-    commands: list[tuple[Key, Lose | KeepReceipt]] = []
+    commands: list[tuple[Key, MarkLost | StoreReceipt]] = []
     for row in rows:
         if row.state not in open_states or row.binding.incarnation == incarnation:
             continue
@@ -40,13 +40,13 @@ def recover_rows(
         if work is not None:
             resumed.append((row, work))
             if row.receipt is None and work.receipt is not None:
-                commands.append((key, KeepReceipt(work.receipt)))
+                commands.append((key, StoreReceipt(work.receipt)))
             _log.info("attempt_resumed", run_id=key[0], attempt=key[1])
             continue
         loss = loss_command(row, engine)
         proof = _SENDER_EXITED if row.kind in ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
         if proof is not None:
-            loss = Lose(f"{proof}; before that: {loss.evidence}", quiet=True)
+            loss = MarkLost(f"{proof}; before that: {loss.evidence}", quiet=True)
         commands.append((key, loss))
         _log.warning("attempt_lost", run_id=key[0], attempt=key[1], evidence=loss.evidence)
     return resumed, commands
@@ -54,7 +54,7 @@ def recover_rows(
 
 def recheck_lost(
     row: LedgerRow, engine: HostEngine, host: Host | None = None, *, scan_processes: bool = False
-) -> End | Lose | None:
+) -> End | MarkLost | None:
     """Recheck a lost attempt; return the command that records a late outcome or new evidence, if there is any.
 
     Args:
@@ -67,12 +67,12 @@ def recheck_lost(
         return None
     proof = _proof_of_stop(row, engine, host)
     if proof is not None:
-        return Lose(f"{proof}; before that: {row.evidence}", quiet=True)
+        return MarkLost(f"{proof}; before that: {row.evidence}", quiet=True)
     if row.kind == "pod":  # may also be found running again, after an outage
         now = engine.check_liveness(work_ref(row))
-        return None if now.alive == row.alive else Lose(now.description, now.alive)
+        return None if now.alive == row.alive else MarkLost(now.description, now.alive)
     if row.alive and scan_processes and not (now := engine.check_liveness(work_ref(row))).alive:
-        return Lose(f"the surviving processes have exited; {now.description}")
+        return MarkLost(f"the surviving processes have exited; {now.description}")
     return None
 
 
@@ -86,10 +86,10 @@ def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None) -> str
     return _EMPTIED if earlier not in {None, host.cgroup} and engine.is_cgroup_empty(earlier) else None
 
 
-def loss_command(row: LedgerRow, engine: Engine) -> Lose:
+def loss_command(row: LedgerRow, engine: Engine) -> MarkLost:
     """Return the command that marks a row lost, with its last phase and the host's current state as evidence."""
     if row.state is RowState.RESERVED:
-        return Lose(
+        return MarkLost(
             "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"
             " the process that reserved it has exited"
         )
@@ -100,7 +100,7 @@ def loss_command(row: LedgerRow, engine: Engine) -> Lose:
         phase = f"consumed_without_receipt{perhaps}{stop}"
     else:
         phase = f"observer_lost: the job was launched, and the worker monitoring it exited{stop}"
-    return Lose(f"{phase}; {host.description}", host.alive, host.quiet)
+    return MarkLost(f"{phase}; {host.description}", host.alive, host.quiet)
 
 
 def work_ref(row: LedgerRow) -> WorkRef:

@@ -106,13 +106,13 @@ class Fence(Struct, frozen=True):
     permit_known: bool = False
 
 
-class LearnPermit(Struct, frozen=True):
+class RecordPermit(Struct, frozen=True):
     """The owner has answered whether a permit exists for a fenced row."""
 
     exists: bool
 
 
-class KeepReceipt(Struct, frozen=True):
+class StoreReceipt(Struct, frozen=True):
     """The engine accepted the work."""
 
     receipt: Receipt
@@ -124,11 +124,11 @@ class End(Struct, frozen=True):
     outcome: Outcome
 
 
-class NoteStop(Struct, frozen=True):
+class RecordStop(Struct, frozen=True):
     """The owner committed a cancellation of this attempt."""
 
 
-class Lose(Struct, frozen=True):
+class MarkLost(Struct, frozen=True):
     """Mark the outcome as unobservable, or add new evidence to an acknowledged lost row.
 
     Attributes:
@@ -141,11 +141,11 @@ class Lose(Struct, frozen=True):
     quiet: bool = False
 
 
-class SettleAccept(Struct, frozen=True):
+class AcknowledgeAccept(Struct, frozen=True):
     """The owner answered the `Accept` report."""
 
 
-class Settle(Struct, frozen=True):
+class Acknowledge(Struct, frozen=True):
     """The owner gave a final answer to the row's last report."""
 
     answer: str
@@ -159,13 +159,13 @@ Command = (
     Reserve
     | Consume
     | Fence
-    | LearnPermit
-    | KeepReceipt
+    | RecordPermit
+    | StoreReceipt
     | End
-    | NoteStop
-    | Lose
-    | SettleAccept
-    | Settle
+    | RecordStop
+    | MarkLost
+    | AcknowledgeAccept
+    | Acknowledge
     | ExtendRetention
 )
 
@@ -193,33 +193,33 @@ class Denied(Struct, frozen=True):
 Decision = Done | Denied
 
 _R = RowState
-MOVES: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState](
+TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState](
     {
         (None, Reserve): _R.RESERVED,
         (_R.RESERVED, Consume): _R.CONSUMED,
         (_R.RESERVED, Fence): _R.FENCED,
-        (_R.RESERVED, NoteStop): _R.FENCED,
-        (_R.RESERVED, Lose): _R.LOST,
-        (_R.CONSUMED, KeepReceipt): _R.ACCEPTED,
+        (_R.RESERVED, RecordStop): _R.FENCED,
+        (_R.RESERVED, MarkLost): _R.LOST,
+        (_R.CONSUMED, StoreReceipt): _R.ACCEPTED,
         (_R.CONSUMED, End): _R.ENDED,
-        (_R.CONSUMED, NoteStop): _R.CONSUMED,
-        (_R.CONSUMED, Lose): _R.LOST,
-        (_R.ACCEPTED, SettleAccept): _R.ACCEPTED,
+        (_R.CONSUMED, RecordStop): _R.CONSUMED,
+        (_R.CONSUMED, MarkLost): _R.LOST,
+        (_R.ACCEPTED, AcknowledgeAccept): _R.ACCEPTED,
         (_R.ACCEPTED, End): _R.ENDED,
-        (_R.ACCEPTED, NoteStop): _R.ACCEPTED,
-        (_R.ACCEPTED, Lose): _R.LOST,
-        (_R.ENDED, SettleAccept): _R.ENDED,
-        (_R.ENDED, Settle): _R.ENDED,
+        (_R.ACCEPTED, RecordStop): _R.ACCEPTED,
+        (_R.ACCEPTED, MarkLost): _R.LOST,
+        (_R.ENDED, AcknowledgeAccept): _R.ENDED,
+        (_R.ENDED, Acknowledge): _R.ENDED,
         (_R.ENDED, ExtendRetention): _R.ENDED,
-        (_R.FENCED, NoteStop): _R.FENCED,
-        (_R.FENCED, LearnPermit): _R.FENCED,
-        (_R.FENCED, Settle): _R.FENCED,
+        (_R.FENCED, RecordStop): _R.FENCED,
+        (_R.FENCED, RecordPermit): _R.FENCED,
+        (_R.FENCED, Acknowledge): _R.FENCED,
         (_R.FENCED, ExtendRetention): _R.FENCED,
         (_R.LOST, End): _R.ENDED,
-        (_R.LOST, Lose): _R.LOST,
-        (_R.LOST, NoteStop): _R.LOST,
-        (_R.LOST, SettleAccept): _R.LOST,
-        (_R.LOST, Settle): _R.LOST,
+        (_R.LOST, MarkLost): _R.LOST,
+        (_R.LOST, RecordStop): _R.LOST,
+        (_R.LOST, AcknowledgeAccept): _R.LOST,
+        (_R.LOST, Acknowledge): _R.LOST,
         (_R.LOST, ExtendRetention): _R.LOST,
     }
 )
@@ -228,7 +228,7 @@ MOVES: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState]
 def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[LedgerRow | None, Decision]:
     """Apply a command to a row (None if it does not exist); return the resulting row and the decision."""
     state = row.state if row is not None else None
-    target = MOVES.get((state, type(command)))
+    target = TRANSITIONS.get((state, type(command)))
     if target is None:
         return row, Denied(Reason.ILLEGAL_MOVE, state)
     if row is None:
@@ -245,21 +245,21 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
         return fresh, Done()
     # New evidence waits until the previous report is acknowledged, so that the two answers cannot be confused.
     is_lost = state is RowState.LOST
-    is_update = is_lost and isinstance(command, End | Lose)
-    is_aside = isinstance(command, ExtendRetention) or (is_lost and isinstance(command, NoteStop))
+    is_update = is_lost and isinstance(command, End | MarkLost)
+    is_aside = isinstance(command, ExtendRetention) or (is_lost and isinstance(command, RecordStop))
     if (row.answer is not None) is not (is_update or is_aside):
         return row, Denied(Reason.SETTLED if row.answer is not None else Reason.ILLEGAL_MOVE, state)
     if is_update:
         row = replace(row, answer=None, answered_ms=None)
-    refusal = _guard(row, command)
+    refusal = _denial_reason(row, command)
     if refusal is not None:
         return row, Denied(refusal, state)
     return _update_fields(replace(row, state=target), command, now_ms), Done()
 
 
-def _guard(row: LedgerRow, command: Command) -> Reason | None:
+def _denial_reason(row: LedgerRow, command: Command) -> Reason | None:
     """Return the reason to deny a command that the transition table allows, if there is one."""
-    if isinstance(command, NoteStop) and row.state is RowState.LOST and row.claim is None and row.kind != "pod":
+    if isinstance(command, RecordStop) and row.state is RowState.LOST and row.claim is None and row.kind != "pod":
         return Reason.ILLEGAL_MOVE  # only a remote job or a pod can still be stopped
     if not isinstance(command, Consume):
         return None
@@ -273,23 +273,23 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
     match command:  # the steps of a normal run come first, because cases are tried in order
         case Consume():
             return replace(row, token=command.token, permit_known=True, consumed_ms=now_ms)
-        case KeepReceipt():
+        case StoreReceipt():
             return replace(row, receipt=command.receipt)
         case End():
             return replace(row, outcome=command.outcome)
-        case Settle():
+        case Acknowledge():
             return replace(row, answer=command.answer, answered_ms=now_ms)
         case Reserve():
             raise AssertionError("a reservation only makes a row")
         case Fence(why=why, permit_known=known):
             return replace(row, evidence=why[:MAX_EVIDENCE], permit_known=known)
-        case LearnPermit(exists=exists):
+        case RecordPermit(exists=exists):
             return replace(row, permit_known=exists)
-        case NoteStop():
+        case RecordStop():
             return row if row.stop_noted_ms is not None else replace(row, stop_noted_ms=now_ms)
-        case Lose(evidence=evidence, alive=alive, quiet=quiet):
+        case MarkLost(evidence=evidence, alive=alive, quiet=quiet):
             return replace(row, evidence=evidence[:MAX_EVIDENCE], alive=alive, quiet=quiet)
-        case SettleAccept():
+        case AcknowledgeAccept():
             return replace(row, accept_answered=True)
         case ExtendRetention():
             return replace(row, answered_ms=now_ms)

@@ -9,7 +9,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
-from fencepost.worker.protocol.slots import MAX_PLACES, MAX_POOLS, KindName, Places, Taken
+from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
 from fencepost.worker.protocol.targets import LARGEST as LARGEST
 from fencepost.worker.protocol.targets import MAX_SECRETS as MAX_SECRETS
 from fencepost.worker.protocol.targets import NAME_PATTERN as NAME_PATTERN
@@ -150,7 +150,7 @@ class Poll(Struct, frozen=True):
     life: Ordinal
     number: Count
     epoch: Count
-    slots: Annotated[int, Meta(ge=0, le=MAX_PLACES)]
+    slots: Annotated[int, Meta(ge=0, le=MAX_SLOTS)]
     held: Annotated[list[Held], Meta(max_length=MAX_ITEMS)]
     wait_s: Annotated[float, Meta(ge=0, le=MAX_POLL_S)] = 0.0
     pools: Annotated[list[Id], Meta(max_length=MAX_POOLS)] | None = None

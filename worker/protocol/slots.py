@@ -6,7 +6,7 @@ from typing import Annotated, Final, Literal, Self
 
 from msgspec import Meta, Struct
 
-MAX_PLACES: Final = 10_000
+MAX_SLOTS: Final = 10_000
 """The maximum number of slots per worker, across all kinds."""
 MAX_POOLS: Final = 100
 
@@ -17,10 +17,10 @@ KINDS: Final[tuple[Kind, ...]] = ("command", "webhook", "task", "remote")
 KindName = Annotated[str, Meta(max_length=64)]
 """A kind in messages and ledgers, where newer releases may use unknown ones."""
 
-Group = tuple[str | None, str | None]
+SlotGroup = tuple[str | None, str | None]
 """A kind and a pool with dedicated slots; None stands for all kinds or pools without them."""
 
-SlotCount = Annotated[int, Meta(ge=0, le=MAX_PLACES)]
+SlotCount = Annotated[int, Meta(ge=0, le=MAX_SLOTS)]
 PoolName = Annotated[str, Meta(max_length=64)]
 
 
@@ -39,7 +39,7 @@ class Places(Struct, frozen=True):
     pools: Annotated[dict[PoolName, SlotCount], Meta(max_length=MAX_POOLS)] = {}
 
     @property
-    def in_all(self) -> int:
+    def total(self) -> int:
         """The total number of slots."""
         return self.other + sum(self.kinds.values())
 
@@ -47,7 +47,7 @@ class Places(Struct, frozen=True):
         """Return a kind's slot count; the shared count for None or a kind without dedicated slots."""
         return self.other if kind is None else self.kinds.get(kind, self.other)
 
-    def group_of(self, kind: str, pool: str) -> Group:
+    def group_of(self, kind: str, pool: str) -> SlotGroup:
         """Return the slot group that attempts of this kind and pool use."""
         return kind if kind in self.kinds else None, pool if pool in self.pools else None
 
@@ -87,7 +87,7 @@ class Occupancy:
         return sum(max(0, self.places.of_kind(kind) - self._by_kind[kind]) for kind in (*self.places.kinds, None))
 
     @property
-    def full_groups(self) -> frozenset[Group]:
+    def full_groups(self) -> frozenset[SlotGroup]:
         """The groups without a free slot."""
         kinds, pools = (*self.places.kinds, None), (*self.places.pools, None)
         return frozenset((kind, pool) for kind in kinds for pool in pools if self._free_in_group((kind, pool)) <= 0)
@@ -108,7 +108,7 @@ class Occupancy:
         if of_pool is None:
             self._unreserved_by_kind[of_kind] += count
 
-    def _free_in_group(self, group: Group) -> int:
+    def _free_in_group(self, group: SlotGroup) -> int:
         """Return a group's free slots: the smaller of what its kind and its pool have left."""
         kind, pool = group
         limit = self.places.of_kind(kind)

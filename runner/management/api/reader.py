@@ -87,9 +87,9 @@ class Reader:
 
         def query_within_budget(db: sqlite3.Connection) -> tuple[T] | None:
             """Run the query, charge its time to the account and return `(result,)`; None if it must wait its turn."""
-            if not self.budget.has_one(self.account):
+            if not self.budget.has_time_left(self.account):
                 return None
-            with self.budget.taken(self.account, self.clock.mono_s):
+            with self.budget.charging(self.account, self.clock.mono_s):
                 return (query(db),)
 
         while (found := await self.node.read(query_within_budget)) is None:
@@ -99,7 +99,7 @@ class Reader:
     async def run_budgeted(self, step: Callable[[], T]) -> T:
         """Wait for this credential's time budget, call `step` and charge its time to the credential."""
         await self.budget.wait(self.account)
-        with self.budget.taken(self.account, self.clock.mono_s):
+        with self.budget.charging(self.account, self.clock.mono_s):
             return step()
 
 

@@ -15,7 +15,7 @@ from fencepost.cluster.api.routes import cluster_routes
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.http.access import VOTERS
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, Reply, bound
+from fencepost.cluster.http.listener import Listener, Reply, bind_socket
 from fencepost.cluster.http.load_limits import Limits, RequestLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import PeerStatus, Status
@@ -102,7 +102,7 @@ async def listener(node: FakeNode, above: FakeAbove) -> AsyncIterator[Listener]:
     routes = cluster_routes(
         node=node, peers=above, table_names=["runs"], relay=above.relay, refusals=above.refused, program="1.2.3"
     )
-    with bound("cluster", "127.0.0.1", 0) as socket:
+    with bind_socket("cluster", "127.0.0.1", 0) as socket:
         made = Listener(
             name="cluster",
             socket=socket,
@@ -251,7 +251,7 @@ async def test_a_refused_cluster_bearer_means_not_done(port: int, above: FakeAbo
     assert not above.requests
 
 
-@pytest.mark.parametrize("limits", [Limits(requests=0), Limits(requests_of_one=0)])
+@pytest.mark.parametrize("limits", [Limits(requests=0), Limits(requests_per_caller=0)])
 async def test_no_room_at_the_listener_means_not_done(
     client: RelayClient, listener: Listener, above: FakeAbove, limits: Limits
 ) -> None:

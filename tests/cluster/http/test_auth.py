@@ -135,10 +135,10 @@ def test_a_file_with_a_third_token_is_refused(tmp_path: Path) -> None:
 
 def test_credentials_are_replaced_as_a_whole_or_stay() -> None:
     bearers = Bearers([(ANN, ANN_TOKEN)])
-    bearers.keep([(BOB, BOB_TOKEN), (BOB, BOB_TOKEN.upper())])
+    bearers.set_local([(BOB, BOB_TOKEN), (BOB, BOB_TOKEN.upper())])
     assert bearers.authenticate([b"Bearer " + ANN_TOKEN]) is None
     assert bearers.authenticate([b"Bearer " + BOB_TOKEN]) is bearers.authenticate([b"Bearer " + BOB_TOKEN.upper()])
     with pytest.raises(Unfit):
-        bearers.keep([(ANN, ANN_TOKEN), (BOB, b"short")])
+        bearers.set_local([(ANN, ANN_TOKEN), (BOB, b"short")])
     assert bearers.authenticate([b"Bearer " + ANN_TOKEN]) is None
     assert bearers.authenticate([b"Bearer " + BOB_TOKEN]) is BOB

@@ -13,9 +13,9 @@ from aiohttp import web
 
 from fencepost.cluster.errors import FailStop, NotApplied, Unfit, Why
 from fencepost.cluster.http import aiohttp_server
-from fencepost.cluster.http.access import Access, Reach
+from fencepost.cluster.http.access import Access, NamespaceScope
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, Reply, Request, Route, SocketRoute, bound
+from fencepost.cluster.http.listener import Listener, Reply, Request, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.routing import ANY_METHOD
 from tests.rigs.raw_http import RawAnswer, request_bytes, send_raw
@@ -23,7 +23,7 @@ from tests.rigs.raw_http import RawAnswer, request_bytes, send_raw
 TOKEN = b"tok-SECRETSECRETSECRET"
 OTHER = b"tok-OTHEROTHEROTHERXX"
 GOOD = b"Authorization: Bearer " + TOKEN
-OPERATORS = Access(frozenset({"operator"}), Reach.ALIKE)
+OPERATORS = Access(frozenset({"operator"}), NamespaceScope.UNRESTRICTED)
 PATHS = ["/echo", "/things/1", "/socket", "/nowhere"]
 
 
@@ -71,7 +71,7 @@ async def house() -> House:
 
 @pytest.fixture
 def socket() -> Iterator[sockets.socket]:
-    with bound("test", "127.0.0.1", 0) as made:
+    with bind_socket("test", "127.0.0.1", 0) as made:
         yield made
 
 
@@ -357,21 +357,21 @@ async def test_a_broken_socket_handler_just_ends_the_socket(port: int) -> None:
 def test_a_port_in_use_is_one_clear_line_even_before_it_is_served(socket: sockets.socket) -> None:
     port = socket.getsockname()[1]
     refusal = rf"^cluster listener: 127\.0\.0\.1:{port} is in use; .*\[listen\]$"
-    with pytest.raises(Unfit, match=refusal), bound("cluster", "127.0.0.1", port):
+    with pytest.raises(Unfit, match=refusal), bind_socket("cluster", "127.0.0.1", port):
         raise AssertionError("bound twice")
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "nowhere.invalid"])
 def test_an_address_of_another_host_is_one_clear_line(host: str) -> None:
     refusal = rf"^cluster listener: cannot listen on {host}:0 \(.+\); correct the address under \[listen\]$"
-    with pytest.raises(Unfit, match=refusal), bound("cluster", host, 0):
+    with pytest.raises(Unfit, match=refusal), bind_socket("cluster", host, 0):
         raise AssertionError("bound elsewhere")
 
 
 def test_an_address_that_is_given_up_is_free_again() -> None:
-    with bound("cluster", "127.0.0.1", 0) as first:
+    with bind_socket("cluster", "127.0.0.1", 0) as first:
         port = first.getsockname()[1]
-    with bound("cluster", "127.0.0.1", port) as second:
+    with bind_socket("cluster", "127.0.0.1", port) as second:
         assert second.getsockname()[1] == port
 
 

@@ -11,9 +11,9 @@ import pytest
 from yarl import URL
 
 from fencepost.cluster.http import aiohttp_server
-from fencepost.cluster.http.access import Access, Reach
+from fencepost.cluster.http.access import Access, NamespaceScope
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
+from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bind_socket
 from fencepost.cluster.http.load_limits import Limits, RateLimiter, RequestLimiter
 from fencepost.cluster.http.problem import Problem
 
@@ -48,7 +48,9 @@ class House:
             socket=socket,
             bearers=Bearers([(Principal(name, "operator"), token) for name, token in TOKENS.items()]),
             routes=[Route(method, "/wait", self.wait) for method in ("GET", "POST")],
-            access=dict.fromkeys([("GET", "/wait"), ("POST", "/wait")], Access(frozenset({"operator"}), Reach.ALIKE)),
+            access=dict.fromkeys(
+                [("GET", "/wait"), ("POST", "/wait")], Access(frozenset({"operator"}), NamespaceScope.UNRESTRICTED)
+            ),
             max_body_bytes=100,
             limits=limits,
         )
@@ -60,7 +62,7 @@ class House:
 
 @pytest.fixture
 def socket() -> Iterator[sockets.socket]:
-    with bound("test", "127.0.0.1", 0) as made:
+    with bind_socket("test", "127.0.0.1", 0) as made:
         yield made
 
 
@@ -73,7 +75,7 @@ async def ask(session: aiohttp.ClientSession, url: str, name: str) -> tuple[int,
 async def test_too_many_requests_of_one_and_of_all_are_refused_and_room_comes_back(socket: sockets.socket) -> None:
     house = House()
     async with (
-        house.serving(socket, Limits(requests=3, requests_of_one=2)) as url,
+        house.serving(socket, Limits(requests=3, requests_per_caller=2)) as url,
         aiohttp.ClientSession() as session,
         asyncio.TaskGroup() as group,
     ):
@@ -155,7 +157,7 @@ async def test_half_requests_of_a_credential_hold_up_nobody_and_least_itself(soc
     house = House()
     house.let_go.set()
     async with (
-        house.serving(socket, Limits(connections=6, requests=3, requests_of_one=3)) as url,
+        house.serving(socket, Limits(connections=6, requests=3, requests_per_caller=3)) as url,
         AsyncExitStack() as halves,
         aiohttp.ClientSession() as session,
     ):
@@ -173,7 +175,7 @@ async def test_answers_that_a_credential_does_not_read_are_bounded(socket: socke
     house = House()
     house.let_go.set()
     house.body = b"x" * (32 << 20)  # more than any buffer between the two holds
-    async with house.serving(socket, Limits(requests_of_one=2)) as url, AsyncExitStack() as deaf:
+    async with house.serving(socket, Limits(requests_per_caller=2)) as url, AsyncExitStack() as deaf:
         readers = []
         for _ in range(4):
             reader, writer = await deaf.enter_async_context(dialled(url))
@@ -236,7 +238,7 @@ async def dialled(url: str) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio
 
 
 def test_a_credential_that_ends_its_requests_is_forgotten() -> None:
-    crowd = RequestLimiter(Limits(requests=2, requests_of_one=2))
+    crowd = RequestLimiter(Limits(requests=2, requests_per_caller=2))
     for n in range(100):
         with crowd.admitted(f"p{n}"):
             pass

@@ -10,9 +10,9 @@ import pytest
 import structlog
 
 from fencepost.cluster.http import aiohttp_server, tls_protocol
-from fencepost.cluster.http.access import Access, Reach
+from fencepost.cluster.http.access import Access, NamespaceScope
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
+from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bind_socket
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
 from tests.rigs.certificates import YEAR_MS, ClusterCA
 from tests.rigs.peer_links import until
@@ -31,13 +31,13 @@ async def listening(tls: ssl.SSLContext | None, limits: Limits = DEFAULT_LIMITS)
     async def greet(_: Request) -> Reply:
         return Reply(body=b"hello")
 
-    with bound("test", "127.0.0.1", 0) as socket:
+    with bind_socket("test", "127.0.0.1", 0) as socket:
         listener = Listener(
             name="test",
             socket=socket,
             bearers=Bearers([(Principal(name, ROLES[name]), token.encode()) for name, token in TOKENS.items()]),
             routes=[Route("GET", "/", greet)],
-            access={("GET", "/"): Access(frozenset(ROLES.values()), Reach.ALIKE)},
+            access={("GET", "/"): Access(frozenset(ROLES.values()), NamespaceScope.UNRESTRICTED)},
             max_body_bytes=100,
             limits=limits,
             tls=tls,

@@ -31,7 +31,7 @@ class Bench:
         """Apply what is due, and return how much that was."""
         before = self.checkpoint.applied_index
         self.log.set_commit(committed)
-        for entry in self.applying.due(follows=follows):
+        for entry in self.applying.entries_to_apply(follows=follows):
             self.checkpoint.apply(entry)
         return self.checkpoint.applied_index - before
 
@@ -46,7 +46,7 @@ def bench(tmp_path: Path) -> Bench:
 
 def test_who_follows_nobody_applies_what_is_committed_at_once_and_nothing_beyond(bench: Bench) -> None:
     assert bench.tick(7, follows=False) == 6
-    assert not bench.applying.pending(follows=False)
+    assert not bench.applying.must_apply_now(follows=False)
     assert bench.tick(7, follows=False) == 0
 
 
@@ -90,7 +90,7 @@ def test_what_has_just_come_is_acknowledged_before_more_is_applied(bench: Bench)
 
 
 def test_two_followers_seldom_apply_at_the_same_time(bench: Bench) -> None:
-    bench.applying = ApplyScheduler(bench.log, bench.checkpoint, bench.clock.mono_s, patience=0.5)
+    bench.applying = ApplyScheduler(bench.log, bench.checkpoint, bench.clock.mono_s, deferral_factor=0.5)
     assert bench.tick(4) == 0
     bench.pass_s(1.0)
     assert bench.tick(4) == 3

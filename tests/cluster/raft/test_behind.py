@@ -61,7 +61,7 @@ def test_a_follower_acknowledges_at_once_and_applies_later(bench: Bench) -> None
 def test_a_follower_catches_up_as_soon_as_it_asks_for_votes(bench: Bench) -> None:
     follow(bench)
     bench.replica.disconnected(bench.links["node2"])
-    bench.replica.refused("node2")
+    bench.replica.on_connection_refused("node2")
     bench.replica.tick()
     assert calls(bench) == [b"a", b"b"]
     assert bench.replica.leadership.role == "follower"
@@ -86,7 +86,7 @@ def test_a_follower_on_a_full_disk_lets_nobody_wait_for_its_tables(bench: Bench)
     follow(bench)
     bench.free_bytes = 0
     bench.replica.tick()
-    assert not bench.replica.lacks(bench.replica.catch_up())
+    assert not bench.replica.read_must_wait(bench.replica.catch_up())
 
 
 def test_while_a_tick_waits_for_its_disk_tables_and_status_agree(bench: Bench) -> None:
@@ -110,7 +110,9 @@ def test_a_leader_applies_a_command_once(bench: Bench) -> None:
     heard: list[Outcome] = []
     bench.replica.propose(b"work", heard.append)
     bench.replica.tick()
-    assert (calls(bench), bench.replica.lacks(bench.replica.catch_up())) == ([b"work"], True), "nobody reads it"
+    assert (calls(bench), bench.replica.read_must_wait(bench.replica.catch_up())) == ([b"work"], True), (
+        "nobody reads it"
+    )
     bench.hear("node2", term, Matched(3))
     assert heard == [Applied(3, term, [1, "work"])]
     assert (calls(bench), bench.replica.read(appended)) == ([b"work"], ["work"])
@@ -156,7 +158,7 @@ def test_what_is_committed_of_a_batch_is_answered_without_the_rest(bench: Bench)
 def test_a_new_leader_takes_its_first_proposal_once_it_has_applied_everything(bench: Bench) -> None:
     follow(bench)
     bench.replica.disconnected(bench.links["node2"])
-    bench.replica.refused("node2")
+    bench.replica.on_connection_refused("node2")
     bench.replica.tick()
     bench.hear("node3", 1, WouldVote(2))
     bench.hear("node3", 2, Vote())
@@ -192,9 +194,9 @@ def test_a_leader_that_always_has_a_command_under_way_is_read_all_the_same(bench
     for command in (b"b", b"c"):
         bench.replica.propose(command, lambda _: None)
         index = bench.replica.catch_up()
-        assert bench.replica.lacks(index)
+        assert bench.replica.read_must_wait(index)
         bench.hear("node2", term, Matched(bench.log.last_index))
-        assert not bench.replica.lacks(index), "one tick without a trial is for whoever reads"
+        assert not bench.replica.read_must_wait(index), "one tick without a trial is for whoever reads"
         bench.replica.tick()
         assert bench.checkpoint.tried == 1
 

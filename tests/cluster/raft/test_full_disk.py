@@ -68,7 +68,7 @@ def test_it_never_stands_nor_asks_whether_it_may(bench: Bench) -> None:
     fill(bench)
     bench.wait(5.0)
     bench.replica.disconnected(bench.links["node2"])
-    bench.replica.refused("node2")
+    bench.replica.on_connection_refused("node2")
     bench.wait(5.0)
     assert not said(bench)
     assert bench.replica.leadership.term == 3
@@ -115,9 +115,9 @@ def test_a_doubt_of_its_tables_waits_for_room(bench: Bench) -> None:
     fill(bench)
     bench.replica.distrust("a target does not fit its digest")
     bench.replica.tick()
-    assert (bench.log.doubt, kept()) == ("a target does not fit its digest", None)
+    assert (bench.log.corruption, kept()) == ("a target does not fit its digest", None)
     empty(bench)
-    assert kept() == bench.log.doubt
+    assert kept() == bench.log.corruption
 
 
 def test_it_appends_nothing_and_heeds_who_leads(bench: Bench) -> None:

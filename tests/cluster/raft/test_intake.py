@@ -33,11 +33,11 @@ class Desk:
     def append(self) -> list[bytes]:
         """Let one tick append; return the commands in the log behind what is applied."""
         append_queued(self.proposals, self.log, self.checkpoint, 1)
-        return [entry.command[1:] for entry in self.log.after(self.checkpoint.applied_index, 100)]
+        return [entry.command[1:] for entry in self.log.entries_after(self.checkpoint.applied_index, 100)]
 
     def apply(self, count: int = 100) -> None:
         self.log.sync()
-        for entry in self.log.after(self.checkpoint.applied_index, count):
+        for entry in self.log.entries_after(self.checkpoint.applied_index, count):
             self.proposals.mark_applied(entry, self.checkpoint.apply(entry))
         self.checkpoint.commit()
         self.proposals.deliver_outcomes()
@@ -81,7 +81,7 @@ def test_what_a_trial_made_enters_the_digest_as_if_it_were_applied_now(desk: Des
     desk.append()
     desk.apply()
     follower = CheckpointStore(tmp_path / "follower.db", identity("node2"), Appends())
-    for entry in desk.log.after(1, 100):
+    for entry in desk.log.entries_after(1, 100):
         follower.apply(entry)
     assert follower.digest == desk.checkpoint.digest
 
@@ -168,7 +168,7 @@ def test_a_no_op_waits_for_no_batch_unless_others_wait_who_would_wait_for_it(des
     assert desk.log.last_index == 3, "a batch is tried on what is committed"
     desk.apply()
     desk.append()
-    assert [entry.command for entry in desk.log.after(3, 9)] == [NO_OP, b"\x00b"]
+    assert [entry.command for entry in desk.log.entries_after(3, 9)] == [NO_OP, b"\x00b"]
 
 
 def test_what_waits_for_a_batch_is_refused_when_leadership_ends_and_the_batch_is_unknown(desk: Desk) -> None:

@@ -82,7 +82,7 @@ def test_an_acknowledgement_of_another_disk_moves_what_is_sent_next_and_commits_
     bench.hear("node3", term, Matched(bench.log.last_index))
     bench.replica.tick()
     assert bench.log.commit_index < bench.log.last_index
-    assert bench.replica._voter.followers.linked["node3"] == (bench.log.last_index, bench.log.last_index + 1)
+    assert bench.replica._voter.followers.positions["node3"] == (bench.log.last_index, bench.log.last_index + 1)
     assert link.sent(Append)
     bench.hear("node2", term, Matched(bench.log.last_index))
     bench.replica.tick()
@@ -98,10 +98,10 @@ def test_what_the_lost_disk_had_acknowledged_is_neither_held_nor_asked_of_the_ne
     bench.replica.tick()
     assert followers["node3"].matched == 0
     bench.hear("node3", term, Matched(last - 1))
-    assert followers["node3"].quorum_match_indices == last - 1
+    assert followers["node3"].quorum_match_index == last - 1
     bench.link("node3", "s4", NEW)
     bench.hear("node3", term, Matched(last - 2))
-    assert followers["node3"].quorum_match_indices == 0, "the same disk again has gone back, and must match what it had"
+    assert followers["node3"].quorum_match_index == 0, "the same disk again has gone back, and must match what it had"
 
 
 @pytest.mark.parametrize(("later", "committed"), [(0, True), (1, False)])

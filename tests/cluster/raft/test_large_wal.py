@@ -110,4 +110,4 @@ def test_an_aborted_scan_is_logged(follower, monkeypatch, limit, why):
     (line,) = logger.calls
     assert (line.method_name, line.args) == ("warning", ("table comparison aborted",))
     assert why in line.kwargs["why"]
-    assert follower.checkpoint.reading is None
+    assert follower.checkpoint.scan is None

@@ -16,21 +16,21 @@ def say(peers: Peers, peer: str, message: Message) -> None:
 
 def test_able_are_the_linked_peers_whose_last_answer_was_not_for_want_of_space() -> None:
     peers = linked()
-    assert peers.able() == ("node2", "node3")
+    assert peers.with_disk_space() == ("node2", "node3")
     say(peers, "node2", Full())
     say(peers, "node2", Alive())
-    assert peers.able() == ("node3",), "no claim is no news"
+    assert peers.with_disk_space() == ("node3",), "no claim is no news"
     say(peers, "node2", Matched(3))
-    assert peers.able() == ("node2", "node3")
+    assert peers.with_disk_space() == ("node2", "node3")
     say(peers, "node3", Full())
     say(peers, "node3", Conflict(3))
-    assert peers.able() == ("node2", "node3"), "it answers batches again"
+    assert peers.with_disk_space() == ("node2", "node3"), "it answers batches again"
 
 
 def test_what_a_peer_said_over_an_ended_link_does_not_make_it_full_for_ever() -> None:
     peers = linked()
     say(peers, "node2", Full())
     peers.link_down(peers.links["node2"])
-    assert peers.able() == ("node3",)
+    assert peers.with_disk_space() == ("node3",)
     peers.link_up(FakeLink("node2", "s2"))
-    assert peers.able() == ("node2", "node3")
+    assert peers.with_disk_space() == ("node2", "node3")

@@ -84,7 +84,7 @@ def test_an_answer_that_waited_counts_as_heard_in_time(leader: Bench) -> None:
         lambda bench: bench.replica.barrier(lambda _: None),
         lambda bench: bench.replica.resign(),
         lambda bench: bench.replica.transfer_leadership(),
-        lambda bench: bench.replica.refused("node3"),
+        lambda bench: bench.replica.on_connection_refused("node3"),
         lambda bench: bench.replica.disconnected(bench.links["node3"]),
         lambda bench: bench.link("node3", "s2"),
     ],

@@ -12,7 +12,7 @@ from fencepost.cluster.messages import Append, Digests, Piece
 from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from fencepost.cluster.snapshot.copy import make_copy
-from fencepost.cluster.storage.checkpoint_db_file import CHANGED, quarantine_file
+from fencepost.cluster.storage.checkpoint_db_file import QUARANTINE_FILE, quarantine_file
 from tests.rigs.raft import Bench
 from tests.rigs.state_machine import appended
 
@@ -65,7 +65,7 @@ def test_a_voter_decides_nothing_until_it_has_a_leaders_copy_and_keeps_the_file_
         bench.wait(3.0)
         assert {frame.message for frame in link.sent(Digests)} == {Digests()}, "the others would compare with nothing"
         assert (bench.replica.leadership.role, bench.replica.read(appended)) == ("follower", [])
-        assert b"op9" in (tmp_path / CHANGED).read_bytes()
+        assert b"op9" in (tmp_path / QUARANTINE_FILE).read_bytes()
         bench.replica.close()
 
 

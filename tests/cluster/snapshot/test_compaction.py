@@ -9,7 +9,7 @@ from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.messages import Append, Matched
 from fencepost.cluster.raft.maintenance import MOVABLE_BYTES
 from fencepost.cluster.raft.proposals import Outcome
-from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds, start_of_log
+from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds, first_index_to_keep
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
@@ -36,7 +36,7 @@ def test_the_start_moves_up_to_what_is_durable_less_a_bounded_tail(
     limit: int, keep_entries: int, keep_bytes: int, start: int
 ) -> None:
     bounds = Bounds(keep_entries=keep_entries, keep_bytes=keep_bytes)
-    assert start_of_log(log_of(11, 120), limit, bounds) == start
+    assert first_index_to_keep(log_of(11, 120), limit, bounds) == start
 
 
 SMALL = Bounds(every_entries=20, keep_entries=5)
@@ -161,7 +161,7 @@ def restarted(bench: Bench) -> bytes:
     shutil.copytree(bench.home, copy, ignore=shutil.ignore_patterns("*-shm"))
     log = LogStore(copy / "raft.db")
     checkpoint = CheckpointStore(copy / "checkpoint.db", bench.identity, Appends(), log.first_index)
-    for entry in log.after(checkpoint.applied_index, bench.log.last_index):
+    for entry in log.entries_after(checkpoint.applied_index, bench.log.last_index):
         checkpoint.apply(entry)
     log.close()
     checkpoint.close()

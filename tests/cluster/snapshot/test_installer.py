@@ -39,7 +39,7 @@ def voter(home: Path, applied: int, last: int, term: int = 1, who: Identity | No
         log.append(b"\x00op%d" % index, index, 1 if index <= applied else term)
     log.set_commit(applied)
     log.sync()
-    for entry in log.after(1, applied - 1):
+    for entry in log.entries_after(1, applied - 1):
         checkpoint.apply(entry)
     checkpoint.commit()
     return log, checkpoint
@@ -242,7 +242,7 @@ def test_an_installed_copy_brings_digest_term_and_cluster_version_with_it(tmp_pa
     log.append(encode_version_raise(2), 36, 3)
     machine = checkpoint._machine = Appends()
     machine.version = 2
-    for entry in log.after(30, 6):
+    for entry in log.entries_after(30, 6):
         checkpoint.apply(entry)
     checkpoint.commit()
     made = make_copy(tmp_path / "leader" / "checkpoint.db", tmp_path / "copy")
@@ -278,7 +278,7 @@ def went_back(home: Path, term: int = 1) -> Stores:
         log.append(b"\x00op%d" % index, index, 3)
     log.set_commit(20)
     log.sync()
-    for entry in log.after(5, 15):
+    for entry in log.entries_after(5, 15):
         checkpoint.apply(entry)
     checkpoint.commit()
     close(stores)

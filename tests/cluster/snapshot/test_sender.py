@@ -34,8 +34,8 @@ class Office:
     def lead(self, *lagging: str, matched: int = 0, last: int = 60) -> list[tuple[str, int]]:
         """One tick of a leader; return what left: (voter, offset)."""
         self.sent.clear()
-        self.sending.lead(lagging, dict.fromkeys(("node2", "node3"), matched), 25, last, may_copy=True)
-        self.sending.pieces(lambda name, piece: self.sent.append((name, piece)))
+        self.sending.update_transfers(lagging, dict.fromkeys(("node2", "node3"), matched), 25, last, may_copy=True)
+        self.sending.send_chunks(lambda name, piece: self.sent.append((name, piece)))
         return [(name, piece.offset) for name, piece in self.sent]
 
     def copied(self, *lagging: str) -> list[tuple[str, int]]:
@@ -52,12 +52,12 @@ def office(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Office:
 def test_pieces_follow_acknowledgements_within_a_window(office: Office) -> None:
     assert office.copied("node2") == [("node2", 0), ("node2", 10)]
     assert office.lead("node2") == []
-    office.sending.kept("node2", PieceKept(DIGEST, 10))
+    office.sending.record_ack("node2", PieceKept(DIGEST, 10))
     assert office.lead("node2") == [("node2", 20)]
     for nonsense in (PieceKept(DIGEST, 10), PieceKept(DIGEST, 45), PieceKept(bytes(31) + b"x", 30)):
-        office.sending.kept("node2", nonsense)
+        office.sending.record_ack("node2", nonsense)
     assert office.lead("node2") == []
-    office.sending.kept("node2", PieceKept(DIGEST, 30))
+    office.sending.record_ack("node2", PieceKept(DIGEST, 30))
     assert office.lead("node2") == [("node2", 30), ("node2", 40)]
     assert len(office.sent[-1][1].content) == 5
 
@@ -68,34 +68,34 @@ def test_one_copy_serves_all_and_goes_when_nobody_needs_it(office: Office, tmp_p
     assert office.copies == 1
     assert list(tmp_path.iterdir()) != []
     office.lead(matched=60)
-    assert (list(tmp_path.iterdir()), office.sending.pin) == ([], None)
+    assert (list(tmp_path.iterdir()), office.sending.pinned_index) == ([], None)
 
 
 def test_the_log_is_pinned_from_before_the_copy_until_the_voter_has_caught_up(office: Office) -> None:
-    assert office.sending.pin is None
+    assert office.sending.pinned_index is None
     office.lead("node2")
-    assert (office.sending.pin, office.sending.copying) == (25, True)  # the copy may be of this tick
+    assert (office.sending.pinned_index, office.sending.copying) == (25, True)  # the copy may be of this tick
     office.executor.run_all()
     office.lead("node2")
-    assert (office.sending.pin, office.sending.copying) == (30, False)
+    assert (office.sending.pinned_index, office.sending.copying) == (30, False)
     office.lead(matched=30, last=60)
-    assert office.sending.pin == 30
+    assert office.sending.pinned_index == 30
     office.lead(matched=50, last=90)
-    assert office.sending.pin == 30
+    assert office.sending.pinned_index == 30
     office.lead(matched=60, last=99)
-    assert office.sending.pin is None
+    assert office.sending.pinned_index is None
 
 
 @pytest.mark.parametrize("end", ["link", "office"])
 def test_a_transfer_ends_with_its_link_and_with_the_leadership(office: Office, end: str) -> None:
     office.copied("node2")
-    office.sending.kept("node2", PieceKept(DIGEST, 20))
+    office.sending.record_ack("node2", PieceKept(DIGEST, 20))
     if end == "link":
-        office.sending.drop("node2")
+        office.sending.abort_transfer("node2")
         assert office.lead("node2") == [("node2", 0), ("node2", 10)]
     else:
         office.sending.stop()
-        assert office.sending.pin is None
+        assert office.sending.pinned_index is None
         assert office.copied("node2") == [("node2", 0), ("node2", 10)]
         assert office.copies == 2
 
@@ -103,14 +103,14 @@ def test_a_transfer_ends_with_its_link_and_with_the_leadership(office: Office, e
 def test_the_time_allowed_for_verification_grows_with_the_snapshot(office: Office) -> None:
     office.copied("node2")
     for offset in (20, 40, 45):
-        office.sending.kept("node2", PieceKept(DIGEST, offset))
+        office.sending.record_ack("node2", PieceKept(DIGEST, offset))
         office.lead("node2")
     office.clock.mono += 49.0
     office.lead("node2")
-    assert office.sending.pin == 30  # otherwise compaction would make the snapshot useless
+    assert office.sending.pinned_index == 30  # otherwise compaction would make the snapshot useless
     office.clock.mono += 2.0
     office.lead("node2")
-    assert office.sending.pin is None
+    assert office.sending.pinned_index is None
 
 
 def test_a_large_snapshot_is_freed_off_the_event_loop(office: Office, tmp_path: Path, monkeypatch) -> None:
@@ -128,14 +128,16 @@ def test_a_large_snapshot_is_freed_off_the_event_loop(office: Office, tmp_path: 
 def test_a_voter_that_keeps_nothing_for_long_is_tried_anew(office: Office) -> None:
     office.copied("node2")
     office.clock.mono += 4.0
-    office.sending.kept("node2", PieceKept(DIGEST, 10))
+    office.sending.record_ack("node2", PieceKept(DIGEST, 10))
     office.lead("node2")
     office.clock.mono += 4.0
     assert office.lead("node2") == []
-    assert office.sending.pin == 30
+    assert office.sending.pinned_index == 30
     office.clock.mono += 4.0
     assert office.lead("node2") == []
-    assert (office.sending.pin, office.sending.copying) == (None, False), "a voter that takes nothing pins the log"
+    assert (office.sending.pinned_index, office.sending.copying) == (None, False), (
+        "a voter that takes nothing pins the log"
+    )
     office.clock.mono += 4.9
     assert office.copied("node2") == []
     office.clock.mono += 0.2
@@ -163,9 +165,9 @@ def pauses(office: Office, count: int) -> list[float]:
         sent = office.copied("node2") != []
         if sent and not trying:
             found.append(office.clock.mono - since)
-        elif office.sending.pin is None and trying:
+        elif office.sending.pinned_index is None and trying:
             since = office.clock.mono
-        trying = office.sending.pin is not None
+        trying = office.sending.pinned_index is not None
     return found
 
 
@@ -174,7 +176,7 @@ def test_pauses_grow_up_to_a_bound_and_a_new_link_or_leadership_starts_at_once(o
     assert pauses(office, 8) == [5.0, 10.0, 20.0, 40.0, 80.0, 150.0, 150.0, 150.0]
     office.clock.mono += 6.0
     assert office.copied("node2") == []
-    office.sending.drop("node2")
+    office.sending.abort_transfer("node2")
     assert office.copied("node2") != []
     office.clock.mono += 6.0
     assert office.copied("node2") == []
@@ -193,7 +195,7 @@ def test_a_copy_that_cannot_be_written_is_tried_later(office: Office, tmp_path: 
     office.fails = True
     assert office.copied("node2") == []
     assert list(tmp_path.iterdir()) == []
-    assert (office.sending.pin, office.executor.waiting) == (None, 0)
+    assert (office.sending.pinned_index, office.executor.waiting) == (None, 0)
     office.fails = False
     office.clock.mono += 5.0
     assert office.copied("node2") == [("node2", 0), ("node2", 10)]
@@ -203,9 +205,9 @@ def test_a_copy_that_cannot_be_read_any_more_stops_nobody(office: Office, tmp_pa
     office.copied("node2")
     for file in tmp_path.iterdir():
         file.write_bytes(b"short")
-    office.sending.kept("node2", PieceKept(DIGEST, 20))
+    office.sending.record_ack("node2", PieceKept(DIGEST, 20))
     assert office.lead("node2") == []
-    assert office.sending.pin is None
+    assert office.sending.pinned_index is None
 
 
 def test_a_leader_whose_bytes_have_changed_sends_nothing_and_says_why(tmp_path: Path) -> None:
@@ -218,8 +220,8 @@ def test_a_leader_whose_bytes_have_changed_sends_nothing_and_says_why(tmp_path: 
     content[-1] ^= 1
     path.write_bytes(content)
     for _ in range(2):
-        sending.lead(["node2"], {"node2": 0}, 1, 1, may_copy=True)
+        sending.update_transfers(["node2"], {"node2": 0}, 1, 1, may_copy=True)
         executor.run_all()
     assert "failed checksum verification" in str(sending.take_corruption())
     assert sending.take_corruption() is None, "a repaired voter can lead again"
-    assert sending.pin is None
+    assert sending.pinned_index is None

@@ -247,7 +247,7 @@ def test_a_detected_checkpoint_corruption_survives_a_restart(path: Path) -> None
     log.set_corruption("checksum mismatch")
     log.sync()
     log = reopened(log, path)
-    assert log.doubt == "checksum mismatch"
+    assert log.corruption == "checksum mismatch"
     log.close()
 
 

@@ -15,12 +15,12 @@ def free_port() -> int:
 
 
 async def test_an_address_where_nobody_listens_refuses() -> None:
-    assert await websocket.refused(f"http://127.0.0.1:{free_port()}/any/path", 5.0)
+    assert await websocket.refuses_connections(f"http://127.0.0.1:{free_port()}/any/path", 5.0)
 
 
 async def test_who_accepts_is_there_even_if_it_says_nothing() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        assert not await websocket.refused(f"http://127.0.0.1:{silent.getsockname()[1]}", 5.0)
+        assert not await websocket.refuses_connections(f"http://127.0.0.1:{silent.getsockname()[1]}", 5.0)
 
 
 async def test_a_name_refuses_only_if_each_of_its_addresses_does(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -31,7 +31,7 @@ async def test_a_name_refuses_only_if_each_of_its_addresses_does(monkeypatch: py
             return [*found, (socket.AF_INET, socket.SOCK_STREAM, 6, "", silent.getsockname())]
 
         monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", two)
-        assert not await websocket.refused("http://voter.example:9", 5.0)
+        assert not await websocket.refuses_connections("http://voter.example:9", 5.0)
 
 
 async def test_silence_is_no_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -39,7 +39,7 @@ async def test_silence_is_no_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
         await asyncio.Event().wait()
 
     monkeypatch.setattr(asyncio.get_running_loop(), "sock_connect", hangs)
-    assert not await websocket.refused("http://127.0.0.1:9", 0.02)
+    assert not await websocket.refuses_connections("http://127.0.0.1:9", 0.02)
 
 
 async def test_either_side_of_a_pair_learns_that_the_other_is_gone() -> None:

@@ -135,7 +135,7 @@ class Voter:
                 self.replica.received(self._link, self._link.say(TERM, append))
                 self.replica.tick()
             index = self.replica.catch_up()
-            return self.wait(lambda: not self.replica.lacks(index))
+            return self.wait(lambda: not self.replica.read_must_wait(index))
         if not self.wait(lambda: self.replica.leadership.role == "leader"):
             return False
         heard: list[Outcome] = []

@@ -90,7 +90,9 @@ class Reopened:
             checkpoint = CheckpointStore(folder / CHECKPOINT, identity, Appends(), log.first_index)
             try:
                 recover_stores(log, checkpoint)
-                for entry in log.after(checkpoint.applied_index, max(0, log.commit_index - checkpoint.applied_index)):
+                for entry in log.entries_after(
+                    checkpoint.applied_index, max(0, log.commit_index - checkpoint.applied_index)
+                ):
                     checkpoint.apply(entry)
                 return Found(log_view(log._db), checkpoint.applied_index, checkpoint.digest)
             finally:

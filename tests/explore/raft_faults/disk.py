@@ -10,7 +10,7 @@ from typing import Any, cast
 from fencepost.cluster.entry import Entry
 from fencepost.cluster.ports import Identity, StateMachine
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
-from fencepost.cluster.storage.checkpoint_db_file import CHANGED
+from fencepost.cluster.storage.checkpoint_db_file import QUARANTINE_FILE
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.wal_flush import WalFlush
 from tests.explore.raft_faults.mark_file import SimulatedMark
@@ -41,7 +41,7 @@ from tests.explore.raft_faults.recording import (
     state_view,
 )
 
-FILES = (RAFT, RAFT_WAL, MARK, CHECKPOINT, CHECKPOINT_WAL, INCOMING, SUMS, CHANGED)
+FILES = (RAFT, RAFT_WAL, MARK, CHECKPOINT, CHECKPOINT_WAL, INCOMING, SUMS, QUARANTINE_FILE)
 WRITES_NOTHING = ("SELECT", "PRAGMA", "ROLLBACK")
 
 

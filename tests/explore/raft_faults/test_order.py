@@ -149,7 +149,7 @@ def test_it_sees_a_batch_that_leaves_in_a_term_not_on_disk(tmp_path: Path, monke
 
 def test_it_sees_entries_applied_that_are_not_on_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def apply_all(voter: Voter) -> None:
-        for entry in voter._log.after(voter.applied_index, 100):
+        for entry in voter._log.entries_after(voter.applied_index, 100):
             if entry.index <= voter.commit_index:
                 voter._proposals.mark_applied(entry, voter._checkpoint.apply(entry))
                 voter.applied_index = entry.index
@@ -179,7 +179,7 @@ def test_it_sees_a_leader_that_counts_itself_too_early(tmp_path: Path, monkeypat
 
 def test_it_sees_an_answer_before_readers_could_see_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def answer_first(voter: Voter) -> None:
-        for entry in voter.apply_scheduler.due(follows=voter._follows_leader):
+        for entry in voter.apply_scheduler.entries_to_apply(follows=voter._follows_leader):
             voter._proposals.mark_applied(entry, None)
             voter._proposals.deliver_outcomes()
             voter._checkpoint.apply(entry)

@@ -121,7 +121,7 @@ def under_way(world: World, leader: Process, late: str) -> None:
     come_back(world, late)
     assert world.run_until(lambda: world.live[late].replica._maintenance._receiver._offset > 0, 5.0)
     assert world.installed == 0
-    assert leader.replica._maintenance._sender.pin is not None
+    assert leader.replica._maintenance._sender.pinned_index is not None
 
 
 def test_a_voter_that_needs_a_snapshot_is_held_up_the_start_of_the_log_as_a_heartbeat_and_no_more(
@@ -132,7 +132,7 @@ def test_a_voter_that_needs_a_snapshot_is_held_up_the_start_of_the_log_as_a_hear
     world.kill(late)
     compacted_beyond(world, leader, late)
     under_way(world, leader, late)
-    monkeypatch.setattr(world.live[late].replica._maintenance._receiver, "take", lambda *_: None)
+    monkeypatch.setattr(world.live[late].replica._maintenance._receiver, "store_chunk", lambda *_: None)
     sent: list[Append] = []
     send = world.network.send
 
@@ -196,7 +196,9 @@ def test_c74_a_receiver_whose_disk_fills_up_gives_the_copy_back_and_is_sent_anot
     world.run(1.0)
     assert world.installed == 0
     assert not (world.disks[late].folder / INCOMING).exists()
-    assert leader.replica._maintenance._sender.pin is None, "the log is pinned for a voter that can take nothing"
+    assert leader.replica._maintenance._sender.pinned_index is None, (
+        "the log is pinned for a voter that can take nothing"
+    )
     world.empty(late)
     sound_at_end(world)
     assert world.installed == 1
@@ -305,7 +307,7 @@ def test_a_leader_that_loses_its_office_sends_no_more_and_its_successor_begins_a
     under_way(world, leader, late)
     leader.replica.resign()
     assert world.run_until(lambda: world.leader() not in {None, leader}, 5.0)
-    assert leader.replica._maintenance._sender.pin is None
+    assert leader.replica._maintenance._sender.pinned_index is None
     sound_at_end(world)
     assert world.installed == 1
 
@@ -320,7 +322,7 @@ def test_the_log_behind_the_copy_stays_until_the_voter_has_caught_up(
     receiving = world.live[late].replica._maintenance._receiver
     copy = receiving._copy
     assert copy is not None
-    monkeypatch.setattr(receiving, "take", lambda *_: None)  # it keeps nothing for a while
+    monkeypatch.setattr(receiving, "store_chunk", lambda *_: None)  # it keeps nothing for a while
     for _ in range(10):
         work(world, leader, 100)
         world.run(0.3)

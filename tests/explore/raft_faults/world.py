@@ -295,7 +295,7 @@ class World:
         due = [refusal for refusal in self.refusals if refusal[0] <= self.now_s]
         self.refusals = [refusal for refusal in self.refusals if refusal[0] > self.now_s]
         for _, process, peer in due:
-            process.replica.refused(peer)
+            process.replica.on_connection_refused(peer)
         for name in self.names:
             process = self.live.get(name)
             if process is not None and process.stalled_until_s <= self.now_s:
@@ -314,7 +314,7 @@ class World:
         return holds()
 
     def tick(self, process: Process) -> None:
-        installed, first = process.replica._maintenance.installed, process.log.first_index
+        installed, first = process.replica._maintenance.snapshots_installed, process.log.first_index
         try:
             if process.executor.waiting and self.random.random() < 0.3:
                 process.work()
@@ -336,7 +336,7 @@ class World:
         else:
             if not process.flushing:
                 self.check(process)
-            self.installed += process.replica._maintenance.installed - installed
+            self.installed += process.replica._maintenance.snapshots_installed - installed
             self.compacted += process.log.first_index > first
 
     def _tick_in_vain(self, process: Process) -> None:
@@ -413,7 +413,7 @@ class World:
     def check(self, process: Process) -> None:
         """After each tick: one entry per index, equal digests at equal index, one leader per term."""
         name, applied = process.name, process.checkpoint.applied_index
-        if process.log.may_vote and process.log.doubt is None:
+        if process.log.may_vote and process.log.corruption is None:
             self.gone_back.discard(name)
         if process.checkpoint.is_placeholder:  # the voter has marked its tables invalid
             if not self.disks[name].changed:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.admission.reports import RETRYABLE_DENIALS
-from fencepost.worker.ledger.row import Consume, End, Fence, KeepReceipt, LedgerRow, Lose, NoteStop, Reserve
+from fencepost.worker.ledger.row import Consume, End, Fence, LedgerRow, MarkLost, RecordStop, Reserve, StoreReceipt
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.protocol import Claim, PermitRequest
 from tests.explore.search.notes import ENDS, REFUSED, refused
@@ -84,7 +84,7 @@ def _stopped(world: World, task: Task, incarnation: str, ledger: str, at: int) -
         return task._replace(said=world.notes.add(task.said, (word,)))
     if task.hand == "launching":
         return None
-    changed, decision = world.notes.step(task, NoteStop())
+    changed, decision = world.notes.step(task, RecordStop())
     if refused(decision):
         return task
     return changed._replace(hand="" if task.hand == "asking" else task.hand, stopping=task.hand == "watching")
@@ -126,13 +126,13 @@ def _launches(world: World, task: Task) -> Iterator[Move]:
             yield "submit: the engine refuses", ONWARD, task._replace(engine="R", submissions=count)
         return
     if task.engine in "aSFX":
-        kept = notes.step(task, KeepReceipt(Receipt("e1", 0)))[0]
+        kept = notes.step(task, StoreReceipt(Receipt("e1", 0)))[0]
         yield "the engine has accepted: keep the receipt", ONWARD, kept._replace(hand="watching")
     if task.engine == "R":
         yield "the engine has refused: note it", ONWARD, notes.step(task, End(REFUSED))[0]._replace(hand="")
     if task.engine in "iL" or world.bounds.remote:
         kind = ONWARD if task.engine == "L" else FAULT
-        lost = Lose("submission_unknown", alive=task.engine == "a")
+        lost = MarkLost("submission_unknown", alive=task.engine == "a")
         yield "no answer from the engine: lost", kind, notes.step(task, lost)[0]._replace(hand="")
 
 
@@ -147,7 +147,7 @@ def _watches(world: World, s: State, task: Task) -> Iterator[Move]:
         yield "its end is seen and noted", ONWARD, notes.step(task, End(ENDS[task.engine]))[0]._replace(hand="")
     elif task.engine == "a" and not world.bounds.webhook:  # a delivery's worker ends it within its time
         kind = ONWARD if task.stopping else FAULT
-        yield "its end cannot be proved: lost", kind, notes.step(task, Lose("outcome_unknown"))[0]._replace(hand="")
+        yield "its end cannot be proved: lost", kind, notes.step(task, MarkLost("outcome_unknown"))[0]._replace(hand="")
 
 
 def _looks_on(world: World, s: State, task: Task) -> Iterator[Move]:

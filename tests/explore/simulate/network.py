@@ -35,7 +35,7 @@ class Linked(Protocol):
     def connected(self, link: "End") -> None: ...
     def received(self, link: "End", frame: bytes) -> None: ...
     def disconnected(self, link: "End") -> None: ...
-    def refused(self, peer: str) -> None: ...
+    def on_connection_refused(self, peer: str) -> None: ...
 
 
 @dataclass
@@ -211,7 +211,7 @@ class Network:
     def _refuse(self, name: str, peer: str) -> None:
         host, other = self.hosts[name], self.hosts[peer]
         if host.life is not None and host.life.alive and (other.life is None or not other.life.alive):
-            self._loop.at(self._loop.now_s, host.life, host.node.refused, peer)
+            self._loop.at(self._loop.now_s, host.life, host.node.on_connection_refused, peer)
 
     # ---- calls
 

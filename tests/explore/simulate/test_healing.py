@@ -41,7 +41,7 @@ def test_work_that_never_ends_and_begins_after_the_last_run_ended_is_stopped_too
 
 @pytest.mark.slow
 def test_a_voter_that_never_gets_its_tables_back_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SnapshotSender, "pieces", lambda *_: None)
+    monkeypatch.setattr(SnapshotSender, "send_chunks", lambda *_: None)
     monkeypatch.setattr(healing, "STOPS", 0)
     monkeypatch.setattr(healing, "REST_S", 3.0)
     with quieted():

@@ -25,7 +25,7 @@ from typing import Any
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.access import VOTERS
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.cluster.http.listener import Listener, SocketRoute, bound
+from fencepost.cluster.http.listener import Listener, SocketRoute, bind_socket
 from fencepost.cluster.node import Node
 from fencepost.cluster.transport import websocket
 from fencepost.cluster.transport.websocket import PeerLinks
@@ -123,7 +123,7 @@ async def serve(folder: Path, plan: plans.Plan, name: str) -> None:
     asyncio.get_running_loop().add_reader(0, os._exit, 0)
     async with AsyncExitStack() as stack:
         host, port = plan.listen[name]
-        socket = stack.enter_context(bound("cluster", host, port))
+        socket = stack.enter_context(bind_socket("cluster", host, port))
         node = Node.open(
             folder / name,
             name=name,

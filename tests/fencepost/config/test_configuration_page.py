@@ -15,7 +15,7 @@ from fencepost.config import client_file, console_file, files
 from fencepost.config.layout import Layout
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.engine.pods.settings import AllowRule
-from fencepost.worker.protocol.slots import MAX_PLACES
+from fencepost.worker.protocol.slots import MAX_SLOTS
 from fencepost.worker.timing import Timing as WorkerTiming
 
 PAGE = (Path(__file__).parents[3] / "docs" / "reference" / "configuration.md").read_text()
@@ -98,7 +98,7 @@ def test_no_form_and_no_table_of_the_page_is_left_out() -> None:
     forms = {each for name, each in named.items() if name.endswith("Form") and issubclass(each, msgspec.Struct)}
     assert forms | {AllowRule} == set(FORMS.values())
     assert set(re.findall(r"^##+ .*$", PAGE, re.MULTILINE)) == FORMS.keys() | TIMINGS.keys()
-    assert f"integer, 1 to {MAX_PLACES:,}" in PAGE
+    assert f"integer, 1 to {MAX_SLOTS:,}" in PAGE
 
 
 def test_what_init_writes_is_on_the_page() -> None:

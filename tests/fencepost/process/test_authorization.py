@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from fencepost.admin import init
-from fencepost.cluster.http.access import Access, Reach
+from fencepost.cluster.http.access import Access, NamespaceScope
 from fencepost.cluster.http.auth import Bearers
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.config.files import load_node
@@ -218,10 +218,10 @@ def expected(access: Access, role: str, *, bounded: bool, foreign: bool) -> str:
     """Return what the table says of a cell."""
     if access.anyone:
         return "let in"
-    if role not in access.roles or (bounded and access.reach is Reach.NOTHING):
+    if role not in access.roles or (bounded and access.reach is NamespaceScope.CLUSTER_WIDE):
         return "refused"
     if bounded and foreign:
-        return {Reach.NAMED: "refused", Reach.OWN: "not there"}.get(access.reach, "let in")
+        return {NamespaceScope.NAMED: "refused", NamespaceScope.OWN: "not there"}.get(access.reach, "let in")
     return "let in"
 
 
@@ -248,7 +248,7 @@ async def test_every_path_answers_everybody_as_the_table_says(house: House) -> N
             for namespace in (MINE, THEIRS) if bounded else (THEIRS,):
                 says = expected(access, role, bounded=bounded, foreign=namespace == THEIRS)
                 status, text = await house.cell(listener, method, path, holder, namespace, keyed=says != "let in")
-                if status == 200 and access.reach is Reach.ALIKE:
+                if status == 200 and access.reach is NamespaceScope.UNRESTRICTED:
                     says = got = "let in"
                 else:
                     is_foreign = bounded and namespace == THEIRS

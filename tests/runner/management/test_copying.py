@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from fencepost.cluster.errors import NotApplied, Why
-from fencepost.cluster.http.listener import Listener, bound
+from fencepost.cluster.http.listener import Listener, bind_socket
 from fencepost.cluster.ports import PeerStatus, Status
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.authorization import MANAGEMENT
@@ -83,7 +83,7 @@ async def test_a_caller_who_hangs_up_midway_leaves_no_file_open(tmp_path: Path) 
         return OpenCopy(opened[-1], b"")
 
     owner.node.copy = copied  # type: ignore[method-assign]
-    with bound("management", "127.0.0.1", 0) as socket:
+    with bind_socket("management", "127.0.0.1", 0) as socket:
         listener = Listener(
             name="management",
             socket=socket,

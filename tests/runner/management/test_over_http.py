@@ -6,7 +6,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from fencepost.cluster.http.listener import Listener, bound
+from fencepost.cluster.http.listener import Listener, bind_socket
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
@@ -20,7 +20,7 @@ OPERATOR = {"Authorization": "Bearer operator-token-0001"}
 async def served() -> AsyncIterator[tuple[Voter, str]]:
     voter, _ = cluster()
     routes = management_routes(voter.management)
-    with bound("management", "127.0.0.1", 0) as socket:
+    with bind_socket("management", "127.0.0.1", 0) as socket:
         listener = Listener(
             name="management",
             socket=socket,

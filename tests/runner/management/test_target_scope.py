@@ -5,7 +5,7 @@ from typing import get_args
 
 import pytest
 
-from fencepost.cluster.http.access import Reach
+from fencepost.cluster.http.access import NamespaceScope
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.scope import matches, pattern_error
 from fencepost.runner.authorization import MANAGEMENT
@@ -105,7 +105,7 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
     routes = {
         path
         for (method, path), access in MANAGEMENT.items()
-        if method == "POST" and "operator" in access.roles and access.reach is not Reach.NOTHING
+        if method == "POST" and "operator" in access.roles and access.reach is not NamespaceScope.CLUSTER_WIDE
     }
     others = {"/v1/redeliver", "/v1/endpoints/delete", "/v1/endpoints/enable", "/v1/jobs", "/v1/jobs/cancel"}
     assert routes == changes_of("", "").keys() | others

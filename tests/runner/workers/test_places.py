@@ -29,7 +29,7 @@ def worker(places: Places, at_work: Iterable[Work] = (), name: str = "w1") -> Co
     taken = Counter(at_work)
     return contact(
         name,
-        slots=max(0, places.in_all - taken.total()),
+        slots=max(0, places.total - taken.total()),
         places=places,
         taken=[Taken(*work, count) for work, count in taken.items()],
         tasks={"t": TaskForm("t")},

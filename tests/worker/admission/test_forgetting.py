@@ -16,7 +16,17 @@ from fencepost.worker.admission.pruning import BATCH, LedgerPruner
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Lineage
-from fencepost.worker.ledger.row import Command, Consume, End, Fence, KeepReceipt, Lose, NoteStop, Reserve, Settle
+from fencepost.worker.ledger.row import (
+    Acknowledge,
+    Command,
+    Consume,
+    End,
+    Fence,
+    MarkLost,
+    RecordStop,
+    Reserve,
+    StoreReceipt,
+)
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import (
     Answer,
@@ -37,7 +47,7 @@ from tests.rigs.worker import BEGAN_MS, claim
 
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 ENDED = End(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9))
-RECEIPT = KeepReceipt(Receipt(execution_id="x", started_ms=4))
+RECEIPT = StoreReceipt(Receipt(execution_id="x", started_ms=4))
 
 
 @dataclass
@@ -93,7 +103,7 @@ class Place:
         said = [((run_id, 1), command) for command in (Reserve(binding, "x1"), *commands)]
         self.loop.run_until_complete(self.ledger.steps(said))
         if answer:
-            self.loop.run_until_complete(self.ledger.step(run_id, 1, Settle(answer)))
+            self.loop.run_until_complete(self.ledger.step(run_id, 1, Acknowledge(answer)))
 
     def rows(self) -> list[str]:
         found = self.ledger._db.execute("SELECT run_id FROM attempt ORDER BY run_id").fetchall()
@@ -129,7 +139,7 @@ def test_a_row_outlives_its_retention_for_as_long_as_the_owner_keeps_the_run(pla
 def test_what_the_engine_keeps_of_an_attempt_goes_with_its_row(place: Place) -> None:
     place.put("r1", CONSUME, RECEIPT, ENDED)
     place.put("r2", CONSUME, RECEIPT, ENDED)
-    place.put("r3", Lose("why"), answer="no_such_run")
+    place.put("r3", MarkLost("why"), answer="no_such_run")
     place.owner.gone.add("r1")
     place.pass_time(31 * DAY_S)
     assert (place.rows(), sorted(place.deleted)) == (["r2"], [("r1", 1), ("r3", 1)])
@@ -156,7 +166,7 @@ def test_without_an_owner_nothing_is_forgotten_and_it_is_asked_until_there_is_on
 
 
 def test_a_row_whose_answer_was_that_there_is_no_such_run_goes_unasked(place: Place) -> None:
-    place.put("r1", Lose("why"), answer="no_such_run")
+    place.put("r1", MarkLost("why"), answer="no_such_run")
     place.pass_time(31 * DAY_S)
     assert (place.rows(), place.owner.said) == ([], [])
 
@@ -165,11 +175,11 @@ def test_a_row_whose_answer_was_that_there_is_no_such_run_goes_unasked(place: Pl
     ("commands", "answer", "word"),
     [
         ((CONSUME, RECEIPT, ENDED), "evidence", Finish),
-        ((CONSUME, RECEIPT, NoteStop(), ENDED), "recorded", ConfirmStopped),
+        ((CONSUME, RECEIPT, RecordStop(), ENDED), "recorded", ConfirmStopped),
         ((Fence("why"),), "fenced", FenceRequest),
         ((Fence("why", permit_known=True),), "recorded", Forfeit),
-        ((NoteStop(),), "recorded", ConfirmStopped),
-        ((CONSUME, Lose("why")), "recorded", CannotTell),
+        ((RecordStop(),), "recorded", ConfirmStopped),
+        ((CONSUME, MarkLost("why")), "recorded", CannotTell),
     ],
 )
 def test_the_question_is_the_last_word_that_was_said(
@@ -200,13 +210,13 @@ def test_of_too_many_rows_the_oldest_go_as_soon_as_the_owner_has_forgotten_their
     for n in range(30):
         place.put(f"r{n:04d}", CONSUME, RECEIPT, ENDED)
         place.pass_time(0.01)
-    assert place.ledger.answered == 30
+    assert place.ledger.answered_count == 30
     place.owner.said.clear()
     place.pass_time(600.0)
     assert len(place.owner.said) <= 11 * 4, "the owner keeps them: one batch a minute asks"
     place.owner.gone.update(f"r{n:04d}" for n in range(30))
     place.pass_time(61.0)
-    assert place.ledger.answered == len(place.rows()) <= 10, "all that are too many, at once"
+    assert place.ledger.answered_count == len(place.rows()) <= 10, "all that are too many, at once"
     place.owner.said.clear()
     place.pass_time(3_600.0)
     assert place.owner.said == []
@@ -216,8 +226,8 @@ def test_rows_are_counted_anew_when_a_ledger_is_opened(place: Place, folder: Pat
     place.put("r1", CONSUME, RECEIPT, ENDED)
     place.put("r2", CONSUME, RECEIPT, ENDED)
     place.put("r3", CONSUME, answer=None)
-    counted = place.ledger.answered
+    counted = place.ledger.answered_count
     place.ledger.close()
     again = Ledger.open(folder / "w1", worker="w1", clock=VirtualClock(BEGAN_MS, place.loop), randomness=Random(1))
-    assert again.answered == counted == 2
+    assert again.answered_count == counted == 2
     again.close()

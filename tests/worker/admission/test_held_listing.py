@@ -16,7 +16,7 @@ from fencepost.worker.admission import held_listing
 from fencepost.worker.admission.held_listing import HeldListing
 from fencepost.worker.admission.reports import poll_entry
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.row import Fence, Reserve, Settle
+from fencepost.worker.ledger.row import Acknowledge, Fence, Reserve
 from fencepost.worker.protocol import Held, Poll
 from tests.rigs.clock import VirtualClock, VirtualLoop
 from tests.rigs.worker import BEGAN_MS, claim
@@ -109,4 +109,4 @@ def act(loop: VirtualLoop, book: Ledger, what: str, key: Key) -> None:
     if what == "reserve":
         loop.run_until_complete(book.step(*key, Reserve(claim(key, incarnation="i1", ledger=book.id).binding, "x")))
     elif book.row(*key) is not None:
-        loop.run_until_complete(book.step(*key, Fence("why") if what == "fence" else Settle("recorded")))
+        loop.run_until_complete(book.step(*key, Fence("why") if what == "fence" else Acknowledge("recorded")))

@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 from structlog.testing import capture_logs
 
-from fencepost.worker.admission.client import NotAnswered, Rejected, ReplyLost, Unreachable, UrlOrder
+from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable, UrlOrder
 from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.protocol import (
     MAX_BODY_BYTES,
@@ -171,7 +171,7 @@ async def cut(request: web.BaseRequest) -> web.StreamResponse:
         (answering("nonsense", 421), ReplyLost, "cannot be read"),
     ],
 )
-async def test_kinds_of_failure(handler: Handler, kind: type[NotAnswered], said: str) -> None:
+async def test_kinds_of_failure(handler: Handler, kind: type[RequestFailed], said: str) -> None:
     async with voter(handler) as url, HttpAdmission([url], TOKEN) as admission:
         with capture_logs() as logs, pytest.raises(kind, match=said) as caught:
             await admission.permits(PERMITS)

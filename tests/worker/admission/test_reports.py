@@ -3,7 +3,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.worker.admission.reports import command_for_answer, pending_reports, poll_entry, report_delay_s
-from fencepost.worker.ledger.row import LearnPermit, LedgerRow, RowState, Settle, SettleAccept
+from fencepost.worker.ledger.row import Acknowledge, AcknowledgeAccept, LedgerRow, RecordPermit, RowState
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import (
     Accept,
@@ -97,18 +97,18 @@ def test_a_stop_before_consumption_is_a_confirmed_stop_that_was_never_consumed()
 @pytest.mark.parametrize("kind", ["recorded", "evidence", "no_such_run"])
 def test_final_answers_settle(kind: str) -> None:
     report = CannotTell(**WHO)
-    assert command_for_answer(report, Answer(kind)) == Settle(kind)
+    assert command_for_answer(report, Answer(kind)) == Acknowledge(kind)
 
 
 @pytest.mark.parametrize(
     ("report", "answer", "change"),
     [
-        (FenceRequest(BINDING), Answer("fenced"), Settle("fenced")),
-        (FenceRequest(BINDING), Answer("permit_exists"), LearnPermit(exists=True)),
-        (FenceRequest(BINDING), Answer("denied", reason="failed"), LearnPermit(exists=True)),
-        (Forfeit(**WHO), Answer("denied", reason="claimed"), LearnPermit(exists=False)),
+        (FenceRequest(BINDING), Answer("fenced"), Acknowledge("fenced")),
+        (FenceRequest(BINDING), Answer("permit_exists"), RecordPermit(exists=True)),
+        (FenceRequest(BINDING), Answer("denied", reason="failed"), RecordPermit(exists=True)),
+        (Forfeit(**WHO), Answer("denied", reason="claimed"), RecordPermit(exists=False)),
         (CannotTell(**WHO), Answer("denied", reason="claimed"), None),
-        (Accept(**WHO, execution_id="x", started_ms=4), Answer("evidence"), SettleAccept()),
+        (Accept(**WHO, execution_id="x", started_ms=4), Answer("evidence"), AcknowledgeAccept()),
     ],
 )
 def test_what_other_answers_mean(report: object, answer: Answer, change: object) -> None:

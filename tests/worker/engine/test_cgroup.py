@@ -21,7 +21,7 @@ for line in sys.stdin:
     word, *rest = line.split()
     if word == "enter":
         try:
-            print(cgroup.enter_own(), flush=True)
+            print(cgroup.enter_new_cgroup(), flush=True)
         except OSError as fault:
             print("refused:", fault, flush=True)
     elif word == "start":
@@ -100,4 +100,4 @@ def test_the_root_of_all_cgroups_is_nobodys_own() -> None:
     if Path("/proc/self/cgroup").read_text().splitlines()[-1] != "0::/":
         pytest.skip("this process is in another one")
     with pytest.raises(OSError, match="not in a dedicated cgroup"):
-        cgroup.enter_own()
+        cgroup.enter_new_cgroup()

@@ -17,7 +17,7 @@ from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import Call, TaskEngine
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.recovery import recover_rows
-from fencepost.worker.ledger.row import LedgerRow, Lose, RowState
+from fencepost.worker.ledger.row import LedgerRow, MarkLost, RowState
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import MAX_TAIL_BYTES, TaskTarget
 from fencepost.worker.protocol.task_form import Parameter
@@ -232,7 +232,7 @@ async def test_the_next_life_says_what_is_proved_and_no_more(
     async with engine(tmp_path, lambda run: None) as made:  # noqa: ARG005 - the run is given
         resumed, ((_, noted),) = recover_rows([row], made, "i2")
     assert resumed == []
-    assert isinstance(noted, Lose)
+    assert isinstance(noted, MarkLost)
     assert words in noted.evidence
     assert (noted.alive, noted.quiet) == (False, quiet)
 

@@ -13,17 +13,17 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.errors import LedgerBroken, Unfit
 from fencepost.worker.ledger.file import FORMAT
 from fencepost.worker.ledger.row import (
+    Acknowledge,
     Consume,
     Denied,
     Done,
     End,
     Fence,
-    KeepReceipt,
-    NoteStop,
     Reason,
+    RecordStop,
     Reserve,
     RowState,
-    Settle,
+    StoreReceipt,
 )
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Binding
@@ -88,7 +88,7 @@ async def test_consuming_makes_one_capability_for_ever(folder: Path) -> None:
 
 async def test_a_fence_or_a_stop_before_consumption_leaves_no_capability(folder: Path) -> None:
     ledger = opened(folder / "w1")
-    for attempt, command in ((1, Fence("why")), (2, NoteStop())):
+    for attempt, command in ((1, Fence("why")), (2, RecordStop())):
         await ledger.step("r1", attempt, Reserve(BINDING, "x1"))
         await ledger.step("r1", attempt, command)
         assert await ledger.consume("r1", attempt, CONSUME) == Denied(Reason.ILLEGAL_MOVE, RowState.FENCED)
@@ -141,7 +141,7 @@ async def test_several_attempts_share_a_page_of_the_file(folder: Path) -> None:
     long = replace(BINDING, occurrence="x" * 500)  # the ids of life are longer than those of these tests
     end = End(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=2))
     await ledger.steps([(key, Reserve(long, "x1")) for key in keys])
-    for command in (CONSUME, KeepReceipt(Receipt("x" * 100, 1)), end, Settle("recorded")):
+    for command in (CONSUME, StoreReceipt(Receipt("x" * 100, 1)), end, Acknowledge("recorded")):
         await ledger.steps([(key, command) for key in keys])
     ledger.close()
     assert (folder / "w1" / "ledger.db").stat().st_size < 2_000 * len(keys), (
@@ -178,7 +178,7 @@ async def test_whoever_is_cancelled_holds_up_nobody_that_shares_its_commit(folde
 async def test_what_it_knows_is_what_the_next_life_reads(folder: Path, seed: int) -> None:
     random, ledger = Random(seed), opened(folder / "w1")
     outcome = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9)
-    ways = (CONSUME, Fence("why"), NoteStop(), KeepReceipt(Receipt("x", 4)), End(outcome), Settle("recorded"))
+    ways = (CONSUME, Fence("why"), RecordStop(), StoreReceipt(Receipt("x", 4)), End(outcome), Acknowledge("recorded"))
     for _ in range(20):
         chosen = random.choices(bindings(6), k=random.randrange(1, 9))
         asked = [
@@ -202,12 +202,12 @@ async def test_only_rows_answered_long_ago_are_offered_and_only_settled_ones_go(
         await ledger.step("r1", attempt, Reserve(BINDING, "x"))
         await ledger.step("r1", attempt, Fence("why"))
     clock.now_ms = 5_000
-    await ledger.step("r1", 1, Settle("fenced"))
+    await ledger.step("r1", 1, Acknowledge("fenced"))
     clock.now_ms = 6_000
-    await ledger.step("r1", 2, Settle("fenced"))
-    assert [row.answered_ms for row in ledger.settled(before_ms=6_000, limit=10)] == [5_000]
-    assert [row.answered_ms for row in ledger.settled(before_ms=9_000, limit=1)] == [5_000]
-    ledger.forget([("r1", 1), ("r1", 3), ("r1", 9)])
+    await ledger.step("r1", 2, Acknowledge("fenced"))
+    assert [row.answered_ms for row in ledger.answered_rows(before_ms=6_000, limit=10)] == [5_000]
+    assert [row.answered_ms for row in ledger.answered_rows(before_ms=9_000, limit=1)] == [5_000]
+    ledger.delete_rows([("r1", 1), ("r1", 3), ("r1", 9)])
     assert [ledger.row("r1", n) is not None for n in (1, 2, 3)] == [False, True, True], "the third has still to report"
     assert [row.binding.run_id for row in ledger.unanswered()] == ["r1"]
     ledger.close()

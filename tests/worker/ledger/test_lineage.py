@@ -148,14 +148,14 @@ def test_a_claim_of_another_lineage_than_the_owner_says_is_not_taken(loop: Virtu
 async def test_a_lineage_is_on_disk_with_the_fences_that_it_brings(folder: Path) -> None:
     ledger = opened(folder / "w1")
     assert ledger.lineage == Lineage()
-    ledger.adopt(Lineage("c", 1), "first")
+    ledger.adopt_lineage(Lineage("c", 1), "first")
     assert ledger.lineage == Lineage("c", 1)
     reserved, consumed = replace(BINDING, run_id="r1", generation=1), replace(BINDING, run_id="r2", generation=1)
     for binding in (reserved, consumed):
         await ledger.step(binding.run_id, 1, Reserve(binding, "x"))
     grant = Consume(BINDING.incarnation, 7, 0.0, 60.0)
     await ledger.consume("r2", 1, grant)
-    assert ledger.adopt(Lineage("c", 2), "restored") == [("r1", 1)]
+    assert ledger.adopt_lineage(Lineage("c", 2), "restored") == [("r1", 1)]
     ledger.close()
     again = opened(folder / "w1")
     assert again.lineage == Lineage("c", 2)

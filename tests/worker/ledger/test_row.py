@@ -4,7 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.worker.ledger.row import (
-    MOVES,
+    TRANSITIONS,
+    Acknowledge,
+    AcknowledgeAccept,
     Command,
     Consume,
     Denied,
@@ -12,16 +14,14 @@ from fencepost.worker.ledger.row import (
     End,
     ExtendRetention,
     Fence,
-    KeepReceipt,
-    LearnPermit,
     LedgerRow,
-    Lose,
-    NoteStop,
+    MarkLost,
     Reason,
+    RecordPermit,
+    RecordStop,
     Reserve,
     RowState,
-    Settle,
-    SettleAccept,
+    StoreReceipt,
     step,
 )
 from fencepost.worker.outcome import Outcome, Receipt
@@ -34,13 +34,13 @@ COMMANDS: list[Command] = [
     Reserve(BINDING, "x1"),
     Consume("i1", 7, 1.0, 60.0),
     Fence("why"),
-    LearnPermit(exists=True),
-    KeepReceipt(RECEIPT),
+    RecordPermit(exists=True),
+    StoreReceipt(RECEIPT),
     End(ENDED),
-    NoteStop(),
-    Lose("gone"),
-    SettleAccept(),
-    Settle("recorded"),
+    RecordStop(),
+    MarkLost("gone"),
+    AcknowledgeAccept(),
+    Acknowledge("recorded"),
     ExtendRetention(),
 ]
 ROW = LedgerRow(binding=BINDING, reservation="x1", reserved_ms=1)
@@ -49,14 +49,14 @@ ROWS: list[LedgerRow | None] = [None, *(replace(ROW, state=state) for state in R
 # Written out a second time, by hand: what each state lets happen.
 ALLOWED = {
     None: "Reserve>reserved",
-    RowState.RESERVED: "Consume>consumed Fence>fenced NoteStop>fenced Lose>lost",
-    RowState.CONSUMED: "KeepReceipt>accepted End>ended NoteStop>consumed Lose>lost",
-    RowState.ACCEPTED: "SettleAccept>accepted End>ended NoteStop>accepted Lose>lost",
-    RowState.ENDED: "SettleAccept>ended Settle>ended",
-    RowState.FENCED: "NoteStop>fenced LearnPermit>fenced Settle>fenced",
-    RowState.LOST: "SettleAccept>lost Settle>lost",
+    RowState.RESERVED: "Consume>consumed Fence>fenced RecordStop>fenced MarkLost>lost",
+    RowState.CONSUMED: "StoreReceipt>accepted End>ended RecordStop>consumed MarkLost>lost",
+    RowState.ACCEPTED: "AcknowledgeAccept>accepted End>ended RecordStop>accepted MarkLost>lost",
+    RowState.ENDED: "AcknowledgeAccept>ended Acknowledge>ended",
+    RowState.FENCED: "RecordStop>fenced RecordPermit>fenced Acknowledge>fenced",
+    RowState.LOST: "AcknowledgeAccept>lost Acknowledge>lost",
 }
-NEWS = "End>ended Lose>lost"
+NEWS = "End>ended MarkLost>lost"
 """What may be said of a lost attempt once what was said of it before is answered."""
 
 
@@ -80,9 +80,9 @@ def test_every_pair_of_state_and_command(row: LedgerRow | None, command: Command
 
 
 def test_permission_is_consumed_only_once_and_only_from_a_reservation() -> None:
-    into = {state for (state, _), target in MOVES.items() if target is RowState.CONSUMED and state is not target}
+    into = {state for (state, _), target in TRANSITIONS.items() if target is RowState.CONSUMED and state is not target}
     assert into == {RowState.RESERVED}
-    back = {state for (state, _), target in MOVES.items() if target is RowState.RESERVED}
+    back = {state for (state, _), target in TRANSITIONS.items() if target is RowState.RESERVED}
     assert back == {None}, "nothing leads back to a reservation"
 
 
@@ -122,12 +122,12 @@ def test_a_settled_row_may_be_remembered_and_an_open_one_may_not(state: RowState
 
 
 def test_the_first_stop_counts() -> None:
-    row, _ = step(replace(ROW, state=RowState.ACCEPTED), NoteStop(), now_ms=50)
-    row, _ = step(row, NoteStop(), now_ms=60)
+    row, _ = step(replace(ROW, state=RowState.ACCEPTED), RecordStop(), now_ms=50)
+    row, _ = step(row, RecordStop(), now_ms=60)
     assert row is not None
     assert row.stop_noted_ms == 50
 
 
 def test_a_stop_after_the_recorded_end_changes_nothing() -> None:
     ended = replace(ROW, state=RowState.ENDED, outcome=ENDED)
-    assert step(ended, NoteStop(), now_ms=50) == (ended, Denied(Reason.ILLEGAL_MOVE, RowState.ENDED))
+    assert step(ended, RecordStop(), now_ms=50) == (ended, Denied(Reason.ILLEGAL_MOVE, RowState.ENDED))

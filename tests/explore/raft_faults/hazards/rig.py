@@ -285,7 +285,7 @@ class Rig:
         """Return the commands visible to readers; empty while a trial batch blocks reads."""
         process = self.process(name)
         index = process.replica.catch_up()
-        while process.replica.lacks(index) and not process.checkpoint.tried:
+        while process.replica.read_must_wait(index) and not process.checkpoint.tried:
             self.tick(name)
         return [] if process.checkpoint.tried else self.tables(name)
 
@@ -293,7 +293,7 @@ class Rig:
         return [MEANS[type(outcome)] for outcome in self._told[op]]
 
     def match(self, leader: str, name: str) -> int:
-        return self.process(leader).replica._voter.followers.linked[name][0]
+        return self.process(leader).replica._voter.followers.positions[name][0]
 
     def compact(self, name: str) -> None:
         before = self.log(name)[0]

@@ -234,11 +234,11 @@ def test_hazard_23_h_ours_shows_readers_only_what_is_committed(ours: NewOurs) ->
     rig.beat(ONE)
     rig.deliver(ONE, TWO)
     replica = rig.process(ONE).replica
-    assert replica.lacks(replica.catch_up()), "who reads waits for what is on trial"
+    assert replica.read_must_wait(replica.catch_up()), "who reads waits for what is on trial"
     rig.deliver(TWO, ONE)
     rig.tick(ONE)
     assert rig.found == set()
-    assert not replica.lacks(replica.catch_up())
+    assert not replica.read_must_wait(replica.catch_up())
     assert rig.state(ONE) == [op]
 
 

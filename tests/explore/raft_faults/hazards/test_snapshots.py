@@ -69,7 +69,7 @@ def test_hazard_11_l3_ours_installs_and_acknowledges_only_what_was_announced(our
     rig.work(ONE)
     rig.tick(ONE)
     rig.deliver(ONE, TWO)
-    assert rig.process(ONE).replica._maintenance.installed == 0
+    assert rig.process(ONE).replica._maintenance.snapshots_installed == 0
     assert rig.match(TWO, ONE) == 0
     assert answers_without_any_other_voter(rig) == []
     assert rig.heal()
@@ -114,7 +114,7 @@ def test_hazard_12_l4_ours_begins_anew_over_the_next_connection(ours: NewOurs) -
     rig.cut(ONE, TWO)
     rig.join(ONE, TWO)
     rig.flow(1.0)
-    assert rig.process(ONE).replica._maintenance.installed == 1
+    assert rig.process(ONE).replica._maintenance.snapshots_installed == 1
     assert rig.state(ONE) == rig.state(TWO)
     assert rig.heal()
     assert rig.found == set()
@@ -164,7 +164,7 @@ def test_hazard_13_l5_ours_keeps_what_its_log_holds_behind_a_snapshot(ours: NewO
     assert rig.tables(ONE) == []
     rig.work(ONE)
     rig.tick(ONE)
-    assert rig.process(ONE).replica._maintenance.installed == 1
+    assert rig.process(ONE).replica._maintenance.snapshots_installed == 1
     assert rig.log(ONE)[-1] == end
     rig.kill(THREE)
     rig.start(TWO)
@@ -184,7 +184,7 @@ def test_hazard_13_l5_ours_never_goes_back_to_an_older_snapshot(ours: NewOurs) -
     rig.work(ONE)
     rig.tick(ONE)
     assert rig.process(ONE).checkpoint.applied_index == applied
-    assert rig.process(ONE).replica._maintenance.installed == 0
+    assert rig.process(ONE).replica._maintenance.snapshots_installed == 0
     rig.heal()
     assert rig.found == set()
 
@@ -211,14 +211,14 @@ def test_hazard_14_l6_ours_replaces_its_checkpoint_only_while_no_thread_works_on
     rig.join(TWO, THREE)
     send(rig, until=lambda: whole(rig, THREE), to=THREE)
     upkeep._checkpoint.durable_index = 1  # much was applied since its WAL was copied
-    upkeep._not_before_mono_s, upkeep._looked_at = 0.0, None
+    upkeep._not_before_mono_s, upkeep._wal_checked_at = 0.0, None
     rig.tick(THREE)
     assert process.executor.waiting == 2
     process.work()
     rig.tick(THREE)
-    assert upkeep.installed == 0, "the copy is sound, and a thread is at work on the old file"
+    assert upkeep.snapshots_installed == 0, "the copy is sound, and a thread is at work on the old file"
     process.work()
     rig.tick(THREE)
-    assert upkeep.installed == 1
+    assert upkeep.snapshots_installed == 1
     assert rig.heal()
     assert rig.found == set()

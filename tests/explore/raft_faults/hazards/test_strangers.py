@@ -137,7 +137,7 @@ def test_hazard_21_sec_ours_unpickles_nothing_and_opens_none_of_the_librarys_soc
     rig.compact(TWO)
     rig.kill(TWO)
     assert rig.heal()
-    assert rig.process(THREE).replica._maintenance.installed == 1
+    assert rig.process(THREE).replica._maintenance.snapshots_installed == 1
     assert rig.found == set()
 
 
