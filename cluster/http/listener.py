@@ -376,7 +376,10 @@ async def _serve_socket(request: web.BaseRequest, route: SocketRoute, principal:
         raise Problem(
             426, "Upgrade Required", "This path requires a WebSocket.", "not_done", headers={"Upgrade": "websocket"}
         )
-    await socket.prepare(request)
+    try:
+        await socket.prepare(request)
+    except ConnectionError:  # the peer timed out, for example while this voter was starting
+        return web.Response(status=400)
     await route.handler(socket, principal)
     return socket
 

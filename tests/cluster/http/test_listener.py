@@ -341,6 +341,16 @@ async def test_a_socket_speaks_until_its_handler_returns(port: int) -> None:
         assert ws.close_code == aiohttp.WSCloseCode.MESSAGE_TOO_BIG
 
 
+async def test_an_abandoned_websocket_handshake_is_not_logged_as_an_error(port):
+    upgrade = (b"Upgrade: websocket", b"Connection: upgrade", b"Sec-WebSocket-Version: 13")
+    head = (b"GET /socket HTTP/1.1", b"Host: voter", GOOD, *upgrade, b"Sec-WebSocket-Key: " + b"A" * 22 + b"==")
+    with structlog.testing.capture_logs() as lines:
+        with sockets.create_connection(("127.0.0.1", port)) as peer:  # closed before the listener accepts it
+            peer.sendall(b"\r\n".join(head) + b"\r\n\r\n")
+        assert (await send_raw(port, request_bytes("GET", "/socket", GOOD))).status == 426
+    assert lines == []
+
+
 async def test_a_broken_socket_handler_just_ends_the_socket(port: int) -> None:
     headers = {"Authorization": f"Bearer {TOKEN.decode()}"}
     with structlog.testing.capture_logs() as lines:
