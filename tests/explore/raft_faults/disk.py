@@ -101,6 +101,8 @@ class Connection(Mortal):
         cursor = self._db.execute(sql, *args)
         if copies:
             self._disk.file_synced(self._name)
+        elif sql.startswith("PRAGMA user_version =") and not self._db.in_transaction:  # restarts the WAL to shrink it
+            self._disk.files.begun_anew(f"{self._name}-wal")
         elif not self._db.in_transaction and not sql.startswith(WRITES_NOTHING):
             self._committed()
         return cursor

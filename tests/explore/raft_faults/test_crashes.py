@@ -4,6 +4,7 @@ from unittest.mock import patch
 
 import pytest
 
+from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.crashes import run_story
 from tests.explore.raft_faults.disk import Unsynced
@@ -30,6 +31,14 @@ def test_dying_anywhere_leaves_what_was_synced_and_nothing_that_was_not_written(
     assert took_place >= {LogWritten, StateWritten, FileSynced, FolderSynced, Removed, Renamed}
     assert crashes.places > 100
     assert reopened.opened > 120, "the ways of dying differ too little to show anything"
+
+
+@pytest.mark.slow
+def test_crashes_while_a_large_wal_shrinks_lose_no_synced_data():
+    with patch.object(wal, "STEP_BYTES", 32 << 10), patch.object(wal, "_shrink", wraps=wal._shrink) as shrink:
+        world, crashes, _ = run_story(1)
+    assert shrink.called
+    assert (world.violations, crashes.problems) == ([], [])
 
 
 @pytest.mark.slow
