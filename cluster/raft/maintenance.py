@@ -239,18 +239,18 @@ class Maintenance:
 
     def _commit_if_due(self) -> None:
         """Commit checkpoint.db once the unsaved changes reach their size or age limit; large saves are staggered."""
-        unsaved_bytes, now_s = self._checkpoint.unsaved_bytes, self._now_s()
+        unsaved_bytes, now_s, wall_ms = self._checkpoint.unsaved_bytes, self._now_s(), self._wall_ms()
         is_large = unsaved_bytes >= LARGE_SAVE_BYTES
         delay_s = staggered_save_delay_s(self._rank, self._saved_wall_ms) if is_large else MAX_UNSAVED_S
         if unsaved_bytes == 0:
-            self._saved_mono_s, self._saved_wall_ms = now_s, self._wall_ms()
+            self._saved_mono_s, self._saved_wall_ms = now_s, wall_ms
         elif (
             (unsaved_bytes >= MAX_UNSAVED_BYTES or now_s >= self._saved_mono_s + delay_s)
             and not self._disk_space.full
             and self._checkpoint.request_idle()
         ):
             self._checkpoint.commit()
-            self._saved_mono_s, self._saved_wall_ms = now_s, self._wall_ms()
+            self._saved_mono_s, self._saved_wall_ms = now_s, wall_ms
 
     def _send_snapshots(self) -> None:
         """Send snapshots to peers that need one, space permitting; mark our tables corrupt if the copy is corrupt."""

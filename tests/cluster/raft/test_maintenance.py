@@ -65,3 +65,24 @@ def test_busy_voters_save_at_different_times_between_whole_seconds(saved_ms):
     delays_s = [staggered_save_delay_s(rank, saved_ms) for rank in range(5)]
     assert all(0 < each <= MAX_UNSAVED_S for each in delays_s)
     assert sorted(round(saved_ms + 1000 * each) % 2000 for each in delays_s) == [150, 450, 750, 1150, 1450]
+
+
+def test_a_slow_save_does_not_shift_the_next_one(follower, monkeypatch):
+    clock, commit, saves_ms = follower.clock, follower.checkpoint.commit, []
+
+    def advance(ms):
+        clock.mono, clock.wall = clock.mono + ms / 1000, clock.wall + ms
+
+    def commit_slowly():
+        saves_ms.append(clock.wall % 10_000)
+        commit()
+        advance(300)
+
+    monkeypatch.setattr("fencepost.cluster.raft.maintenance.LARGE_SAVE_BYTES", 1)
+    monkeypatch.setattr(follower.checkpoint, "commit", commit_slowly)
+    for index in range(1, 22):
+        advance(200)
+        follower.hear("node2", 1, Append(index + 1, index, min(index - 1, 1), ((1, b"\x00a"),)), tick=False)
+        follower.checkpoint.unsaved_bytes = 1
+        follower.replica.tick()
+    assert saves_ms == [200, 2_300, 4_200]  # the first ticks after 150 ms past an even second
