@@ -8,6 +8,7 @@ from typing import Final
 from bench.support.figures import MS
 from bench.support.table import table
 from fencepost.runner.calendar import Timing, next_run
+from fencepost.runner.calendar.dates import matching_days
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.calendar.expression import parse
@@ -69,10 +70,11 @@ def _lookup_ms(timing: Timing, after_ms: int) -> float:
 
 
 def _parse_ms(timing: Timing) -> str:
-    """Clear the parser's cache and time one parse of the cron expression; return `-` for other triggers."""
+    """Clear the parser's caches and time one parse of the cron expression; return `-` for other triggers."""
     if not isinstance(timing.trigger, Cron):
         return "-"
     parse.cache_clear()
+    matching_days.cache_clear()
     start_s = time.perf_counter()
     parse(timing.trigger.expression)
     return f"{(time.perf_counter() - start_s) * MS:.3f}"

@@ -9,6 +9,7 @@ There are 28 kinds of month, by length and first weekday. Matching days are prec
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from fencepost.runner.calendar.errors import BadExpression
@@ -58,6 +59,7 @@ def parse_days_of_week(text: str) -> DateField:
     return _parse_field(text, WEEKDAY.name, _parse_weekday_item)
 
 
+@lru_cache(maxsize=256)  # most of the cost of parsing, and most expressions differ only in the time of day
 def matching_days(days: DateField, weekdays: DateField) -> tuple[tuple[int, ...], ...]:
     """Return the sorted matching days for each of `MONTH_KINDS`, the combinations of length and first weekday.
 

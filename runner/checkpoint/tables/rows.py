@@ -49,6 +49,11 @@ def schedule_of(row: Sequence[Any]) -> Schedule:
     return Schedule(_spec(spec), schedule_id, bool(enabled), *rest)
 
 
+def listed_schedule_of(row: Sequence[Any]) -> Schedule:
+    """Like `schedule_of`, but bypass the cache of definitions, from which a long list would evict the busy ones."""
+    return Schedule(_spec_decoder.decode(row[0]), row[1], bool(row[2]), *row[3:])
+
+
 def endpoint_of(row: Sequence[Any]) -> Endpoint:
     """Return the record of a row of `ENDPOINT_COLUMNS` followed by the number of attempts in flight."""
     found = Endpoint(*row)

@@ -9,7 +9,7 @@ from typing import Final, Literal, get_args
 
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
-from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
+from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of
 
 Only = Literal["disabled", "troubled"]
 """Filters: disabled schedules, or those with a problem since their last success."""
@@ -68,7 +68,7 @@ def page(
     # Without the hint, a namespace filter makes SQLite scan that namespace's one-off jobs.
     table = "schedules" if rules or only == "troubled" else "schedules INDEXED BY schedules_listed"
     found = f"SELECT {SCHEDULE_COLUMNS} FROM {table} WHERE {' AND '.join(where)} ORDER BY namespace, name LIMIT ?"
-    return map(schedule_of, db.execute(found, (*values, limit)).fetchall())
+    return map(listed_schedule_of, db.execute(found, (*values, limit)).fetchall())
 
 
 def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str) -> tuple[int, int, int]:
