@@ -30,7 +30,7 @@ class Applied:
     result: object
 
 
-class Why(Enum):
+class NotAppliedReason(Enum):
     """Why a proposal was definitely not applied: it was never appended to any log."""
 
     NOT_LEADER = "not_leader"
@@ -49,7 +49,7 @@ class Why(Enum):
 class NotApplied(Exception):
     """The command is in no log, and this call will never append it. Retrying is safe."""
 
-    def __init__(self, why: Why, detail: str = "") -> None:
+    def __init__(self, why: NotAppliedReason, detail: str = "") -> None:
         super().__init__(f"{why.value}: {detail}" if detail else why.value)
         self.why, self.detail = why, detail
 

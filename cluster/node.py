@@ -12,7 +12,7 @@ from typing import Final, Self, TypeVar
 
 import structlog
 
-from fencepost.cluster.errors import Applied, NotApplied, Why, advising_restore
+from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, advising_restore
 from fencepost.cluster.messages import Hello
 from fencepost.cluster.ports import (
     Clock,
@@ -33,7 +33,7 @@ from fencepost.cluster.snapshot.copy import CorruptDatabase, OpenCopy
 from fencepost.cluster.storage import checkpoint_db_schema, raft_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import FolderLock, check_identity, read_identity, require_disk
-from fencepost.cluster.storage.disk_space import FreeBytes, free_bytes_of
+from fencepost.cluster.storage.disk_space import FreeBytes, free_space_probe
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.wal_flush import Flusher
 
@@ -111,7 +111,7 @@ class Node:
                     timing=timing,
                     executor=executor,
                     bounds=bounds,
-                    free_bytes=free_bytes or free_bytes_of(data_dir),
+                    free_bytes=free_bytes or free_space_probe(data_dir),
                     tzdata=tzdata,
                 )
             undo.pop_all()
@@ -148,7 +148,7 @@ class Node:
         if self._replica.refused_frames != self._logged_refused_frames:
             self._logged_refused_frames = self._replica.refused_frames
             _log.warning("frames rejected", since_start=self._logged_refused_frames)
-        previous_reason, self._not_ready_reason = self._not_ready_reason, self._replica.trouble
+        previous_reason, self._not_ready_reason = self._not_ready_reason, self._replica.not_ready_reason
         if (previous_reason is None) != (self._not_ready_reason is None):
             _log.error("not ready", why=self._not_ready_reason) if self._not_ready_reason else _log.info(
                 "healthy again"
@@ -311,8 +311,8 @@ class Node:
             raise
         except (sqlite3.Error, OSError) as error:
             if isinstance(error, CorruptDatabase):
-                self._replica.distrust(str(error))
-            raise NotApplied(Why.NO_COPY, str(error)) from error
+                self._replica.mark_corrupt(str(error))
+            raise NotApplied(NotAppliedReason.NO_COPY, str(error)) from error
 
     async def leadership(self) -> AsyncIterator[Leadership]:
         """Yield the current term and role, then each change, until `close()`; a slow reader may miss a change in between."""
@@ -351,13 +351,13 @@ class Node:
         self._replica.resign()
         self._wake.set()
 
-    def distrust(self, why: str) -> None:
+    def mark_corrupt(self, why: str) -> None:
         """Mark this voter's tables as corrupt, with the evidence in `why`. Idempotent.
 
         The voter stops leading and applying until it has installed a snapshot. A single voter continues.
         """
         _log.error("corruption detected", why=why)
-        self._replica.distrust(why)
+        self._replica.mark_corrupt(why)
         self._wake.set()
 
     async def transfer(self, within_s: float) -> str | None:

@@ -73,7 +73,7 @@ class StateMachine(Protocol):
         """Create the tables in an empty database, inside the caller's transaction."""
         ...
 
-    def complete(self, db: sqlite3.Connection) -> None:
+    def upgrade_schema(self, db: sqlite3.Connection) -> None:
         """Upgrade an earlier release's schema at startup, in the caller's transaction.
 
         Other voters may still run that release, and it must still be able to open this file. Add only empty columns,
@@ -106,7 +106,7 @@ class StateMachine(Protocol):
         """Publish the flushed rows, which the cluster has now committed."""
         ...
 
-    def forget(self) -> None:
+    def clear_caches(self) -> None:
         """Clear all caches, after a rollback or after the file was replaced."""
         ...
 

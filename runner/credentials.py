@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Iterable
 from typing import Final, NoReturn
 
-from fencepost.cluster.http.auth import INVITED, Bearers, Principal
+from fencepost.cluster.http.auth import INVITED, Authenticator, Principal
 from fencepost.cluster.ports import Clock
 from fencepost.runner.checkpoint.records import Credential
 from fencepost.runner.checkpoint.tables import credentials, queries
@@ -19,7 +19,7 @@ MAX_EXPIRY_CHECK_S: Final = 60.0
 class CredentialSync:
     """Updates the listeners' credentials whenever they change or a rotated token expires."""
 
-    def __init__(self, *, node: Node, memory: CredentialHook, clock: Clock, bearers: Bearers) -> None:
+    def __init__(self, *, node: Node, memory: CredentialHook, clock: Clock, bearers: Authenticator) -> None:
         """Install the hooks `memory.on_credentials` and `bearers.catch_up`. `run` fills the listeners' `bearers`."""
         self._node, self._clock, self._bearers = node, clock, bearers
         self._changed = asyncio.Event()

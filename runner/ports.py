@@ -49,7 +49,7 @@ class Node(Protocol):
         """Step down if leader; nothing otherwise."""
         ...
 
-    def distrust(self, why: str) -> None:
+    def mark_corrupt(self, why: str) -> None:
         """Mark this voter's tables as corrupt, so that another voter takes over if there is one."""
         ...
 

@@ -9,7 +9,7 @@ import structlog
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.problem import Problem
-from fencepost.cluster.http.refusals import Refusal, Refusals
+from fencepost.cluster.http.refusals import Refusal, RefusalCounter
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED, Line, LineFields, Note
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -44,7 +44,7 @@ class RefusalAuditor:
     def __init__(self, *, name: str, owner: Owner, send_summary: Callable[[str, bytes], Awaitable[bool]]) -> None:
         """`send_summary` sends a summary to the named voter's `receive_summary` and returns whether that succeeded."""
         self._name, self._owner, self._send_summary = name, owner, send_summary
-        self._refusals = Refusals()
+        self._refusals = RefusalCounter()
         self._has_refusals = asyncio.Event()
 
     def note(self, refusal: Refusal) -> None:

@@ -21,7 +21,16 @@ from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
 from fencepost.worker.ledger.incarnation import Incarnation, random_id
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.ledger.row import Consume, Denied, End, Fence, MarkLost, RecordStop, Reserve, StoreReceipt
+from fencepost.worker.ledger.row import (
+    Consume,
+    Denied,
+    Fence,
+    MarkLost,
+    RecordStop,
+    Reserve,
+    StoreOutcome,
+    StoreReceipt,
+)
 from fencepost.worker.observation import await_result
 from fencepost.worker.outcome import refused_outcome
 from fencepost.worker.ports import Clock, Randomness
@@ -105,7 +114,7 @@ class Invocation:
         await self._store_and_report(await await_result(work, self.key, self._store_and_report))
         work.release()
 
-    async def _store_and_report(self, command: StoreReceipt | End | MarkLost) -> None:
+    async def _store_and_report(self, command: StoreReceipt | StoreOutcome | MarkLost) -> None:
         """Apply the command to the attempt's ledger row, then wake the reporter."""
         async with self._lock:
             await self._context.ledger.step(*self.key, command)
@@ -209,7 +218,7 @@ class Invocation:
         outcome = refused_outcome(
             why, self._context.clock.wall_ms(), job_at_fault=job_at_fault, retry_after_ms=retry_after_ms
         )
-        await self._context.ledger.step(*self.key, End(outcome))
+        await self._context.ledger.step(*self.key, StoreOutcome(outcome))
         self._context.changed()
 
     async def _record_unknown_submission(self, why: str) -> None:

@@ -9,7 +9,7 @@ from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.recovery import recheck_lost
-from fencepost.worker.ledger.row import End, LedgerRow, MarkLost
+from fencepost.worker.ledger.row import LedgerRow, MarkLost, StoreOutcome
 
 CHECK_INTERVAL_S: Final = 2.0
 
@@ -39,7 +39,7 @@ class LostWorkMonitor:
         alive = [row for row in lost if row.alive]
         searched = alive[self._checks % len(alive)] if alive else None
         self._checks += 1
-        updates: list[tuple[Key, End | MarkLost]] = []
+        updates: list[tuple[Key, StoreOutcome | MarkLost]] = []
         for row in lost:
             found = recheck_lost(row, self._engine, self._host, scan_processes=row is searched)
             if found is not None:

@@ -7,7 +7,7 @@ from typing import Protocol
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import OutcomeUnknown, Work
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.row import End, LedgerRow, MarkLost, RecordStop, StoreReceipt
+from fencepost.worker.ledger.row import LedgerRow, MarkLost, RecordStop, StoreOutcome, StoreReceipt
 from fencepost.worker.outcome import Receipt
 
 _log = get_logger("worker.observation")
@@ -52,7 +52,7 @@ class ActiveAttempt(Protocol):
 
 async def await_result(
     work: Work, key: Key, store_receipt: Callable[[StoreReceipt], Awaitable[None]]
-) -> End | MarkLost:
+) -> StoreOutcome | MarkLost:
     """Wait for work to finish or be lost, and return the ledger command that records it.
 
     Cancellation leaves the work running.
@@ -65,11 +65,11 @@ async def await_result(
     return result
 
 
-async def _observe_once(work: Work, key: Key) -> End | MarkLost | Receipt:
-    """Await `work.observe()` and return its receipt, `End` for an outcome, or `MarkLost` for an error, which is logged."""
+async def _observe_once(work: Work, key: Key) -> StoreOutcome | MarkLost | Receipt:
+    """Await `work.observe()` and return its receipt, `StoreOutcome` for an outcome, or `MarkLost` for an error, which is logged."""
     try:
         result = await work.observe()
-        return result if isinstance(result, Receipt) else End(result)
+        return result if isinstance(result, Receipt) else StoreOutcome(result)
     except OutcomeUnknown as fault:
         _log.error("outcome_unknown", run_id=key[0], attempt=key[1], why=str(fault))
         return MarkLost(f"outcome_unknown: {fault}", fault.alive)
@@ -99,7 +99,7 @@ class ResumedAttempt:
         await self._store_and_report(await await_result(self._work, self.key, self._store_and_report))
         self._work.release()
 
-    async def _store_and_report(self, result: StoreReceipt | End | MarkLost) -> None:
+    async def _store_and_report(self, result: StoreReceipt | StoreOutcome | MarkLost) -> None:
         """Apply the result to the attempt's ledger row, then wake the reporter."""
         async with self._lock:
             await self._ledger.step(*self.key, result)

@@ -198,7 +198,7 @@ def fill(driver: CheckpointDriver, rows: int) -> float:
     db.execute("UPDATE head SET revision = ?, now_ms = ?", (head.revision + rows, driver.now_ms))
     db.execute("UPDATE schedules SET watermark_ms = ?", (driver.now_ms,))
     db.execute("UPDATE tallies SET count = count + ? WHERE state = 'Succeeded'", (rows - 1,))
-    driver.machine.forget()
+    driver.machine.clear_caches()
     db.execute("DROP TABLE copies")
     db.execute("COMMIT")
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()

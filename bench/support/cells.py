@@ -44,7 +44,7 @@ class Cells:
             "CREATE TABLE cell (key BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL) WITHOUT ROWID"
         )
 
-    def complete(self, db: sqlite3.Connection) -> None:
+    def upgrade_schema(self, db: sqlite3.Connection) -> None:
         """Do nothing: the schema never changes."""
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> object:
@@ -61,7 +61,7 @@ class Cells:
     def committed(self) -> None:
         """Do nothing: there are no subscribers."""
 
-    def forget(self) -> None:
+    def clear_caches(self) -> None:
         """Do nothing: there is no cache."""
 
 

@@ -19,7 +19,7 @@ from bench.support.figures import Load
 from bench.support.plan import Plan
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.access import VOTERS
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
 from fencepost.cluster.http.problem import Problem
@@ -93,7 +93,7 @@ async def serve(plan: Plan, name: str) -> None:
         listener = Listener(
             name="bench",
             socket=socket,
-            bearers=Bearers([(Principal(name="bench", role="cluster"), token)]),
+            bearers=Authenticator([(Principal(name="bench", role="cluster"), token)]),
             routes=served,
             access={(each.method, each.path): VOTERS for each in served},
             max_body_bytes=MAX_BODY_BYTES,

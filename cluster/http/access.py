@@ -37,18 +37,18 @@ class Access:
     """
 
     roles: frozenset[str]
-    reach: NamespaceScope
+    scope: NamespaceScope
     stdin: bool = False
     anyone: bool = False
     remote: bool = False
 
-    def demand(self, principal: Principal) -> None:
+    def authorize(self, principal: Principal) -> None:
         """Raise a 403 `Problem` unless the principal may use the route. Handlers check individual resources."""
         if principal.role not in self.roles:
             allowed_roles = " or ".join(sorted(self.roles))
             detail = f"The role {principal.role!r} may not use this path; it needs: {allowed_roles}."
             raise Problem(403, "Forbidden", detail, "not_done")
-        if self.reach is NamespaceScope.CLUSTER_WIDE and principal.namespaces is not None:
+        if self.scope is NamespaceScope.CLUSTER_WIDE and principal.namespaces is not None:
             detail = f"This request covers all namespaces, but the credential of {principal.name!r} is limited to some; use an unrestricted one."
             raise Problem(403, "Forbidden", detail, "not_done")
 

@@ -45,7 +45,7 @@ ANYONE: Final = Principal("anyone", "anyone")
 """An unauthenticated caller. No configured principal can have this role."""
 
 
-class Bearers:
+class Authenticator:
     """A listener's credentials. Only digests are stored, so tokens cannot leak from it.
 
     Attributes:
@@ -90,11 +90,11 @@ class Bearers:
         self._principals = others | self._local
 
     @property
-    def own(self) -> tuple[Principal, ...]:
+    def local_principals(self) -> tuple[Principal, ...]:
         """The distinct principals in this voter's configuration."""
         return tuple(dict.fromkeys(self._local.values()))
 
-    async def recognise(self, authorization: Sequence[bytes]) -> Principal | None:
+    async def authenticate_with_refresh(self, authorization: Sequence[bytes]) -> Principal | None:
         """Authenticate; on failure, refresh the replicated credentials and retry, in case the token is new."""
         found = self.authenticate(authorization)
         if found is None and self.refresh_replicated is not None:
@@ -102,7 +102,7 @@ class Bearers:
             found = self.authenticate(authorization)
         return found
 
-    def names(self, role: str) -> frozenset[str]:
+    def names_with_role(self, role: str) -> frozenset[str]:
         """Return the names of the principals that have a role."""
         return frozenset(each.name for each in self._principals.values() if each.role == role)
 
@@ -115,7 +115,7 @@ class Bearers:
         return self._principals.get(_digest(_parse_bearer_token(authorization)))
 
 
-def digest_of(authorization: bytes) -> bytes:
+def bearer_token_digest(authorization: bytes) -> bytes:
     """Return the sha256 digest of the token in the value of an Authorization header."""
     return _digest(_parse_bearer_token([authorization]))
 

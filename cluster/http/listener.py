@@ -22,10 +22,10 @@ from fencepost.cluster.errors import FailStop, NotApplied, Unfit
 from fencepost.cluster.http.access import Access
 from fencepost.cluster.http.aiohttp_server import GuardedConnection, GuardedServer
 from fencepost.cluster.http.allowed_hosts import check_host_and_origin
-from fencepost.cluster.http.auth import ANYONE, Bearers, Principal
+from fencepost.cluster.http.auth import ANYONE, Authenticator, Principal
 from fencepost.cluster.http.client_certificates import require_certificate
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits, RequestLimiter
-from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, nothing_done, unauthorized
+from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, not_applied_problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.cluster.http.tls_protocol import TlsProtocolFactory
@@ -180,7 +180,7 @@ class Listener:
         *,
         name: str,
         socket: sockets.socket,
-        bearers: Bearers,
+        bearers: Authenticator,
         routes: Sequence[Route | SocketRoute],
         access: Mapping[tuple[str, str], Access],
         max_body_bytes: int,
@@ -277,7 +277,7 @@ class Listener:
         except Problem as problem:
             answer = problem
         except NotApplied as fault:
-            answer = nothing_done(fault)
+            answer = not_applied_problem(fault)
         except Exception as error:  # noqa: BLE001 - the one middleware: a fault in a handler must not end the listener
             _log.error(
                 "handler failed", listener=self._name, error=type(error).__name__, where=_traceback_locations(error)
@@ -295,7 +295,7 @@ class Listener:
         public_route = self._public_routes.get((_routed_method(request), request.rel_url.raw_path))
         if public_route is not None:  # skip the body, so that a slow anonymous sender cannot hold a slot
             return _to_response(await public_route.handler(_to_request(request, {}, ANYONE, b"")))
-        principal = await self._authenticator.recognise(
+        principal = await self._authenticator.authenticate_with_refresh(
             [v for name, v in request.raw_headers if name.lower() == b"authorization"]
         )
         if principal is None:
@@ -322,7 +322,7 @@ class Listener:
         if self._tls is not None and self._tls.verify_mode is not ssl.CERT_NONE:
             require_certificate(request.get_extra_info("peercert"), principal)
         (access, route), params = self._table.find(_routed_method(request), request.rel_url.raw_path)
-        access.demand(principal)
+        access.authorize(principal)
         connection = request.protocol
         assert isinstance(connection, GuardedConnection)
         with connection.reading_body(principal.account):

@@ -91,6 +91,6 @@ def headers_too_large(max_header_bytes: int) -> Problem:
     )
 
 
-def nothing_done(fault: NotApplied) -> Problem:
+def not_applied_problem(fault: NotApplied) -> Problem:
     """Return the 503 response for an unhandled `NotApplied`, as during shutdown."""
     return Problem(503, "Service Unavailable", f"Nothing was done ({fault}); try another voter.", "not_done")

@@ -30,7 +30,7 @@ OTHERS: Final = Refusal(None, None, ANY_PATH)
 """Aggregates the rejections that a summary omits."""
 
 
-class Refusals:
+class RefusalCounter:
     """Counts rejections per credential, so that one caller's flood cannot hide another's."""
 
     def __init__(self) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from fencepost.cluster.entry import INITIAL_INDEX, Change, encode_change
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.membership.configuration import Configuration
 
 
@@ -49,7 +49,7 @@ def replacement_entry(name: str, disk_id: str, leader: LeaderView) -> bytes:
         NotApplied: a precondition fails; the message has the cause and fix.
     """
     if (why := replacement_error(name, disk_id, leader)) is not None:
-        raise NotApplied(Why.NO_REPLACEMENT, why)
+        raise NotApplied(NotAppliedReason.NO_REPLACEMENT, why)
     return encode_change(Change(name, disk_id, leader.configuration.disk_ids()))
 
 

@@ -95,7 +95,7 @@ class VotingRights:
         disk, linked = self.configuration.disk(peer), self._peer_disks.get(peer)
         return disk is not None and linked is not None and disk.disk_id == linked.disk_id
 
-    def counts(self, peer: str) -> bool:
+    def counts_for_commit(self, peer: str) -> bool:
         """Whether a linked peer's acknowledgements count for commit."""
         linked = self._peer_disks.get(peer)
         return linked is not None and has_voting_rights(

@@ -57,7 +57,7 @@ class ApplyScheduler:
     def entries_to_apply(self, *, follows: bool) -> Iterable[Entry]:
         """Return this tick's entries to apply, rolling back a partly committed trial. A follower may defer them."""
         committed = self._apply_limit
-        applied, tried = self._checkpoint.applied_index, self._checkpoint.tried
+        applied, tried = self._checkpoint.applied_index, self._checkpoint.entries_in_trial
         if tried and applied < committed < applied + tried:
             self._checkpoint.roll_back_trial()  # apply the committed prefix alone; committing the rest may depend on it
         elif tried:

@@ -7,7 +7,7 @@ than the cluster version refuse to start.
 
 from collections.abc import Collection
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.raft.peers import Peers
 from fencepost.cluster.raft.proposals import Proposals
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
@@ -29,4 +29,4 @@ def check_version(version: int, checkpoint: CheckpointStore) -> None:
     """Raise `NotApplied` if a command needs a version that the cluster has not reached."""
     if version > checkpoint.cluster_version:
         detail = f"the cluster is at version {checkpoint.cluster_version} until every voter can apply {version}"
-        raise NotApplied(Why.NOT_YET, detail)
+        raise NotApplied(NotAppliedReason.NOT_YET, detail)

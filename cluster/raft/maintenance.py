@@ -9,7 +9,7 @@ from typing import Final
 
 import structlog
 
-from fencepost.cluster.errors import FailStop, NotApplied, Why
+from fencepost.cluster.errors import FailStop, NotApplied, NotAppliedReason
 from fencepost.cluster.messages import Frame, Matched, Piece, PieceKept
 from fencepost.cluster.ports import Clock, Identity
 from fencepost.cluster.raft.integrity import IntegrityMonitor
@@ -169,7 +169,7 @@ class Maintenance:
 
     # ---- backups
 
-    def copy(self) -> Future[OpenCopy]:
+    def start_backup_copy(self) -> Future[OpenCopy]:
         """Commit the tables and start a background copy of them. Not allowed during a trial.
 
         Raises:
@@ -178,15 +178,17 @@ class Maintenance:
         """
         size = self._checkpoint.path.stat().st_size + wal.size(self._checkpoint.path)
         if (why := self._integrity.problem) is not None:
-            raise NotApplied(Why.NO_COPY, why)
+            raise NotApplied(NotAppliedReason.NO_COPY, why)
         if not self._disk_space.has_space_for(size + LOW_BYTES - RESERVE_BYTES):
-            raise NotApplied(Why.NO_COPY, f"not enough space in the data directory for a copy of {size >> 20} MiB")
+            raise NotApplied(
+                NotAppliedReason.NO_COPY, f"not enough space in the data directory for a copy of {size >> 20} MiB"
+            )
         if self._backup_in_progress:
-            raise NotApplied(Why.NO_COPY, "another copy is in progress")
+            raise NotApplied(NotAppliedReason.NO_COPY, "another copy is in progress")
         self._backups = [each for each in self._backups if _is_still_open(each)]
         if len(self._backups) >= MAX_OPEN_BACKUPS:
             why = f"{MAX_OPEN_BACKUPS} other backups are still downloading and use disk space; wait for them or cancel them"
-            raise NotApplied(Why.NO_COPY, why)
+            raise NotApplied(NotAppliedReason.NO_COPY, why)
         self._checkpoint.commit()
         self._copying = self._executor.submit(make_open_copy, self._checkpoint.path)
         self._backups.append(self._copying)

@@ -180,7 +180,7 @@ class Followers:
 
     def counts_for_commit(self, peer: str) -> bool:
         """Whether a peer's acknowledgements count."""
-        return self._rights.counts(peer)
+        return self._rights.counts_for_commit(peer)
 
     def quorum_match_indices(self) -> Mapping[str, int]:
         """Return each peer's match index for commit purposes; 0 if it does not count."""

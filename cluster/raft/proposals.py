@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, RAISE_BYTES, REGULAR, Entry, encode_version_raise
-from fencepost.cluster.errors import Applied, FailStop, NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import Applied, FailStop, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.messages import MAX_BATCH_BYTES, MAX_COMMAND_BYTES
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
@@ -76,7 +76,7 @@ class Proposals:
             NotApplied: the command is too large or the queue is full.
         """
         if len(command) > MAX_COMMAND_BYTES:
-            raise NotApplied(Why.TOO_LARGE, f"{len(command)} bytes; the limit is {MAX_COMMAND_BYTES}")
+            raise NotApplied(NotAppliedReason.TOO_LARGE, f"{len(command)} bytes; the limit is {MAX_COMMAND_BYTES}")
         self._check_capacity(len(command))
         self._bytes += len(kind) + len(command)
         self._queued.append(Proposal(kind + command, [on_outcome], expires_mono_s))
@@ -126,7 +126,7 @@ class Proposals:
         waiting, self._queued = self._queued, deque()
         for proposal in waiting:
             if proposal.expires_mono_s <= now_mono_s:
-                self._record_outcome(proposal, lambda: NotApplied(Why.EXPIRED))
+                self._record_outcome(proposal, lambda: NotApplied(NotAppliedReason.EXPIRED))
             else:
                 self._queued.append(proposal)
         rest = (*(proposal for _, proposal in self._pending.values()), *self._queued)
@@ -150,7 +150,7 @@ class Proposals:
 
     def mark_failed(self, proposal: Proposal, fault: str) -> None:
         """Record `NotApplied` for a proposal that failed its trial, for `deliver_outcomes` to deliver."""
-        self._record_outcome(proposal, lambda: NotApplied(Why.FAILED_TRIAL, fault))
+        self._record_outcome(proposal, lambda: NotApplied(NotAppliedReason.FAILED_TRIAL, fault))
 
     def mark_applied(self, entry: Entry, result: object) -> None:
         """Resolve the proposal pending at this entry, if any; `deliver_outcomes` delivers the result after the tick commits.
@@ -172,7 +172,7 @@ class Proposals:
             self._record_outcome(proposal, lambda: OutcomeUnknown("leadership ended with the command pending"))
         self._pending.clear()
 
-    def reject_queued(self, why: Why) -> None:
+    def reject_queued(self, why: NotAppliedReason) -> None:
         """Empty the queue and clear `held`, recording `NotApplied` for `deliver_outcomes` to deliver to each caller."""
         self.held = False
         for proposal in self._queued:
@@ -203,7 +203,9 @@ class Proposals:
         """Raise `NotApplied` if another proposal of `size` bytes would exceed the count or byte limit."""
         waiting = len(self._queued) + len(self._pending)
         if waiting >= MAX_PROPOSALS or self._bytes + size > MAX_PROPOSAL_BYTES:
-            raise NotApplied(Why.QUEUE_FULL, f"{waiting} proposals ({self._bytes} bytes) are already waiting")
+            raise NotApplied(
+                NotAppliedReason.QUEUE_FULL, f"{waiting} proposals ({self._bytes} bytes) are already waiting"
+            )
 
 
 def append_queued(proposals: Proposals, log: LogStore, checkpoint: CheckpointStore, term: int) -> None:

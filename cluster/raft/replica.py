@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from fencepost.cluster.entry import CONFIGURE
-from fencepost.cluster.errors import FailStop, NotApplied, Why, fail_stop_on_error
+from fencepost.cluster.errors import FailStop, NotApplied, NotAppliedReason, fail_stop_on_error
 from fencepost.cluster.membership.configuration import Configuration
 from fencepost.cluster.membership.disk_replacement import LeaderView, replacement_entry
 from fencepost.cluster.membership.voting_rights import VotingRights
@@ -146,7 +146,7 @@ class Replica:
         """Report a refused TCP connection; the next tick starts a fast failover if `peer` is the unlinked leader."""
         self._queue_event(lambda: None if peer in self._peers.links else self._voter.on_connection_refused(peer))
 
-    def distrust(self, why: str) -> None:
+    def mark_corrupt(self, why: str) -> None:
         """Mark this voter's tables as corrupt at the next tick. Operators see `why`."""
         self._queue_event(lambda: self._integrity.mark_corrupt(why))
 
@@ -206,11 +206,11 @@ class Replica:
     def _require_leader(self) -> None:
         """Raise `NotApplied` if this voter is closed, out of disk space or not the leader."""
         if self._closed or (self._interrupted and not self._flushing):
-            raise NotApplied(Why.CLOSED, "the voter is closed")
+            raise NotApplied(NotAppliedReason.CLOSED, "the voter is closed")
         if self._disk_space.full:
-            raise NotApplied(Why.STORE_FULL, str(self._disk_space.problem))
+            raise NotApplied(NotAppliedReason.STORE_FULL, str(self._disk_space.problem))
         if self._voter.role != "leader":
-            raise NotApplied(Why.NOT_LEADER, f"the leader is {self._voter.leader or 'unknown'}")
+            raise NotApplied(NotAppliedReason.NOT_LEADER, f"the leader is {self._voter.leader or 'unknown'}")
 
     # ---- the tick
 
@@ -278,7 +278,7 @@ class Replica:
         """Tick the voter, resigning first if doubt bars it; on a full disk, only resign and reject proposals."""
         if self._disk_space.full:
             self._voter.resign()  # and skip its tick; the first one after recovery sees a stall
-            self._proposals.reject_queued(Why.STORE_FULL)
+            self._proposals.reject_queued(NotAppliedReason.STORE_FULL)
         else:
             if self._integrity.must_not_lead:
                 self._voter.resign()
@@ -365,7 +365,7 @@ class Replica:
         self._outbox.post(peer, self._voter.term, self._integrity.digests())
 
     @property
-    def trouble(self) -> str | None:
+    def not_ready_reason(self) -> str | None:
         """Why this voter is not ready, for operators; None if it is healthy."""
         return self._disk_space.problem or self._log.problem or self._integrity.problem or self._rights.no_vote_reason
 
@@ -376,7 +376,7 @@ class Replica:
 
     def read_must_wait(self, index: int) -> bool:
         """Whether a read at the index from `catch_up` must wait for further ticks."""
-        waits = self._checkpoint.applied_index < index or self._checkpoint.tried > 0
+        waits = self._checkpoint.applied_index < index or self._checkpoint.entries_in_trial > 0
         return waits and not (self._closed or self._disk_space.full)
 
     def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
@@ -386,18 +386,18 @@ class Replica:
             NotApplied: the voter is closed or its disk failed. After a failure, the next tick raises without writing.
         """
         if self._closed or self._fatal_error is not None:
-            raise NotApplied(Why.CLOSED, "the voter is closed")
+            raise NotApplied(NotAppliedReason.CLOSED, "the voter is closed")
         try:
             if not self._disk_space.full:
                 self._checkpoint.write()
             return self._checkpoint.read(query)
         except FailStop as broken:
             self._fatal_error, self.urgent = broken, True
-            raise NotApplied(Why.CLOSED, str(broken)) from broken
+            raise NotApplied(NotAppliedReason.CLOSED, str(broken)) from broken
 
     def copy(self) -> Future[OpenCopy]:
-        """Start a backup copy. Call it directly after `read`; it raises like `Maintenance.copy`."""
-        return self._maintenance.copy()
+        """Start a backup copy. Call it directly after `read`; it raises like `Maintenance.start_backup_copy`."""
+        return self._maintenance.start_backup_copy()
 
     def close(self) -> None:
         """Answer every proposal, save the applied state if possible, and close the stores. Idempotent.
@@ -415,7 +415,7 @@ class Replica:
                 self._checkpoint.roll_back_trial()
                 if not self._disk_space.full:
                     self._checkpoint.commit()
-        self._proposals.reject_queued(Why.CLOSED)
+        self._proposals.reject_queued(NotAppliedReason.CLOSED)
         self._proposals.deliver_outcomes()
         self._checkpoint.close()
         self._log.close()
@@ -493,7 +493,7 @@ class Replica:
             self._voter,
             self._peers,
             self._rights,
-            not_ready_reason=self.trouble,
+            not_ready_reason=self.not_ready_reason,
             low=self._disk_space.low,
             full=self._disk_space.full,
         )

@@ -8,7 +8,7 @@ the guards without which the library loses acknowledged commands. Hazard letters
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
-from fencepost.cluster.errors import FailStop, Why
+from fencepost.cluster.errors import FailStop, NotAppliedReason
 from fencepost.cluster.membership.voting_rights import VotingRights
 from fencepost.cluster.messages import (
     Alive,
@@ -264,7 +264,7 @@ class Voter(RaftCore):
     def _append_proposals(self) -> None:
         """Append queued proposals; refuse them during a transfer or if not leader, never forwarding (hazard I)."""
         if self.role != "leader" or self.leader_transfer.active:
-            self._proposals.reject_queued(Why.NOT_LEADER)
+            self._proposals.reject_queued(NotAppliedReason.NOT_LEADER)
         else:
             append_queued(self._proposals, self._log, self._checkpoint, self.term)
 

@@ -102,7 +102,7 @@ class Trial:
             except (FailStop, Exception) as error:  # noqa: BLE001 - any error would stop every voter
                 self._db.execute("ROLLBACK TO command")
                 self._db.execute("RELEASE command")
-                self._machine.forget()
+                self._machine.clear_caches()
                 return f"{type(error).__name__}: {error}"
             self._db.execute("RELEASE command")
         self._passed.append((command, result))
@@ -164,7 +164,7 @@ class CheckpointStore:
 
     def _open(self, placeholder_at: tuple[int, int] | None = None, known: "Checksums | None" = None) -> None:
         """Verify, open and load the database, resetting the state machine's cache, durable index and digests."""
-        self._machine.forget()
+        self._machine.clear_caches()
         found = verify_file(self.path, self._identity, self._connect, known)
         self._checksums, self.is_corrupt, self.is_unverified = found.checksums, found.is_corrupt, found.is_unverified
         self._db = self._connect()
@@ -213,7 +213,7 @@ class CheckpointStore:
         elif not self.is_corrupt:
             with fail_stop_on_error("upgrading the schema of checkpoint.db"):
                 self._db.execute("BEGIN IMMEDIATE")
-                self._machine.complete(self._db)
+                self._machine.upgrade_schema(self._db)
                 self._db.execute("COMMIT")
                 self._checksums.record_commits()
         self.configuration = configuration.read_configuration(self._db, self._identity)
@@ -376,7 +376,7 @@ class CheckpointStore:
         self._machine.committed()
 
     @property
-    def tried(self) -> int:
+    def entries_in_trial(self) -> int:
         """How many entries have passed their trial and are not applied yet."""
         return len(self._trial or ())
 
@@ -385,7 +385,7 @@ class CheckpointStore:
         if self._trial:
             with fail_stop_on_error("rolling back a trial"):
                 self._db.execute("ROLLBACK TO trial")
-                self._machine.forget()
+                self._machine.clear_caches()
                 self._end_trial()
 
     def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
@@ -408,7 +408,7 @@ class CheckpointStore:
 
     def request_idle(self) -> bool:
         """Return True if no trial is open; otherwise reserve a trial-free tick after the current trial."""
-        self.idle_requested = self.tried > 0
+        self.idle_requested = self.entries_in_trial > 0
         return not self.idle_requested
 
     def reusable_bytes(self) -> int:

@@ -20,7 +20,7 @@ LOW_BYTES: Final = RESERVE_BYTES + (16 << 20)
 _MIB: Final = 1 << 20
 
 
-def free_bytes_of(folder: Path) -> FreeBytes:
+def free_space_probe(folder: Path) -> FreeBytes:
     """Return a function that reports the free space of a directory's file system."""
     path = os.fspath(folder)  # converted once, because this runs in every tick
 

@@ -72,7 +72,7 @@ def replay(
                 )
             if isinstance(op, AttestOp) and result.kind == "done":
                 db.execute(_RETIRE, (op.run_id, op.attempt))
-                machine.forget()
+                machine.clear_caches()
 
 
 def _translate(db: sqlite3.Connection, op: Row, digests: TargetDigests) -> Row:

@@ -38,7 +38,7 @@ from fencepost.cluster.storage.disk_identity import (
     migration_draft,
     read_identity,
 )
-from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
+from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.cluster.storage.sqlite import open_unmodified
@@ -199,7 +199,7 @@ def _check_free_space(parent: Path, disks: Sequence[LegacyDisk]) -> None:
     """Raise Failure unless `parent` has space for every converted checkpoint, two working copies and a reserve."""
     largest = max(sum(path.stat().st_size for path in disk.folder.glob("checkpoint.db*")) for disk in disks)
     needed = largest * (len(disks) + 2) + LOW_BYTES  # the drafts, the converted tables and one WAL
-    if (free := free_bytes_of(parent)()) < needed:
+    if (free := free_space_probe(parent)()) < needed:
         raise Failure(f"{parent}: migration needs {needed >> 20} MiB, but only {free >> 20} MiB are free")
 
 

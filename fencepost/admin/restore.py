@@ -22,7 +22,7 @@ from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.storage.checkpoint_db_schema import FILE_NAME as CHECKPOINT
 from fencepost.cluster.storage.disk_identity import FolderLock, Tables, read_identity
-from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
+from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.cluster.storage.sqlite import open_unmodified
 from fencepost.config.files import NodeConfig
@@ -187,7 +187,7 @@ def _require_voters_unreachable(voters: Mapping[str, str], is_reachable: Callabl
 def _require_disk_space(parent: Path, backup: Path, voters: int) -> None:
     """Raise Failure unless the disk can hold one copy of the tables per voter, plus a working copy."""
     needed = 2 * backup.stat().st_size * (voters + 1) + LOW_BYTES  # indexes take as much as rows at most
-    if (free := free_bytes_of(parent)()) < needed:
+    if (free := free_space_probe(parent)()) < needed:
         raise Failure(
             f"{parent}: {free >> 20} MiB are free, and restoring takes {needed >> 20} MiB; free disk space and retry."
             " Nothing was changed"

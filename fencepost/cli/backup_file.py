@@ -24,7 +24,7 @@ from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.storage import checkpoint_db_schema, raft_db_schema
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity, require_disk
-from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
+from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
@@ -130,7 +130,7 @@ def _save_download(folder: Path, copy: IO[bytes], headers: Mapping[str, str], ch
 
     Raises Failure if there is not, and ResponseLost if the digest differs.
     """
-    needed, free = 2 * int(headers.get("content-length", "0")) + LOW_BYTES, free_bytes_of(folder)()
+    needed, free = 2 * int(headers.get("content-length", "0")) + LOW_BYTES, free_space_probe(folder)()
     if free < needed:
         shortage = f"{free >> 20} MiB are free in {folder}, and {needed >> 20} MiB are needed temporarily"
         raise Failure(f"no backup was written: {shortage}; free space or use another disk")

@@ -57,5 +57,5 @@ class PageContext:
         """Return whether the user may call a route. This only hides controls; the voters enforce access."""
         access = MANAGEMENT[method, path]
         return self.session.role in access.roles and not (
-            access.reach is NamespaceScope.CLUSTER_WIDE and self.session.is_namespace_scoped
+            access.scope is NamespaceScope.CLUSTER_WIDE and self.session.is_namespace_scoped
         )

@@ -11,7 +11,7 @@ import structlog
 
 from fencepost.cluster.api.relay import RelayClient
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig
 from fencepost.errors import InputError
@@ -34,8 +34,8 @@ class FileCredentials:
     ) -> None:
         """Start with the credentials in `config`. A reload calls `load`, and updates the token of `relay` and `peers`."""
         self._config, self._load, self._relay, self._peers = config, load, relay, peers
-        self.callers = Bearers(config.principals)
-        self.voters = Bearers((VOTER, token) for token in config.cluster_tokens)
+        self.callers = Authenticator(config.principals)
+        self.voters = Authenticator((VOTER, token) for token in config.cluster_tokens)
 
     def reload_on_sighup(self) -> None:
         """Install the SIGHUP handler; call this in the event loop.

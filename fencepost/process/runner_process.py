@@ -17,7 +17,7 @@ from fencepost.admin.requirements import require_sqlite
 from fencepost.cluster.api.relay import RelayClient
 from fencepost.cluster.api.routes import cluster_routes
 from fencepost.cluster.errors import FailStop
-from fencepost.cluster.http.auth import Bearers
+from fencepost.cluster.http.auth import Authenticator
 from fencepost.cluster.http.listener import Listener, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.load_limits import Limits
 from fencepost.cluster.node import Node
@@ -168,7 +168,7 @@ def _build_listeners(
     limits = Limits(connections=reserve_listener_connections())
     renewal_route = certificate_route(None if tls is None else tls.issue_to_worker)
     relayed_limits = dataclasses.replace(limits, requests_per_caller=limits.requests)  # all voters have one credential
-    served: dict[str, tuple[Bearers, list[Route | SocketRoute], int]] = {
+    served: dict[str, tuple[Authenticator, list[Route | SocketRoute], int]] = {
         "cluster": (
             credentials.voters,
             cluster_routes(

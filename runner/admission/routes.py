@@ -7,7 +7,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request, Route
 from fencepost.cluster.http.problem import Problem
@@ -106,10 +106,10 @@ def problem_of(error: NotApplied | OutcomeUnknown | IncarnationRefused | Lineage
         case OutcomeUnknown():
             detail = "Leadership was lost before the outcome was known; repeating the same request is safe."
             return Problem(503, "Outcome Unknown", detail, "unknown", retry_after_s=RETRY_AFTER_S)
-        case NotApplied(why=Why.QUEUE_FULL):
+        case NotApplied(why=NotAppliedReason.QUEUE_FULL):
             detail = f"Nothing was done: {error.detail or 'the queue is full'}; retry shortly."
             return Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_AFTER_S)
-        case NotApplied(why=Why.TOO_LARGE):
+        case NotApplied(why=NotAppliedReason.TOO_LARGE):
             return Problem(413, "Content Too Large", f"Nothing was applied: {error}.", "not_done")
         case NotApplied():
             detail = f"Nothing was applied: {error}. Retry here or at another voter."

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 from weakref import WeakValueDictionary
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Clock
 from fencepost.runner.admission.lineage import LineageRefused, WorkerMessage, check_lineage
@@ -149,7 +149,7 @@ class Admission:
         await self._check_lineage(message)
         with self._reserve_queue(principal, len(message.items)):
             if len(owned.workers.permit_requests) + len(message.items) > MAX_PERMIT_REQUESTS:
-                raise NotApplied(Why.QUEUE_FULL, "too many outstanding permit requests")
+                raise NotApplied(NotAppliedReason.QUEUE_FULL, "too many outstanding permit requests")
             for item in message.items:
                 key = (item.binding.run_id, item.binding.attempt)
                 request = PermitRequestSeen(item.binding.incarnation, message.number, owned.served.served_s)
@@ -191,7 +191,7 @@ class Admission:
         credential = credential_of(principal.name)
         waiting = self._queued_by_credential.get(credential, 0) + count
         if waiting > MAX_QUEUED_PER_CREDENTIAL:
-            raise NotApplied(Why.QUEUE_FULL, f"credential {credential} has too many queued requests")
+            raise NotApplied(NotAppliedReason.QUEUE_FULL, f"credential {credential} has too many queued requests")
         self._queued_by_credential[credential] = waiting
         try:
             yield
@@ -226,7 +226,7 @@ class Admission:
     def _report_corrupt_targets(self, corrupt: Sequence[AttemptKey], owned: OwnedEpoch) -> None:
         """Report corrupt targets so that another voter takes over, and delay claiming those runs again."""
         for run_id, n in corrupt:
-            self._node.distrust(f"the target of run {run_id} does not match its digest")
+            self._node.mark_corrupt(f"the target of run {run_id} does not match its digest")
             owned.quarantine.put(next_claim_key(run_id, n), owned.served.served_s)
 
     async def _resume_attempts(self, contact: Contact, monitored: Sequence[AttemptKey]) -> None:

@@ -11,7 +11,7 @@ from typing import Final
 
 import structlog
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.ports import Clock, Status
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
@@ -31,7 +31,7 @@ from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.settings import Timing
 
 # These terminate the epoch. After other errors, such as a full queue or disk, the next turn retries.
-_ENDS_EPOCH: Final = frozenset({Why.NOT_LEADER, Why.CLOSED})
+_ENDS_EPOCH: Final = frozenset({NotAppliedReason.NOT_LEADER, NotAppliedReason.CLOSED})
 _NEEDS_DISK_SPACE: Final[frozenset[type[Op]]] = frozenset({Apply, Trigger, Backfill, Rerun, Redeliver, Note, SubmitJob})
 """Rejected while disk space is low. Includes `Note`, which unauthenticated callers can cause at will."""
 
@@ -114,7 +114,9 @@ class Loop:
                 True,
                 None,
             )  # the last count misses the latest claims
-            self._queue.close_ordinary(NotApplied(Why.CLOSED, "this voter is shutting down and no other can take over"))
+            self._queue.close_ordinary(
+                NotApplied(NotAppliedReason.CLOSED, "this voter is shutting down and no other can take over")
+            )
             self._wake.set()
 
     def end_epoch(self) -> None:
@@ -134,7 +136,7 @@ class Loop:
             OutcomeUnknown: at least one may or may not be applied; only the checkpoint will show.
         """
         if any(map(_needs_disk_space, batch)) and not has_disk_space(self._node.status()):
-            raise NotApplied(Why.STORE_LOW, "the disks of the voters are nearly full")
+            raise NotApplied(NotAppliedReason.STORE_LOW, "the disks of the voters are nearly full")
         entries = self._queue.put(batch)
         launching = () if self._owned is None else self._owned.backlogs.launching
         if launching and any(type(op) is AdmitOp and op.binding.run_id in launching for op in batch):
@@ -165,7 +167,7 @@ class Loop:
         finally:
             self._owned = None
             owned.end()
-            self._queue.close(NotApplied(Why.NOT_LEADER, "ownership ended before this was proposed"))
+            self._queue.close(NotApplied(NotAppliedReason.NOT_LEADER, "ownership ended before this was proposed"))
             self._wake_in(None)
 
     async def _pause_for_quiet_launch(self, owned: OwnedEpoch) -> None:

@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
@@ -105,17 +105,17 @@ class OpQueue:
             NotApplied: this voter is not the owner, the queue is full, or an operation is too large.
         """
         if not self._open:
-            raise NotApplied(Why.NOT_LEADER, "this voter does not own the checkpoint")
+            raise NotApplied(NotAppliedReason.NOT_LEADER, "this voter does not own the checkpoint")
         if self._ordinary_closed is not None and any(type(op) in _ORDINARY for op in ops):
             raise NotApplied(self._ordinary_closed.why, self._ordinary_closed.detail)
         try:
             sizes = [len(_encoder.encode(op)) for op in ops]
         except OverflowError as error:
-            raise NotApplied(Why.TOO_LARGE, "an integer in one operation is out of range") from error
+            raise NotApplied(NotAppliedReason.TOO_LARGE, "an integer in one operation is out of range") from error
         if any(size > MAX_OP_BYTES for size in sizes):
-            raise NotApplied(Why.TOO_LARGE, f"one operation is over {MAX_OP_BYTES} bytes")
+            raise NotApplied(NotAppliedReason.TOO_LARGE, f"one operation is over {MAX_OP_BYTES} bytes")
         if len(self) + len(ops) > MAX_WAITING or self._bytes + sum(sizes) > MAX_WAITING_BYTES:
-            raise NotApplied(Why.QUEUE_FULL, "the owner's queue is full")
+            raise NotApplied(NotAppliedReason.QUEUE_FULL, "the owner's queue is full")
         loop = asyncio.get_running_loop()
         entries = [
             QueuedOp(op, size, next(self._arrivals), loop.create_future()) for op, size in zip(ops, sizes, strict=True)

@@ -6,7 +6,7 @@ from typing import Final, NoReturn
 
 import structlog
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.ports import Clock
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import result_of
@@ -107,7 +107,7 @@ class Ownership:
                 self._elected.clear()
             else:
                 self._elected.set()
-        raise NotApplied(Why.CLOSED, "the node was closed while the runner was working")
+        raise NotApplied(NotAppliedReason.CLOSED, "the node was closed while the runner was working")
 
     async def _own_while_leading(self) -> NoReturn:
         """Loop forever: wait to be elected, acquire the checkpoint, and run the scheduling loop until it is lost."""

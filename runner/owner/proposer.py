@@ -10,7 +10,7 @@ from typing import Final
 import structlog
 from msgspec import Struct
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
@@ -28,7 +28,7 @@ MAX_REFUSED: Final = 100
 CANNOT_BE_APPLIED: Final = "cannot_be_applied"
 _UPGRADING: Final = "the cluster is being upgraded, and not all voters support this request yet; upgrade the others too"
 
-_BISECT_ON: Final = frozenset({Why.FAILED_TRIAL, Why.TOO_LARGE})
+_BISECT_ON: Final = frozenset({NotAppliedReason.FAILED_TRIAL, NotAppliedReason.TOO_LARGE})
 
 _log = structlog.get_logger("runner.proposing")
 
@@ -86,7 +86,7 @@ class Proposer:
             unproposed = [item for part in parts for item in part]
             answer_all(
                 _caller_entries(unproposed),
-                NotApplied(Why.QUEUE_FULL, "the owner's turn finished before this was proposed"),
+                NotApplied(NotAppliedReason.QUEUE_FULL, "the owner's turn finished before this was proposed"),
             )
         return done
 
@@ -127,7 +127,7 @@ def _supported_ops(items: Sequence[BatchItem], version: int) -> list[BatchItem]:
     items = [BatchItem(downgrade(item.op, version), item.entry, item.needs) for item in items]
     unsupported = [item for item in items if required_version(item.op) > version]
     for item in unsupported:
-        _refuse(item, NotApplied(Why.NOT_YET, _UPGRADING))
+        _refuse(item, NotApplied(NotAppliedReason.NOT_YET, _UPGRADING))
     return [item for item in items if item not in unsupported]
 
 
@@ -135,7 +135,8 @@ def _without_blocked_edits(items: Sequence[BatchItem], unrecorded: set[str]) -> 
     """Reject edits of schedules whose due occurrences could not be recorded, and would be lost; return the rest."""
     blocked = [item for item in items if item.needs & unrecorded]
     answer_all(
-        _caller_entries(blocked), NotApplied(Why.FAILED_TRIAL, "the schedule's due occurrences could not be recorded")
+        _caller_entries(blocked),
+        NotApplied(NotAppliedReason.FAILED_TRIAL, "the schedule's due occurrences could not be recorded"),
     )
     return [item for item in items if not item.needs & unrecorded]
 
@@ -166,4 +167,4 @@ def _caller_entries(items: Iterable[BatchItem]) -> list[QueuedOp]:
 
 def _overtaken_error() -> NotApplied:
     """Build the NOT_LEADER error for callers whose command lost to another owner's."""
-    return NotApplied(Why.NOT_LEADER, "another voter became the owner; this command was not applied")
+    return NotApplied(NotAppliedReason.NOT_LEADER, "another voter became the owner; this command was not applied")

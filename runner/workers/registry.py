@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
@@ -274,7 +274,8 @@ class WorkerRegistry:
         oldest = min(others, key=lambda contact: contact.served_s)
         if oldest.served_s > silent_since_s:
             raise NotApplied(
-                Why.QUEUE_FULL, f"{MAX_INSTANCES} workers share the credential {credential}, which is the limit"
+                NotAppliedReason.QUEUE_FULL,
+                f"{MAX_INSTANCES} workers share the credential {credential}, which is the limit",
             )
         self._evict(oldest.worker)
 
@@ -283,7 +284,8 @@ class WorkerRegistry:
         credential = credential_of(worker)
         if count + sum(len(each.held) for each in self._workers_of(credential) if each.worker != worker) > MAX_HELD:
             raise NotApplied(
-                Why.QUEUE_FULL, f"the workers of credential {credential} hold more than {MAX_HELD} attempts"
+                NotAppliedReason.QUEUE_FULL,
+                f"the workers of credential {credential} hold more than {MAX_HELD} attempts",
             )
 
     def _intern_tasks(self, worker: str, forms: Sequence[TaskForm]) -> Mapping[str, TaskForm]:
@@ -302,7 +304,7 @@ class WorkerRegistry:
                 return task_set
         if task_sets and sum(map(_encoded_size, (tasks, *task_sets.values()))) > MAX_TASK_BYTES:
             detail = f"the task signatures of credential {credential} exceed {MAX_TASK_BYTES} bytes"
-            raise NotApplied(Why.QUEUE_FULL, detail)
+            raise NotApplied(NotAppliedReason.QUEUE_FULL, detail)
         return tasks
 
     def _evict(self, worker: str) -> None:

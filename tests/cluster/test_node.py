@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.errors import FailStop, NotApplied, OutcomeUnknown, Unfit, Why
+from fencepost.cluster.errors import FailStop, NotApplied, NotAppliedReason, OutcomeUnknown, Unfit
 from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Leadership
 from fencepost.cluster.raft import applying
@@ -69,7 +69,7 @@ async def test_many_at_once_are_all_answered_in_order(alone: Node) -> None:
 async def test_a_proposal_may_be_given_a_time(alone: Node) -> None:
     with pytest.raises(NotApplied) as refused:
         await alone.propose(b"late", within_s=0.0)
-    assert refused.value.why is Why.EXPIRED
+    assert refused.value.why is NotAppliedReason.EXPIRED
     assert (await alone.propose(b"in time", within_s=60.0)).result == [1, "in time"]
 
 
@@ -223,7 +223,7 @@ async def test_a_disk_that_speaks_for_its_voter_already_is_answered_as_done_and_
         for name in ("node1", "node9"):
             with pytest.raises(NotApplied) as refused:
                 await node.replace(name, "e" * 32)
-            assert refused.value.why is Why.NO_REPLACEMENT
+            assert refused.value.why is NotAppliedReason.NO_REPLACEMENT
         assert node.status().last_index == before
         await node.close()
 
@@ -243,7 +243,7 @@ async def test_closing_leaves_what_was_appended_unknown(tmp_path: Path) -> None:
             await pending
         with pytest.raises(NotApplied) as refused:
             await leader.propose(b"late")
-        assert refused.value.why is Why.CLOSED
+        assert refused.value.why is NotAppliedReason.CLOSED
 
 
 async def test_who_reads_a_follower_sees_all_that_it_knows_to_be_committed(

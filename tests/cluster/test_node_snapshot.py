@@ -149,7 +149,7 @@ async def test_no_copy_is_made_that_would_leave_the_disk_nearly_full_or_of_table
         free[0] = 2 * LOW_BYTES
         await node.barrier()
         rows_of(await node.copy())
-        node.distrust("a target does not fit its digest")
+        node.mark_corrupt("a target does not fit its digest")
         await node.barrier()
         with pytest.raises(NotApplied, match="does not fit its digest"):
             await node.copy()

@@ -154,7 +154,7 @@ def document() -> dict[str, Any]:
 
 def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
     access = MANAGEMENT[method, path]
-    description = " ".join(filter(None, (operation.description, REACH[access.reach])))
+    description = " ".join(filter(None, (operation.description, REACH[access.scope])))
     refused = sorted({*ALWAYS, *operation.refusals, *((415,) if operation.body else ())})
     named = [
         *operation.takes,

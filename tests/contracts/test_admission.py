@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.http import listener as request_parts
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, bind_socket
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission import service
@@ -224,7 +224,7 @@ async def serving(one: Voter, socket: sockets.socket) -> AsyncIterator[int]:
     listener = Listener(
         name="admission",
         socket=socket,
-        bearers=Bearers([(principals[name], token) for name, token in TOKENS.items()]),
+        bearers=Authenticator([(principals[name], token) for name, token in TOKENS.items()]),
         routes=admission_routes(one.admission),
         access={path: who for path, who in ADMISSION.items() if path[1] != JOIN},  # that one is not a worker's yet
         max_body_bytes=MAX_ADMISSION_BODY_BYTES,
@@ -299,8 +299,8 @@ async def refusals(at: Rig, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     name = path.rpartition("/")[2]
     real = getattr(service.Admission, name)
     ways: list[tuple[Exception, int, str]] = [
-        (NotApplied(Why.QUEUE_FULL), 429, "not_done"),
-        (NotApplied(Why.EXPIRED), 503, "not_done"),
+        (NotApplied(NotAppliedReason.QUEUE_FULL), 429, "not_done"),
+        (NotApplied(NotAppliedReason.EXPIRED), 503, "not_done"),
         (OutcomeUnknown(), 503, "unknown"),
         (KeyError("a fault of ours"), 500, "unknown"),
     ]

@@ -23,7 +23,7 @@ SUBJECTS = {
 def test_routes_open_to_scoped_credentials_have_a_subject_with_a_namespace_check():
     for mutation in (route.mutation for route in ROUTES):
         reach, _ = SUBJECTS[mutation.subject]
-        assert MANAGEMENT["POST", mutation.path].reach in {reach, NamespaceScope.CLUSTER_WIDE}, mutation.path
+        assert MANAGEMENT["POST", mutation.path].scope in {reach, NamespaceScope.CLUSTER_WIDE}, mutation.path
 
 
 def test_subject_sets_the_required_fields_and_options_set_optional_ones():

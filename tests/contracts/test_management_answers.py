@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http import listener as request_parts
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bind_socket
 from fencepost.cluster.http.load_limits import Limits
 from fencepost.models.common import MAX_BODY_BYTES
@@ -170,7 +170,7 @@ async def serving(voter: Voter, routes: list[Route] | None = None, limits: Limit
         listener = Listener(
             name="management",
             socket=socket,
-            bearers=Bearers(NAMED.items()),
+            bearers=Authenticator(NAMED.items()),
             routes=routes or management_routes(voter.management),
             access=MANAGEMENT,
             max_body_bytes=MAX_BODY_BYTES,
@@ -396,7 +396,7 @@ async def oddities(at: Rig, night: Night) -> None:
     assert isinstance(owner, BookOwner)
     owner.piece = msgspec.structs.replace(owner.piece, is_known=False)
     await at.ask(410, f"GET /v1/runs/{night.runs['failed']}/output")
-    voter.node.replace_answers = NotApplied(Why.NO_REPLACEMENT, "node2 is well")
+    voter.node.replace_answers = NotApplied(NotAppliedReason.NO_REPLACEMENT, "node2 is well")
     await at.ask(409, "POST /v1/voters/replace", {"voter": "node2"})
     voter.node.replace_answers = 17
     await at.ask(200, "POST /v1/voters/replace", {"voter": "node2"})
@@ -410,7 +410,7 @@ async def oddities(at: Rig, night: Night) -> None:
     voter.node.read = edited_meanwhile  # type: ignore[method-assign]
     await at.ask(409, "GET /v1/why?namespace=ops&name=ping&to=2026-12-17T03:00:00Z")
     voter.node.read = read  # type: ignore[method-assign]
-    voter.node.barrier_raises = NotApplied(Why.NOT_LEADER)
+    voter.node.barrier_raises = NotApplied(NotAppliedReason.NOT_LEADER)
     for path in ("schedules/ops/ping", "schedules/no/such", "runs", "next?namespace=ops&name=ping"):
         await at.ask(404 if "such" in path else 200, f"GET /v1/{path}")
     voter.node.barrier_raises, voter.node.trouble = None, "its disk is full"

@@ -57,7 +57,7 @@ def access() -> str:
         for (method, path), who in paths.items():
             may = (*(role in who.roles or who.anyone for role in ROLES), who.stdin, who.anyone, who.remote)
             marks = ("yes" if each else "" for each in may)
-            rows.append((listener, f"`{method.replace('*', 'any')} {path}`", *marks, who.reach.value))
+            rows.append((listener, f"`{method.replace('*', 'any')} {path}`", *marks, who.scope.value))
     return _printed(heads, rows)
 
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.cluster.storage.disk_space import LOW_BYTES, RESERVE_BYTES, free_bytes_of
+from fencepost.cluster.storage.disk_space import LOW_BYTES, RESERVE_BYTES, free_space_probe
 from tests.rigs.processes import Cluster, running_cluster, wait_for
 from tests.rigs.side_effects import LINE, command_schedule, launches
 
@@ -58,7 +58,7 @@ def filled(folder: Path, but_bytes: int = 0) -> Iterator[None]:
     try:
         with filler.open("wb", buffering=0) as file:
             try:
-                while free_bytes_of(folder)() > but_bytes:
+                while free_space_probe(folder)() > but_bytes:
                     file.write(bytes(1 << 16))
             except OSError:
                 assert os.statvfs(folder).f_bavail == 0

@@ -14,7 +14,7 @@ JSON, MSGPACK = "application/json", "application/msgpack"
 async def post(one: Voter, path: str, body: bytes, content_type: str = JSON) -> Reply:
     (route,) = [route for route in admission_routes(one.admission) if route.path == path]
     principal = Principal("w1", "worker")
-    ADMISSION[route.method, path].demand(principal)
+    ADMISSION[route.method, path].authorize(principal)
     return await route.handler(Request("POST", path, {}, {}, {}, body, content_type, principal))
 
 

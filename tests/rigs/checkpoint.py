@@ -66,13 +66,13 @@ class Book:
         """Start a new generation as `fencepost restore` does; return counts of unfinished runs by new state."""
         later = queries.head(self.db).generation + 1 if generation is None else generation
         runs = restore(self.db, Restore(later, self.now_ms, "olga", "all voters are gone (their disks are here)"))
-        self.machine.forget()
+        self.machine.clear_caches()
         return runs
 
     def edit(self, statement: str) -> None:
         """Run SQL directly and clear the state machine's cache, as if the database file had been replaced."""
         self.db.execute(statement)
-        self.machine.forget()
+        self.machine.clear_caches()
 
     def do(self, op: ops.Op) -> OpResult:
         result = self.send(op)

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from fencepost.cluster.errors import Applied, NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.ports import Leadership, PeerClock, PeerStatus, Status
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
@@ -43,7 +43,7 @@ class FakeLog:
         """Start the next generation, as `fencepost restore` does while the voters are stopped."""
         generation = queries.head(self.db).generation + 1
         restore(self.db, Restore(generation, now_ms, "olga", "all voters are gone"))
-        self.machine.forget()
+        self.machine.clear_caches()
 
     def append(self, command: bytes) -> Applied:
         result = self.machine.apply(self.db, command)
@@ -105,13 +105,13 @@ class FakeNode:
             async with asyncio.timeout(within_s):
                 await self._round()
         except TimeoutError:
-            raise NotApplied(Why.EXPIRED) from None
+            raise NotApplied(NotAppliedReason.EXPIRED) from None
         if self.fail is not None:
             fail, self.fail = self.fail, None
             raise fail(command)
         if any(self.fails_trial(op) for op in ops.decode(command).ops):
             self.refused += 1
-            raise NotApplied(Why.FAILED_TRIAL, "no such column")
+            raise NotApplied(NotAppliedReason.FAILED_TRIAL, "no such column")
         return self.log.append(command)
 
     def lose_reply(self, command: bytes) -> Exception:
@@ -147,7 +147,7 @@ class FakeNode:
             self.resigned.append(why)
             self.depose()
 
-    def distrust(self, why: str) -> None:
+    def mark_corrupt(self, why: str) -> None:
         self.distrusted.append(why)
         if self.others:
             self.resign(why)
@@ -160,7 +160,7 @@ class FakeNode:
 
     def _must_lead(self) -> None:
         if self.leads is None:
-            raise NotApplied(Why.NOT_LEADER)
+            raise NotApplied(NotAppliedReason.NOT_LEADER)
 
     async def _round(self) -> None:
         pending = asyncio.get_running_loop().create_future()

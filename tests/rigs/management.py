@@ -16,7 +16,7 @@ import msgspec
 
 from fencepost.cluster.api.relay import RelayRequest
 from fencepost.cluster.errors import Applied, NotApplied
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.routing import RouteTable
@@ -55,13 +55,15 @@ TOKENS = {
     Principal("wanda", "worker"): b"worker-token-000004",
     Principal("w1", "worker"): b"worker-token-000006",
 }
-BEARERS = Bearers(TOKENS.items())
+BEARERS = Authenticator(TOKENS.items())
 
 
-def bearers_with_workers(*workers: str) -> Bearers:
+def bearers_with_workers(*workers: str) -> Authenticator:
     """Return the standard credentials, with the worker credentials replaced by those of `workers`."""
     others = [(who, token) for who, token in TOKENS.items() if who.role != "worker"]
-    return Bearers([*others, *((Principal(name, "worker"), f"worker-token-of-{name}".encode()) for name in workers)])
+    return Authenticator(
+        [*others, *((Principal(name, "worker"), f"worker-token-of-{name}".encode()) for name in workers)]
+    )
 
 
 def write_configurations(folder: Path) -> None:
@@ -165,7 +167,7 @@ class FakeNode:
     def resign(self, why: str) -> None:
         raise AssertionError(f"management resigned: {why}")
 
-    def distrust(self, why: str) -> None:
+    def mark_corrupt(self, why: str) -> None:
         raise AssertionError(f"management distrusts: {why}")
 
     async def transfer(self, within_s: float) -> str | None:
@@ -301,7 +303,7 @@ class Voter:
         raw = (b"" if body is None else msgspec.json.encode(body)) if raw is None else raw
         request = Request(method, unquote(path), params, query, headers, raw, "application/json", principal, path)
         try:
-            MANAGEMENT[route.method, route.path].demand(principal)
+            MANAGEMENT[route.method, route.path].authorize(principal)
             return await route.handler(request)
         except Problem as problem:
             return Reply(problem.status, problem.body(), "application/problem+json", problem.headers)

@@ -115,7 +115,7 @@ class Site:
 
     def restore(self, hour):
         restore(self.db, Restore(2, NOW_MS + round(hour * HOUR_MS), "olga", "the voters are gone"))
-        self.live.machine.forget()
+        self.live.machine.clear_caches()
         self.advance(hour + 0.01)
 
     def prune(self, hour):

@@ -10,7 +10,7 @@ import msgspec
 
 from fencepost.cluster import messages
 from fencepost.cluster.http.access import VOTERS
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, SocketRoute, bind_socket
 from fencepost.cluster.ports import Identity, Link
 from fencepost.cluster.transport.websocket import MAX_MESSAGE_BYTES, PATH, LinkTiming, PeerLinks
@@ -103,7 +103,7 @@ async def serving(
         listener = Listener(
             name="cluster",
             socket=socket,
-            bearers=Bearers([(Principal("cluster", "cluster"), TOKEN)]),
+            bearers=Authenticator([(Principal("cluster", "cluster"), TOKEN)]),
             routes=[
                 SocketRoute(
                     PATH,

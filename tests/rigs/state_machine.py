@@ -8,14 +8,14 @@ from fencepost.cluster.errors import FailStop
 class Appends:
     """Appends each command to a list and returns its position and text.
 
-    Writes are deferred and the table is reread only after `forget`, so a missing or misordered call by the store
+    Writes are deferred and the table is reread only after `clear_caches`, so a missing or misordered call by the store
     produces different tables or exposes uncommitted state.
 
     To exercise the leader's trial application, a `poison` command always raises partway through, and a `rival`
     command raises if it follows another.
 
     Attributes:
-        told: the position at the last `committed` call; None if there was none since `forget`.
+        told: the position at the last `committed` call; None if there was none since `clear_caches`.
         calls: every command passed to `apply`, in order.
     """
 
@@ -31,7 +31,7 @@ class Appends:
     def create(self, db: sqlite3.Connection) -> None:
         db.execute("CREATE TABLE appended (position INTEGER PRIMARY KEY, op TEXT NOT NULL)")
 
-    def complete(self, db: sqlite3.Connection) -> None:
+    def upgrade_schema(self, db: sqlite3.Connection) -> None:
         """The schema never changes."""
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> object:
@@ -56,7 +56,7 @@ class Appends:
         assert not self._held, "committed before buffered writes were flushed"
         self.told = self._flushed or None
 
-    def forget(self) -> None:
+    def clear_caches(self) -> None:
         self._held, self._last, self._flushed, self.told = [], None, 0, None
 
     def misled(self, committed: int) -> bool:

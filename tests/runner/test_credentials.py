@@ -7,7 +7,7 @@ from hashlib import sha256
 
 import pytest
 
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.runner.checkpoint.apply import credentials
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
@@ -30,14 +30,14 @@ def digest(token: bytes) -> str:
     return sha256(token).hexdigest()
 
 
-def named(bearers: Bearers, token: bytes) -> str | None:
+def named(bearers: Authenticator, token: bytes) -> str | None:
     found = bearers.authenticate([b"Bearer " + token])
     return None if found is None else f"{found.name} {found.role}"
 
 
 @asynccontextmanager
-async def following(one: Voter) -> AsyncIterator[Bearers]:
-    bearers = Bearers([(OWN, b"a-value-of-olga-0001")])
+async def following(one: Voter) -> AsyncIterator[Authenticator]:
+    bearers = Authenticator([(OWN, b"a-value-of-olga-0001")])
     shared = CredentialSync(node=one.node, memory=one.log.machine, clock=one.clock, bearers=bearers)
     task = asyncio.create_task(shared.run())
     async with running(one):
@@ -91,7 +91,7 @@ def test_a_value_that_has_ended_stays_so_when_the_clock_goes_back(monkeypatch: p
             one.clock.step_ms -= 58_000
             await do(one, AddCredential, "w2", "worker", None, ("default",), digest(b"of-w2"))
             assert (named(bearers, VALUE), named(bearers, NEWER)) == (None, "w1 worker")
-            again = Bearers([])
+            again = Authenticator([])
             restarted = CredentialSync(node=one.node, memory=one.log.machine, clock=one.clock, bearers=again)
             task = asyncio.create_task(restarted.run())
             await restarted.loaded.wait()

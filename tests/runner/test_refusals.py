@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
@@ -32,7 +32,7 @@ class Voter:
 
     async def submit(self, op: Op) -> OpResult:
         if self.fails:
-            raise NotApplied(Why.NOT_LEADER)
+            raise NotApplied(NotAppliedReason.NOT_LEADER)
         assert isinstance(op, Note)
         self.lines += [(elapsed_s(), each.actor, each.why) for each in op.lines]
         return OpResult("done")

@@ -52,7 +52,7 @@ def replay(log: Log) -> Log:
                 machine.flush(db)
             else:
                 result = restore(db, msgspec.msgpack.decode(step, type=Restore))
-                machine.forget()
+                machine.clear_caches()
             results.append(msgspec.msgpack.encode(result, order="deterministic"))
         return Log(log.cluster_id, log.steps, results, rows_of(db))
     finally:

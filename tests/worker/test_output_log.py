@@ -13,7 +13,7 @@ from fencepost.worker import output_log
 from fencepost.worker.engine.output import BoundedOutput
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.ledger.ledger import Ledger
-from fencepost.worker.ledger.row import Consume, End, Reserve
+from fencepost.worker.ledger.row import Consume, Reserve, StoreOutcome
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.protocol import CommandTarget
@@ -28,7 +28,9 @@ CLAIM = claim(KEY, incarnation="i", ledger="l", target=CommandTarget(("true",)))
 async def ledger(folder):
     opened = Ledger.open(folder, worker="w1", clock=HostClock(), randomness=Random(1))
     outcome = Outcome(succeeded=False, reason="exit", exit_code=3, ended_ms=1, tail="boom")
-    await opened.steps([(KEY, each) for each in (Reserve(CLAIM.binding, "r"), Consume("i", 1, 0, 1), End(outcome))])
+    await opened.steps(
+        [(KEY, each) for each in (Reserve(CLAIM.binding, "r"), Consume("i", 1, 0, 1), StoreOutcome(outcome))]
+    )
     yield opened
     opened.close()
 

@@ -106,7 +106,7 @@ class IsolatedTaskEngine:
     def _write_request(self, target: TaskTarget, folder: Path) -> None:
         """Validate the arguments and create the task's request file, keeping an existing one. Raises Refused."""
         try:
-            self._tasks[target.task].arguments(target.args)
+            self._tasks[target.task].convert_arguments(target.args)
             module, setups, hooks = _required_imports(target.task)
         except BadArguments as fault:
             raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault

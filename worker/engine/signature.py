@@ -51,7 +51,7 @@ class Signature:
     package: str
     _converters: Mapping[str, Converter]
 
-    def arguments(self, args: Mapping[str, object]) -> dict[str, object]:
+    def convert_arguments(self, args: Mapping[str, object]) -> dict[str, object]:
         """Convert JSON arguments to the annotated types.
 
         Raises:

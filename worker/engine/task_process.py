@@ -108,7 +108,7 @@ def _load_and_call(request: Request, run: Run) -> Result:
         )
     hooks = list(dict.fromkeys([*map(import_object, request["hooks"]), *registered_hooks()]))
     task = signatures({run.task: registered()[run.task]})[run.task]
-    function = partial(task.function, run, **task.arguments(request["args"]))
+    function = partial(task.function, run, **task.convert_arguments(request["args"]))
     if task.is_async:
         return _call_on_new_loop(function, run, hooks)
     signal.signal(signal.SIGTERM, lambda *_: run.cancel())

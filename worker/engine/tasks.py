@@ -69,7 +69,7 @@ class TaskEngine:
         if task is None:
             raise TemporarilyRefused(f"task {target.task} is not registered on this worker")
         try:
-            arguments = task.arguments(target.args)
+            arguments = task.convert_arguments(target.args)
         except BadArguments as fault:
             raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault
         timeout_s = None if target.timeout_ms is None else target.timeout_ms / 1000

@@ -8,7 +8,7 @@ from fencepost.worker.engine.base import ENDS_WITH_WORKER, LIVES_ON_HOST, Engine
 from fencepost.worker.engine.engines import ISOLATED_TASK
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.ledger.row import End, LedgerRow, MarkLost, RowState, StoreReceipt
+from fencepost.worker.ledger.row import LedgerRow, MarkLost, RowState, StoreOutcome, StoreReceipt
 
 _RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
 _EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
@@ -54,7 +54,7 @@ def recover_rows(
 
 def recheck_lost(
     row: LedgerRow, engine: HostEngine, host: Host | None = None, *, scan_processes: bool = False
-) -> End | MarkLost | None:
+) -> StoreOutcome | MarkLost | None:
     """Recheck a lost attempt; return the command that records a late outcome or new evidence, if there is any.
 
     Args:
@@ -62,7 +62,7 @@ def recheck_lost(
     """
     outcome = engine.late_outcome(work_ref(row))
     if outcome is not None:
-        return End(outcome)
+        return StoreOutcome(outcome)
     if row.quiet:
         return None
     proof = _proof_of_stop(row, engine, host)

@@ -118,7 +118,7 @@ class StoreReceipt(Struct, frozen=True):
     receipt: Receipt
 
 
-class End(Struct, frozen=True):
+class StoreOutcome(Struct, frozen=True):
     """The engine reported a definite result."""
 
     outcome: Outcome
@@ -161,7 +161,7 @@ Command = (
     | Fence
     | RecordPermit
     | StoreReceipt
-    | End
+    | StoreOutcome
     | RecordStop
     | MarkLost
     | AcknowledgeAccept
@@ -201,11 +201,11 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
         (_R.RESERVED, RecordStop): _R.FENCED,
         (_R.RESERVED, MarkLost): _R.LOST,
         (_R.CONSUMED, StoreReceipt): _R.ACCEPTED,
-        (_R.CONSUMED, End): _R.ENDED,
+        (_R.CONSUMED, StoreOutcome): _R.ENDED,
         (_R.CONSUMED, RecordStop): _R.CONSUMED,
         (_R.CONSUMED, MarkLost): _R.LOST,
         (_R.ACCEPTED, AcknowledgeAccept): _R.ACCEPTED,
-        (_R.ACCEPTED, End): _R.ENDED,
+        (_R.ACCEPTED, StoreOutcome): _R.ENDED,
         (_R.ACCEPTED, RecordStop): _R.ACCEPTED,
         (_R.ACCEPTED, MarkLost): _R.LOST,
         (_R.ENDED, AcknowledgeAccept): _R.ENDED,
@@ -215,7 +215,7 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
         (_R.FENCED, RecordPermit): _R.FENCED,
         (_R.FENCED, Acknowledge): _R.FENCED,
         (_R.FENCED, ExtendRetention): _R.FENCED,
-        (_R.LOST, End): _R.ENDED,
+        (_R.LOST, StoreOutcome): _R.ENDED,
         (_R.LOST, MarkLost): _R.LOST,
         (_R.LOST, RecordStop): _R.LOST,
         (_R.LOST, AcknowledgeAccept): _R.LOST,
@@ -245,9 +245,9 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
         return fresh, Done()
     # New evidence waits until the previous report is acknowledged, so that the two answers cannot be confused.
     is_lost = state is RowState.LOST
-    is_update = is_lost and isinstance(command, End | MarkLost)
-    is_aside = isinstance(command, ExtendRetention) or (is_lost and isinstance(command, RecordStop))
-    if (row.answer is not None) is not (is_update or is_aside):
+    is_update = is_lost and isinstance(command, StoreOutcome | MarkLost)
+    needs_answer = isinstance(command, ExtendRetention) or (is_lost and isinstance(command, RecordStop))
+    if (row.answer is not None) is not (is_update or needs_answer):
         return row, Denied(Reason.SETTLED if row.answer is not None else Reason.ILLEGAL_MOVE, state)
     if is_update:
         row = replace(row, answer=None, answered_ms=None)
@@ -275,7 +275,7 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
             return replace(row, token=command.token, permit_known=True, consumed_ms=now_ms)
         case StoreReceipt():
             return replace(row, receipt=command.receipt)
-        case End():
+        case StoreOutcome():
             return replace(row, outcome=command.outcome)
         case Acknowledge():
             return replace(row, answer=command.answer, answered_ms=now_ms)

@@ -82,7 +82,7 @@ class Checkpoint:
         pool = (schedules.DEFAULT_POOL, schedules.DEFAULT_POOL_LIMIT)
         db.execute("INSERT INTO pools (name, capacity, revision) VALUES (?, ?, 0)", pool)
 
-    def complete(self, db: sqlite3.Connection) -> None:
+    def upgrade_schema(self, db: sqlite3.Connection) -> None:
         """Add missing tables, columns and indexes, inside the caller's transaction."""
         schema.complete(db)
 
@@ -112,7 +112,7 @@ class Checkpoint:
         self._open_attempts.committed()
         self._run_counts.committed()
 
-    def forget(self) -> None:
+    def clear_caches(self) -> None:
         """Drop all cached state after a rollback or a snapshot install, and call `on_credentials`."""
         self._cache = None
         self._open_attempts.invalidate()
@@ -140,7 +140,7 @@ class Checkpoint:
         return self._run_counts.read()
 
     def _cache_on(self, db: sqlite3.Connection) -> Cache:
-        """Return the cache, creating it on first use. `db` must be the same connection until `forget`."""
+        """Return the cache, creating it on first use. `db` must be the same connection until `clear_caches`."""
         if self._cache is None:
             self._cache = Cache(db, self._open_attempts, self._run_counts)
         assert self._cache.db is db, "the database was replaced without clearing the cache"

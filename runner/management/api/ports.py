@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from fencepost.cluster.api.relay import RelayRequest
-from fencepost.cluster.http.auth import Bearers
+from fencepost.cluster.http.auth import Authenticator
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.snapshot.copy import OpenCopy
@@ -210,4 +210,4 @@ class Voter(Protocol):
     def owner(self) -> Owner: ...
 
     @property
-    def bearers(self) -> Bearers: ...
+    def bearers(self) -> Authenticator: ...

@@ -41,7 +41,7 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     status = _status_query(management, request)
     tables = management.reader(request.principal)
     form, drained = await tables.read(lambda db: (status(db), queries.drained_workers(db)))
-    wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names("worker")
+    wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names_with_role("worker")
     body = cluster_series(form, drained, valid_workers, wall_ms) + certificate_series(management.certificates())
     body += await schedule_series(tables, management.memory.run_counts(), request.principal, limit, wall_ms)
     return Reply(body=body, content_type=CONTENT_TYPE)
@@ -57,7 +57,7 @@ def _status_query(management: Management, request: Request) -> Callable[[sqlite3
         timing=management.timing,
         certificates={name: (expiry_ms - now_ms) // DAY_MS for name, expiry_ms in management.certificates().items()},
         principal=request.principal,
-        valid_workers=management.bearers.names("worker"),
+        valid_workers=management.bearers.names_with_role("worker"),
     )
     # Compare clocks when the query runs, because it may have been queued.
     return lambda db: build_form(

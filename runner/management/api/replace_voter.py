@@ -4,7 +4,7 @@ from typing import Final
 
 import structlog
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.cluster import ReplaceBody, Replaced
@@ -43,7 +43,7 @@ async def replace_disk(node: Member, owner: Owner, body: ReplaceBody, principal:
         entry = await node.replace(body.voter, disk_id, REPLACE_TIMEOUT_S)
     except NotApplied as error:
         log.info("disk not replaced", why=str(error))
-        if error.why is Why.NO_REPLACEMENT:
+        if error.why is NotAppliedReason.NO_REPLACEMENT:
             raise Problem(409, "Conflict", f"Refused: {error.detail}.", "not_done") from error
         raise not_applied(error) from error
     except OutcomeUnknown as error:

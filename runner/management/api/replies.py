@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 import structlog
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
 from fencepost.cluster.ports import Status
@@ -123,24 +123,24 @@ def not_found(kind: str, name: str) -> Problem:
 
 def not_applied(error: NotApplied) -> Problem:
     """Return the error for a change that never entered the log."""
-    if error.why is Why.TOO_LARGE:
+    if error.why is NotAppliedReason.TOO_LARGE:
         return Problem(413, "Content Too Large", "The change is too large for one command; split it.", "not_done")
-    if error.why is Why.FAILED_TRIAL:
+    if error.why is NotAppliedReason.FAILED_TRIAL:
         detail = (
             f"The change was not done: it cannot be applied ({error}); this is a bug in Fencepost; please report it."
         )
         return Problem(500, "Internal Server Error", detail, "not_done")
-    if error.why is Why.QUEUE_FULL:
+    if error.why is NotAppliedReason.QUEUE_FULL:
         detail = "The change was not done: the owner's queue is full; retry later."
         return Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_S)
-    if error.why in {Why.STORE_LOW, Why.NOT_YET}:
-        detail = f"The change was not done: {DISKS_LOW if error.why is Why.STORE_LOW else error.detail}."
+    if error.why in {NotAppliedReason.STORE_LOW, NotAppliedReason.NOT_YET}:
+        detail = f"The change was not done: {DISKS_LOW if error.why is NotAppliedReason.STORE_LOW else error.detail}."
         return Problem(
             CONFLICT,
             TITLES[CONFLICT],
             detail,
             "not_done",
-            code="disks_low" if error.why is Why.STORE_LOW else "upgrade_pending",
+            code="disks_low" if error.why is NotAppliedReason.STORE_LOW else "upgrade_pending",
         )
     detail = f"The change was not done ({error}); retry here or on another voter."
     return unavailable(detail)

@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import parse_qsl, unquote
 
 from fencepost.cluster.api.relay import RelayRequest
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Reply, Request, Route
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
@@ -80,7 +80,7 @@ class StdinHandler:
     principal.
     """
 
-    def __init__(self, management: Management, bearers: Bearers, refused: OnRefusal = lambda _: None) -> None:
+    def __init__(self, management: Management, bearers: Authenticator, refused: OnRefusal = lambda _: None) -> None:
         """Use the management listener's tokens, and report 401 and 403 responses to `refused`."""
         self._bearers, self._refused = bearers, refused
         self._table = RouteTable((each.method, each.path, each) for each in management_routes(management))
@@ -105,7 +105,7 @@ class StdinHandler:
         route, params = self._table.find(method, path)
         access = MANAGEMENT[route.method, route.path]
         if principal is not LOCAL:
-            access.demand(principal)
+            access.authorize(principal)
         elif not access.stdin:
             detail = "This requires a credential: add --config FILE, such as recovery.toml to attest."
             raise Problem(403, "Forbidden", detail, "not_done")
@@ -125,7 +125,7 @@ class StdinHandler:
 
 
 def relay_handler(
-    management: Management, bearers: Bearers, refused: OnRefusal = lambda _: None
+    management: Management, bearers: Authenticator, refused: OnRefusal = lambda _: None
 ) -> Callable[[RelayRequest], Awaitable[Reply]]:
     """Return the receiving end of a relay, for `cluster_routes`.
 
@@ -141,7 +141,7 @@ class RelayHandler:
     """Answers a relayed request as the owner; never relays it again."""
 
     management: Management
-    bearers: Bearers
+    bearers: Authenticator
     refused: OnRefusal
 
     async def answer(self, relayed: RelayRequest) -> Reply:
@@ -163,7 +163,7 @@ class RelayHandler:
             raise unauthorized()
         path, _, query = relayed.path.partition("?")
         endpoint, params = _RELAYED.find(relayed.method, path)
-        MANAGEMENT[endpoint.method, endpoint.path].demand(principal)
+        MANAGEMENT[endpoint.method, endpoint.path].authorize(principal)
         headers = {
             "authorization": relayed.caller.decode("utf-8", "surrogateescape"),
             "idempotency-key": relayed.idempotency_key,

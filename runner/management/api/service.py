@@ -15,7 +15,7 @@ import structlog
 
 from fencepost.cluster.api.relay import RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.load_limits import LoopBudget, RateLimiter
 from fencepost.cluster.http.problem import Problem
@@ -78,7 +78,7 @@ class Management:
     clock: Clock
     randomness: Randomness
     timing: Mapping[str, float]
-    bearers: Bearers
+    bearers: Authenticator
     join_config: JoinConfig
     changes: RateLimiter = field(default_factory=partial(RateLimiter, CHANGE_BURST))
     read_budget: LoopBudget = field(default_factory=LoopBudget)

@@ -12,9 +12,9 @@ from aiohttp import web
 
 from fencepost.cluster.api.relay import RelayClient, RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.api.routes import cluster_routes
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.access import VOTERS
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, bind_socket
 from fencepost.cluster.http.load_limits import Limits, RequestLimiter
 from fencepost.cluster.http.problem import Problem
@@ -53,7 +53,7 @@ class FakeNode:
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         if self.closed:
-            raise NotApplied(Why.CLOSED)
+            raise NotApplied(NotAppliedReason.CLOSED)
         return query(self.db)
 
 
@@ -106,7 +106,7 @@ async def listener(node: FakeNode, above: FakeAbove) -> AsyncIterator[Listener]:
         made = Listener(
             name="cluster",
             socket=socket,
-            bearers=Bearers([(Principal("cluster", "cluster"), TOKEN), (Principal("ann", "operator"), OPERATOR)]),
+            bearers=Authenticator([(Principal("cluster", "cluster"), TOKEN), (Principal("ann", "operator"), OPERATOR)]),
             routes=routes,
             access={(each.method, each.path): VOTERS for each in routes},
             max_body_bytes=1000,
@@ -352,7 +352,7 @@ async def _fault_of(relaying: object) -> Exception:
 
 async def test_a_summary_of_refusals_is_taken_or_not(client: RelayClient, above: FakeAbove) -> None:
     assert await client.send_refusals("node1", b"summary")
-    above.answer = NotApplied(Why.NOT_LEADER)
+    above.answer = NotApplied(NotAppliedReason.NOT_LEADER)
     assert not await client.send_refusals("node1", b"again")
     assert above.summaries == [b"summary"]
     await client.close()

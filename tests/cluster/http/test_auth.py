@@ -8,14 +8,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.token_file import load_token, load_tokens
 
 ANN = Principal("ann", "operator")
 BOB = Principal("bob", "worker", pools=frozenset({"default"}))
 ANN_TOKEN = b"ann-0123456789abcdef"
 BOB_TOKEN = b"bob-0123456789abcdef"
-BEARERS = Bearers([(ANN, ANN_TOKEN), (BOB, BOB_TOKEN)])
+BEARERS = Authenticator([(ANN, ANN_TOKEN), (BOB, BOB_TOKEN)])
 
 
 @pytest.mark.parametrize("scheme", [b"Bearer", b"bearer", b"BEARER"])
@@ -54,12 +54,12 @@ def test_any_bytes_are_judged_without_a_fault(headers: list[bytes]) -> None:
 
 
 def test_a_listener_without_credentials_lets_nobody_in() -> None:
-    assert Bearers([]).authenticate([b"Bearer "]) is None
+    assert Authenticator([]).authenticate([b"Bearer "]) is None
 
 
 def test_two_equal_tokens_are_refused_by_the_principals_names() -> None:
     with pytest.raises(Unfit, match=r"'ann' and 'bob' hold the same token") as refusal:
-        Bearers([(ANN, ANN_TOKEN), (BOB, ANN_TOKEN)])
+        Authenticator([(ANN, ANN_TOKEN), (BOB, ANN_TOKEN)])
     assert ANN_TOKEN.decode() not in str(refusal.value)
 
 
@@ -68,7 +68,7 @@ def test_two_equal_tokens_are_refused_by_the_principals_names() -> None:
 )
 def test_what_is_no_token_is_refused_without_showing_it(token: bytes) -> None:
     with pytest.raises(Unfit, match="'ann'") as refusal:
-        Bearers([(ANN, token)])
+        Authenticator([(ANN, token)])
     assert not token or repr(token)[2:-1] not in str(refusal.value)
 
 
@@ -134,7 +134,7 @@ def test_a_file_with_a_third_token_is_refused(tmp_path: Path) -> None:
 
 
 def test_credentials_are_replaced_as_a_whole_or_stay() -> None:
-    bearers = Bearers([(ANN, ANN_TOKEN)])
+    bearers = Authenticator([(ANN, ANN_TOKEN)])
     bearers.set_local([(BOB, BOB_TOKEN), (BOB, BOB_TOKEN.upper())])
     assert bearers.authenticate([b"Bearer " + ANN_TOKEN]) is None
     assert bearers.authenticate([b"Bearer " + BOB_TOKEN]) is bearers.authenticate([b"Bearer " + BOB_TOKEN.upper()])

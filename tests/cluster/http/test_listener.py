@@ -11,10 +11,10 @@ import pytest
 import structlog
 from aiohttp import web
 
-from fencepost.cluster.errors import FailStop, NotApplied, Unfit, Why
+from fencepost.cluster.errors import FailStop, NotApplied, NotAppliedReason, Unfit
 from fencepost.cluster.http import aiohttp_server
 from fencepost.cluster.http.access import Access, NamespaceScope
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.routing import ANY_METHOD
@@ -49,7 +49,7 @@ class House:
         raise FailStop("disk")
 
     async def end(self, _request: Request) -> Reply:
-        raise NotApplied(Why.CLOSED, "the voter is closed")
+        raise NotApplied(NotAppliedReason.CLOSED, "the voter is closed")
 
     async def hang(self, _request: Request) -> Reply:
         self.entered.set()
@@ -91,7 +91,7 @@ async def listener(house: House, socket: sockets.socket) -> AsyncIterator[Listen
     made = Listener(
         name="test",
         socket=socket,
-        bearers=Bearers([(Principal("ann", "operator"), TOKEN), (Principal("w1", "worker"), OTHER)]),
+        bearers=Authenticator([(Principal("ann", "operator"), TOKEN), (Principal("w1", "worker"), OTHER)]),
         routes=routes,
         access=dict.fromkeys(((each.method, each.path) for each in routes), OPERATORS),
         max_body_bytes=1000,

@@ -12,7 +12,7 @@ from yarl import URL
 
 from fencepost.cluster.http import aiohttp_server
 from fencepost.cluster.http.access import Access, NamespaceScope
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bind_socket
 from fencepost.cluster.http.load_limits import Limits, RateLimiter, RequestLimiter
 from fencepost.cluster.http.problem import Problem
@@ -46,7 +46,7 @@ class House:
         listener = Listener(
             name="test",
             socket=socket,
-            bearers=Bearers([(Principal(name, "operator"), token) for name, token in TOKENS.items()]),
+            bearers=Authenticator([(Principal(name, "operator"), token) for name, token in TOKENS.items()]),
             routes=[Route(method, "/wait", self.wait) for method in ("GET", "POST")],
             access=dict.fromkeys(
                 [("GET", "/wait"), ("POST", "/wait")], Access(frozenset({"operator"}), NamespaceScope.UNRESTRICTED)

@@ -6,12 +6,12 @@ from fencepost.cluster.http.refusals import (
     MAX_UNAUTHENTICATED,
     OTHERS,
     Refusal,
-    Refusals,
+    RefusalCounter,
 )
 
 
 def test_the_most_frequent_are_named_and_all_are_counted() -> None:
-    refusals = Refusals()
+    refusals = RefusalCounter()
     for n in range(10_000):
         refusals.note(Refusal(None, f"10.0.{n % 2_000 // 250}.{n % 250}", "management"))
         refusals.note(Refusal("tina", "127.0.0.1", "POST /v1/freeze"))
@@ -25,7 +25,7 @@ def test_the_most_frequent_are_named_and_all_are_counted() -> None:
 
 
 def test_no_crowd_of_strangers_and_no_other_credential_hides_what_one_was_refused() -> None:
-    refusals = Refusals()
+    refusals = RefusalCounter()
     for n in range(1_000):
         for _ in range(3):
             refusals.note(Refusal(None, f"10.0.{n // 250}.{n % 250}", "management"))
@@ -39,7 +39,7 @@ def test_no_crowd_of_strangers_and_no_other_credential_hides_what_one_was_refuse
 
 
 def test_few_are_all_told() -> None:
-    refusals = Refusals()
+    refusals = RefusalCounter()
     one = Refusal("tina", "127.0.0.1", "POST /v1/freeze")
     refusals.note(one)
     refusals.note(one, 2)

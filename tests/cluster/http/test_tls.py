@@ -11,7 +11,7 @@ import structlog
 
 from fencepost.cluster.http import aiohttp_server, tls_protocol
 from fencepost.cluster.http.access import Access, NamespaceScope
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bind_socket
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
 from tests.rigs.certificates import YEAR_MS, ClusterCA
@@ -35,7 +35,7 @@ async def listening(tls: ssl.SSLContext | None, limits: Limits = DEFAULT_LIMITS)
         listener = Listener(
             name="test",
             socket=socket,
-            bearers=Bearers([(Principal(name, ROLES[name]), token.encode()) for name, token in TOKENS.items()]),
+            bearers=Authenticator([(Principal(name, ROLES[name]), token.encode()) for name, token in TOKENS.items()]),
             routes=[Route("GET", "/", greet)],
             access={("GET", "/"): Access(frozenset(ROLES.values()), NamespaceScope.UNRESTRICTED)},
             max_body_bytes=100,

@@ -121,11 +121,11 @@ def test_an_entry_in_the_log_is_in_force_before_it_is_applied_and_not_after_it_i
     mine = voting_rights(holding)
     mine.record_peer_disk("node2", TWO)
     assert mine.may_vote
-    assert mine.counts("node2")
-    assert not mine.counts("node1"), "it was not heard"
+    assert mine.counts_for_commit("node2")
+    assert not mine.counts_for_commit("node1"), "it was not heard"
     assert mine.is_on_assigned_disk("node2")
     holding.config_entries = [Entry(configure("node2", NEW), 20, 3)]
-    assert not mine.counts("node2")
+    assert not mine.counts_for_commit("node2")
     assert not mine.is_on_assigned_disk("node2")
     assert mine.may_vote
     holding.config_entries.append(Entry(configure("node3", NEWER), 21, 3))
@@ -156,10 +156,10 @@ def test_what_an_earlier_disk_said_of_itself_is_not_held_for_the_next_ones_word(
     assert mine.record_peer_disk("node2", TWO)
     mine.record_applied_index("node2", 99)
     assert mine.record_peer_disk("node2", NEW)
-    assert not mine.counts("node2")
+    assert not mine.counts_for_commit("node2")
     mine.record_applied_index("node2", 20)
     mine.record_applied_index("node2", 5)
-    assert mine.counts("node2")
+    assert mine.counts_for_commit("node2")
     assert not mine.record_peer_disk("node2", NEW), "the same disk again has forgotten nothing"
 
 

@@ -135,7 +135,7 @@ def test_a_batch_that_was_tried_is_applied_whole_however_large(bench: Bench, mon
     monkeypatch.setattr(applying, "MAX_ENTRIES_PER_TICK", 2)
     try_out(bench, 2, 3, 4, 5, 6)
     assert bench.tick(1, follows=False) == 0
-    assert bench.checkpoint.tried == 5
+    assert bench.checkpoint.entries_in_trial == 5
     assert bench.tick(6, follows=False) == 5
 
 

@@ -139,7 +139,7 @@ def test_a_leader_whose_disk_fills_up_gives_up_what_waits(bench: Bench) -> None:
     bench.replica.tick()
     bench.free_bytes = 0
     bench.replica.tick()
-    assert (bench.replica.leadership.role, bench.checkpoint.tried) == ("follower", 0)
+    assert (bench.replica.leadership.role, bench.checkpoint.entries_in_trial) == ("follower", 0)
 
 
 def test_what_is_committed_of_a_batch_is_answered_without_the_rest(bench: Bench) -> None:
@@ -198,7 +198,7 @@ def test_a_leader_that_always_has_a_command_under_way_is_read_all_the_same(bench
         bench.hear("node2", term, Matched(bench.log.last_index))
         assert not bench.replica.read_must_wait(index), "one tick without a trial is for whoever reads"
         bench.replica.tick()
-        assert bench.checkpoint.tried == 1
+        assert bench.checkpoint.entries_in_trial == 1
 
 
 def test_a_disk_that_fails_at_the_very_end_keeps_no_voter_from_closing(bench: Bench) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.entry import NO_OP
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.messages import (
     Alive,
     Append,
@@ -113,7 +113,7 @@ def test_a_doubt_of_its_tables_waits_for_room(bench: Bench) -> None:
         return bench.log._db.execute("SELECT doubt FROM raft_state").fetchone()[0]
 
     fill(bench)
-    bench.replica.distrust("a target does not fit its digest")
+    bench.replica.mark_corrupt("a target does not fit its digest")
     bench.replica.tick()
     assert (bench.log.corruption, kept()) == ("a target does not fit its digest", None)
     empty(bench)
@@ -246,4 +246,4 @@ def test_a_command_that_comes_while_handing_over_is_refused_untried(bench: Bench
     bench.replica.tick()
     (outcome,) = heard
     assert isinstance(outcome, NotApplied)
-    assert outcome.why is Why.NOT_LEADER
+    assert outcome.why is NotAppliedReason.NOT_LEADER

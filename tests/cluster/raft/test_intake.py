@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.entry import CONFIGURE, NO_OP, Change, Entry, encode_change
-from fencepost.cluster.errors import Applied, FailStop, NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import Applied, FailStop, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.membership.configuration import VoterDisk
 from fencepost.cluster.raft.proposals import Outcome, Proposals, append_queued
 from fencepost.cluster.storage import raft_db_schema
@@ -54,7 +54,10 @@ def test_what_fails_is_refused_with_its_fault_and_the_rest_is_appended(desk: Des
     desk.apply()
     refused = desk.heard[b"poison"]
     assert isinstance(refused, NotApplied)
-    assert (refused.why, str(refused)) == (Why.FAILED_TRIAL, "failed_trial: FailStop: an unknown kind of command")
+    assert (refused.why, str(refused)) == (
+        NotAppliedReason.FAILED_TRIAL,
+        "failed_trial: FailStop: an unknown kind of command",
+    )
     assert isinstance(desk.heard[b"a"], Applied)
     assert isinstance(desk.heard[b"b"], Applied)
 
@@ -177,7 +180,7 @@ def test_what_waits_for_a_batch_is_refused_when_leadership_ends_and_the_batch_is
     desk.offer(b"b")
     desk.append()
     desk.proposals.mark_pending_unknown()
-    desk.proposals.reject_queued(Why.NOT_LEADER)
+    desk.proposals.reject_queued(NotAppliedReason.NOT_LEADER)
     desk.proposals.deliver_outcomes()
     assert isinstance(desk.heard[b"a"], OutcomeUnknown)
     assert isinstance(desk.heard[b"b"], NotApplied)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.entry import CONFIGURE, NO_OP, Change, encode_change
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.messages import (
     PROTOCOL_VERSION,
     Append,
@@ -141,10 +141,10 @@ def test_the_state_of_a_disk_that_is_not_in_force_is_no_one_to_differ_from(bench
     bench.link("node2", disk_id=NEW)
     bench.wait(1.1)
     bench.hear("node2", 1, other)
-    assert bench.replica.trouble is None
+    assert bench.replica.not_ready_reason is None
     bench.link("node2", "s2")
     bench.hear("node2", 1, other)
-    assert "differs" in str(bench.replica.trouble)
+    assert "differs" in str(bench.replica.not_ready_reason)
 
 
 # ---- being asked to have a disk accepted
@@ -182,7 +182,7 @@ def test_the_entry_commits_by_the_others_alone_and_then_the_new_disk_counts(benc
 def test_who_does_not_lead_refuses(bench: Bench) -> None:
     with pytest.raises(NotApplied) as caught:
         bench.replica.replace("node3", NEW, lambda _: None)
-    assert caught.value.why is Why.NOT_LEADER
+    assert caught.value.why is NotAppliedReason.NOT_LEADER
 
 
 def test_two_wishes_between_two_ticks_are_one_too_many(bench: Bench) -> None:
@@ -248,7 +248,7 @@ def test_a_voter_that_learns_that_its_own_disk_was_replaced_votes_no_more(bench:
     link = bench.link("node2")
     bench.hear("node2", 9, RequestVote(99, 8))
     assert link.sent(Vote) == []
-    assert "was replaced" in str(bench.replica.trouble)
+    assert "was replaced" in str(bench.replica.not_ready_reason)
     bench.hear("node2", 9, VoterStatus(1))
     bench.wait(2.0)
     assert bench.links["node2"].sent(PreVote) == []

@@ -67,7 +67,7 @@ def test_a_crash_between_steps_loses_nothing(follower, tmp_path, later):
     shutil.copytree(follower.home, tmp_path / "crashed", ignore=shutil.ignore_patterns("*-shm"))
     restarted = Bench(tmp_path / "crashed")
     with closing(restarted.replica):
-        assert (restarted.replica.trouble, restarted.checkpoint.is_unverified) == (None, False)
+        assert (restarted.replica.not_ready_reason, restarted.checkpoint.is_unverified) == (None, False)
         assert restarted.log.entries == follower.log.entries
         assert restarted.replica.read(appended) == [command[1:].decode() for command in BULK + later]
 

@@ -51,7 +51,7 @@ def test_a_snapshot_is_not_installed_while_a_backup_copies_the_checkpoint(follow
     follower.hear("node2", 2, Append(1, 1, 0, ()))
     follower.hear("node2", 2, first_piece(snapshot))
     follower.executor.run_all()
-    backup = follower.replica._maintenance.copy()
+    backup = follower.replica._maintenance.start_backup_copy()
     follower.replica.tick()
     assert follower.replica.read(appended) == []
     follower.executor.run_all()

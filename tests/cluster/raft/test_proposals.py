@@ -3,7 +3,7 @@ from functools import partial
 import pytest
 
 from fencepost.cluster.entry import NO_OP, Entry
-from fencepost.cluster.errors import Applied, FailStop, NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import Applied, FailStop, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.messages import MAX_COMMAND_BYTES
 from fencepost.cluster.raft import proposals
 from fencepost.cluster.raft.progress import InFlightWindow
@@ -69,11 +69,11 @@ def test_the_end_of_leadership_leaves_the_appended_unknown_and_the_queued_refuse
     append_all(desk, 7, 3)
     desk.enqueue(b"b", queued)
     desk.mark_pending_unknown()
-    desk.reject_queued(Why.NOT_LEADER)
+    desk.reject_queued(NotAppliedReason.NOT_LEADER)
     desk.deliver_outcomes()
     assert isinstance(appended[0], OutcomeUnknown)
     assert isinstance(queued[0], NotApplied)
-    assert queued[0].why is Why.NOT_LEADER
+    assert queued[0].why is NotAppliedReason.NOT_LEADER
 
 
 def test_an_entry_of_another_term_in_a_pending_place_stops_the_voter() -> None:
@@ -98,14 +98,14 @@ def test_too_large_and_too_many_are_refused_before_anything_is_appended(monkeypa
     desk, heard = Proposals(), Heard()
     with pytest.raises(NotApplied) as large:
         desk.enqueue(bytes(MAX_COMMAND_BYTES + 1), heard)
-    assert large.value.why is Why.TOO_LARGE
+    assert large.value.why is NotAppliedReason.TOO_LARGE
     monkeypatch.setattr(proposals, "MAX_PROPOSALS", 2)
     desk.enqueue(b"a", heard)
     append_all(desk, 7, 3)
     desk.enqueue_barrier(heard)
     with pytest.raises(NotApplied) as full:
         desk.enqueue(b"c", heard)
-    assert full.value.why is Why.QUEUE_FULL
+    assert full.value.why is NotAppliedReason.QUEUE_FULL
     desk.enqueue_barrier(heard)  # joins the no-op that waits already
     assert not heard
 
@@ -134,7 +134,7 @@ def test_a_deadline_that_passes_in_the_queue_is_a_definite_no() -> None:
     desk.deliver_outcomes()
     (outcome,) = late
     assert isinstance(outcome, NotApplied)
-    assert outcome.why is Why.EXPIRED
+    assert outcome.why is NotAppliedReason.EXPIRED
     assert not other
 
 

@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.entry import NO_OP
-from fencepost.cluster.errors import Applied, FailStop, NotApplied, OutcomeUnknown, Unfit, Why
+from fencepost.cluster.errors import Applied, FailStop, NotApplied, NotAppliedReason, OutcomeUnknown, Unfit
 from fencepost.cluster.messages import (
     Alive,
     Append,
@@ -386,7 +386,7 @@ def test_a_follower_refuses_and_forwards_nothing(bench: Bench) -> None:
     with pytest.raises(NotApplied) as refused:
         bench.replica.propose(b"work", lambda _: None)
     bench.replica.tick()
-    assert refused.value.why is Why.NOT_LEADER
+    assert refused.value.why is NotAppliedReason.NOT_LEADER
     assert "node2" in str(refused.value)
     assert len(bench.links["node2"].frames) == frames
 

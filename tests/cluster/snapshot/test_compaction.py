@@ -107,7 +107,7 @@ def test_a_leader_that_always_has_a_batch_under_way_is_compacted_too(tmp_path: P
         bench.replica.propose(b"work", heard.append)
         bench.hear("node2", term, Matched(bench.log.last_index))
         bench.executor.run_all()
-        idle += not bench.checkpoint.tried
+        idle += not bench.checkpoint.entries_in_trial
     assert (len(heard) > 70, idle < 10) == (True, True)
     assert bench.log.first_index > 40
     bench.replica.close()

@@ -7,7 +7,7 @@ from fencepost.cluster.storage.disk_space import (
     RECOVERY_BYTES,
     RESERVE_BYTES,
     DiskSpace,
-    free_bytes_of,
+    free_space_probe,
     unlimited_space,
 )
 
@@ -65,6 +65,6 @@ def test_the_trouble_says_how_much_is_free_and_how_much_is_needed() -> None:
 
 
 def test_production_asks_the_file_system(tmp_path: Path) -> None:
-    assert free_bytes_of(tmp_path)() > 0
+    assert free_space_probe(tmp_path)() > 0
     with pytest.raises(OSError, match="gone"):
-        free_bytes_of(tmp_path / "gone")()
+        free_space_probe(tmp_path / "gone")()

@@ -143,7 +143,7 @@ def test_a_voter_that_disbelieves_its_tables_steps_back_until_it_has_the_leaders
     world.start(odd)
     world.connect_all()
     assert world.run_until(lambda: world.leader() is not None, 5.0)
-    world.live[odd].replica.distrust("a test found it")
+    world.live[odd].replica.mark_corrupt("a test found it")
     world.run(0.1)
     assert "a test found it" in str(world.live[odd].replica.status().trouble)
     world.kill(odd)
@@ -172,7 +172,7 @@ def test_a_voter_that_disbelieves_its_tables_steps_back_until_it_has_the_leaders
 def test_a_leader_that_disbelieves_its_tables_hands_over_and_is_mended_by_an_idle_cluster(tmp_path: Path) -> None:
     world, first = cluster(tmp_path)
     stored(world, first)
-    first.replica.distrust("a test found it")
+    first.replica.mark_corrupt("a test found it")
     assert world.run_until(lambda: first.replica.status().trouble is None and world.installed == 1, 20.0)
     leader = world.leader()
     assert leader is not None

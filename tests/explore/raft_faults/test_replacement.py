@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.entry import TABLES_INDEX
-from fencepost.cluster.errors import Applied, NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.raft.proposals import Outcome
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from tests.explore.raft_faults.world import Process, World
@@ -58,7 +58,7 @@ def replaced(world: World, name: str) -> Applied:
 def refusal(answers: list[Outcome]) -> str:
     (outcome,) = answers
     assert isinstance(outcome, NotApplied)
-    assert outcome.why is Why.NO_REPLACEMENT
+    assert outcome.why is NotAppliedReason.NO_REPLACEMENT
     return str(outcome)
 
 
@@ -100,7 +100,9 @@ def test_an_empty_disk_in_a_voters_place_is_sent_the_log_but_is_no_part_of_any_m
     join(world, lost)
     assert world.run_until(lambda: world.live[lost].replica.read(appended) == before, 2.0)
     assert suffrage(leader, lost) == "not_accepted"
-    assert f"fencepost voter replace {lost} --disk {world.live[lost].disk_id}" in str(world.live[lost].replica.trouble)
+    assert f"fencepost voter replace {lost} --disk {world.live[lost].disk_id}" in str(
+        world.live[lost].replica.not_ready_reason
+    )
     world.kill(other)
     op = world.propose(leader.name)
     world.run(5.0)
@@ -161,7 +163,7 @@ def test_a_disk_is_accepted_by_the_others_and_then_is_worth_a_voter(tmp_path: Pa
     outcome = replaced(world, lost)
     assert outcome.result == [lost, world.live[lost].disk_id]
     assert world.run_until(lambda: suffrage(leader, lost) == "voter", 2.0)
-    assert world.live[lost].replica.trouble is None
+    assert world.live[lost].replica.not_ready_reason is None
     world.kill(other)
     work(world)
     world.kill(leader.name)

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from fencepost.cluster.errors import Applied, NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.messages import Append, Frame, Matched, encode_frame
 from fencepost.cluster.raft.integrity import COMPARE_EVERY_S
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
@@ -186,7 +186,7 @@ def test_c74_a_leader_whose_disk_is_full_refuses_steps_down_and_does_not_stand_a
     assert full.replica.leadership.role == "follower"
     (outcome,) = world.answers[refused]
     assert isinstance(outcome, NotApplied)
-    assert outcome.why is Why.STORE_FULL
+    assert outcome.why is NotAppliedReason.STORE_FULL
     assert world.run_until(lambda: world.leader() not in {None, full}, 5.0)
     new = world.leader()
     assert new is not None
@@ -263,7 +263,7 @@ def test_no_command_stops_the_voters_and_the_others_of_its_batch_go_on(tmp_path:
     assert world.run_until(lambda: world.acknowledged >= {first, last}, 2.0)
     (refused,) = world.answers[poison]
     assert isinstance(refused, NotApplied)
-    assert refused.why is Why.FAILED_TRIAL
+    assert refused.why is NotAppliedReason.FAILED_TRIAL
     assert "an unknown kind of command" in str(refused)
     heal(world)
     assert [process.replica.read(appended) for process in world.live.values()] == [[first, last]] * 3
@@ -384,7 +384,7 @@ def test_what_expires_before_it_is_appended_never_is(tmp_path: Path) -> None:
     world.run(1.0)
     (outcome,) = world.answers[op]
     assert isinstance(outcome, NotApplied)
-    assert outcome.why is Why.EXPIRED
+    assert outcome.why is NotAppliedReason.EXPIRED
     heal(world)
     assert leader.replica.read(appended) == []
 
@@ -409,7 +409,7 @@ def test_the_version_rises_only_once_every_voter_can_and_then_gates_nothing_more
     early = world.propose(leader.name, version=2)
     (refused,) = world.answers[early]
     assert isinstance(refused, NotApplied)
-    assert refused.why is Why.NOT_YET
+    assert refused.why is NotAppliedReason.NOT_YET
     assert {process.replica.status().cluster_version for process in world.live.values()} == {1}
     restart(world, leader.name, 3)
     world.run(3.0)

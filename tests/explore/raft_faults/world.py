@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 
 from fencepost.cluster.entry import COMPARE, RAISE
-from fencepost.cluster.errors import Applied, FailStop, NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import Applied, FailStop, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.messages import Digests, Piece, VoterStatus, decode_frame
 from fencepost.cluster.ports import Identity, Timing
 from fencepost.cluster.raft.proposals import Outcome
@@ -374,7 +374,7 @@ class World:
         self.answers[op] = []
         process = self.live.get(name)
         if process is None:
-            self.answers[op].append(NotApplied(Why.CLOSED, "the process is down"))
+            self.answers[op].append(NotApplied(NotAppliedReason.CLOSED, "the process is down"))
             return op
         self.asked_of[op] = process
         try:
@@ -426,7 +426,7 @@ class World:
                 self.violations.append(f"{name} applied {mine} at {index}, others {self.entries[index]}")
         process.checked = applied
         self.violations += promises.of_voters(self.digests, name, applied, process.checkpoint.digest)
-        if not process.checkpoint.tried:  # a trial batch blocks reads
+        if not process.checkpoint.entries_in_trial:  # a trial batch blocks reads
             with process.spared():
                 self._read(process)
         leadership = process.replica.leadership

@@ -197,7 +197,7 @@ class Book:
         )
         answer = self._machine.apply(self._db, ops.encode(command))
         self._machine.flush(self._db)
-        self._machine.forget()  # the rows of another state come next
+        self._machine.clear_caches()  # the rows of another state come next
         return answer.results[0] if answer.verdict == "applied" else OpResult("refused", answer.verdict)
 
     def _columns_of(self, table: str) -> list[str]:
@@ -219,7 +219,7 @@ class Book:
                 self._db.execute(f"DELETE FROM {table}")
                 if new:
                     self._db.executemany(f"INSERT INTO {table} VALUES ({', '.join('?' * len(new[0]))})", new)
-        self._machine.forget()  # a poll may have read rows of the state before
+        self._machine.clear_caches()  # a poll may have read rows of the state before
         self._loaded = book
 
     def _look(self, book: int) -> Look:

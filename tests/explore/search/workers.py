@@ -9,7 +9,16 @@ from collections.abc import Iterator
 
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.admission.reports import RETRYABLE_DENIALS
-from fencepost.worker.ledger.row import Consume, End, Fence, LedgerRow, MarkLost, RecordStop, Reserve, StoreReceipt
+from fencepost.worker.ledger.row import (
+    Consume,
+    Fence,
+    LedgerRow,
+    MarkLost,
+    RecordStop,
+    Reserve,
+    StoreOutcome,
+    StoreReceipt,
+)
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.protocol import Claim, PermitRequest
 from tests.explore.search.notes import ENDS, REFUSED, refused
@@ -129,7 +138,7 @@ def _launches(world: World, task: Task) -> Iterator[Move]:
         kept = notes.step(task, StoreReceipt(Receipt("e1", 0)))[0]
         yield "the engine has accepted: keep the receipt", ONWARD, kept._replace(hand="watching")
     if task.engine == "R":
-        yield "the engine has refused: note it", ONWARD, notes.step(task, End(REFUSED))[0]._replace(hand="")
+        yield "the engine has refused: note it", ONWARD, notes.step(task, StoreOutcome(REFUSED))[0]._replace(hand="")
     if task.engine in "iL" or world.bounds.remote:
         kind = ONWARD if task.engine == "L" else FAULT
         lost = MarkLost("submission_unknown", alive=task.engine == "a")
@@ -144,7 +153,11 @@ def _watches(world: World, s: State, task: Task) -> Iterator[Move]:
         if not refused(decision):
             yield "the worker drains: fence locally", ONWARD, fenced
     if task.engine in ENDS:
-        yield "its end is seen and noted", ONWARD, notes.step(task, End(ENDS[task.engine]))[0]._replace(hand="")
+        yield (
+            "its end is seen and noted",
+            ONWARD,
+            notes.step(task, StoreOutcome(ENDS[task.engine]))[0]._replace(hand=""),
+        )
     elif task.engine == "a" and not world.bounds.webhook:  # a delivery's worker ends it within its time
         kind = ONWARD if task.stopping else FAULT
         yield "its end cannot be proved: lost", kind, notes.step(task, MarkLost("outcome_unknown"))[0]._replace(hand="")

@@ -284,7 +284,7 @@ class Checker:
         """Everything is at rest: every voter holds the same, all of it, and what was promised."""
         for name, voter in self._world.live.items():
             self.expect(voter.checkpoint.applied_index == self.newest, f"{name} has not applied everything")
-            if voter.checkpoint.tried:  # it was not at rest, which is reported already
+            if voter.checkpoint.entries_in_trial:  # it was not at rest, which is reported already
                 continue
             voter.node._replica.read(lambda db, name=name: self._whole(name, db))
         for process in self._world.working.values():

@@ -66,7 +66,7 @@ class Generations:
         """Take one at once, from a voter that has applied all that anybody has; at some moments there is none."""
         for name, voter in self._world.live.items():
             store = voter.checkpoint
-            if store is None or store.applied_index != self._world.checker.newest or store.tried:
+            if store is None or store.applied_index != self._world.checker.newest or store.entries_in_trial:
                 continue
             with voter.fuse.spared():
                 store.commit()

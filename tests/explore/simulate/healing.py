@@ -129,10 +129,10 @@ class Healing:
         voter, newest = self._world.live.get(name), self._world.checker.newest
         if voter is None:
             return f"{name} is down"
-        applied, tried = voter.checkpoint.applied_index, voter.checkpoint.tried
+        applied, tried = voter.checkpoint.applied_index, voter.checkpoint.entries_in_trial
         if applied == newest and not tried:
             return None
-        trouble = voter.node._replica.trouble or "it knows of no trouble"
+        trouble = voter.node._replica.not_ready_reason or "it knows of no trouble"
         return f"{name} has applied {applied} of {newest} entries, {tried} more on trial; {trouble}"
 
     def _is_owed(self, row: LedgerRow) -> bool:

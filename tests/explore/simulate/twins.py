@@ -50,7 +50,7 @@ class Forgetful(Twin):
     """It has nothing but its tables at each command."""
 
     def apply(self, command: bytes) -> object:
-        self.machine.forget()
+        self.machine.clear_caches()
         return super().apply(command)
 
 
@@ -81,7 +81,7 @@ class Shaken(Twin):
             self.db.backup(copy)
             self.db.close()
             self.db = copy
-            self.machine.forget()
+            self.machine.clear_caches()
         return super().apply(command)
 
     def _try(self, commands: Sequence[bytes]) -> None:
@@ -92,7 +92,7 @@ class Shaken(Twin):
             if self._random.random() < 0.5:
                 self.machine.flush(self.db)
         self.db.execute("ROLLBACK")
-        self.machine.forget()
+        self.machine.clear_caches()
 
 
 def difference(cluster_id: str, commands: Sequence[bytes], seed: int = 0, tables: bytes | None = None) -> str | None:

@@ -14,9 +14,9 @@ import msgspec
 from fencepost.cluster.api.relay import RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.entry import Entry
 from fencepost.cluster.errors import FailStop, NotApplied
-from fencepost.cluster.http.auth import Bearers
+from fencepost.cluster.http.auth import Authenticator
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, nothing_done, unauthorized
+from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, not_applied_problem, unauthorized
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.cluster.node import Node
 from fencepost.cluster.raft.replica import Replica
@@ -137,7 +137,7 @@ class Voter:
 
     def _wire(self) -> None:
         world = self.world
-        self.bearers = Bearers(world.credentials)
+        self.bearers = Authenticator(world.credentials)
         self.shared = CredentialSync(node=self.node, memory=self.machine, clock=self.clock, bearers=self.bearers)
         management = Management(
             name=self.name,
@@ -192,7 +192,7 @@ class Voter:
                 self.world.checker.crashes.refused_incarnation()
             return Reply(problem.status, problem.body(), CONTENT_TYPE, problem.headers)
         except NotApplied as fault:
-            return Reply(503, nothing_done(fault).body(), CONTENT_TYPE)
+            return Reply(503, not_applied_problem(fault).body(), CONTENT_TYPE)
         except FailStop as fault:
             self.world.voter_ended(self, f"FailStop in a handler: {fault}")
             raise Killed from None
@@ -202,11 +202,11 @@ class Voter:
 
     async def _serve(self, call: Call) -> Reply:
         world = self.world
-        principal = await self.bearers.recognise([call.headers["authorization"].encode()])
+        principal = await self.bearers.authenticate_with_refresh([call.headers["authorization"].encode()])
         if principal is None:
             raise unauthorized()
         route, params = self._tables[call.listener].find(call.method, call.path.partition("?")[0])
-        LISTENERS[call.listener][route.method, route.path].demand(principal)
+        LISTENERS[call.listener][route.method, route.path].authorize(principal)
         polls = call.path == "/v1/poll" and self.runner.is_owner
         arrived_s = world.loop.now_s
         reply = await route.handler(

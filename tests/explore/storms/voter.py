@@ -24,7 +24,7 @@ from typing import Any
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.access import VOTERS
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, SocketRoute, bind_socket
 from fencepost.cluster.node import Node
 from fencepost.cluster.transport import websocket
@@ -46,7 +46,7 @@ class Cells:
     def create(self, db: sqlite3.Connection) -> None:
         db.execute("CREATE TABLE cell (key TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID")
 
-    def complete(self, db: sqlite3.Connection) -> None:
+    def upgrade_schema(self, db: sqlite3.Connection) -> None:
         """Its tables never change."""
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> object:
@@ -61,7 +61,7 @@ class Cells:
     def committed(self) -> None:
         """No-op: there are no observers."""
 
-    def forget(self) -> None:
+    def clear_caches(self) -> None:
         """No-op: there is no cache."""
 
 
@@ -145,7 +145,7 @@ async def serve(folder: Path, plan: plans.Plan, name: str) -> None:
             max_message_bytes=websocket.MAX_MESSAGE_BYTES,
             heartbeat_s=plans.LINKS.heartbeat_s,
         )
-        bearers = Bearers([(Principal(name="voter", role="cluster"), token)])
+        bearers = Authenticator([(Principal(name="voter", role="cluster"), token)])
         listener = Listener(
             name="cluster",
             socket=socket,

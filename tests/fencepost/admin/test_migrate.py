@@ -257,7 +257,7 @@ def test_running_voters_another_migration_and_a_full_disk_are_refused(data, monk
     with pytest.raises(Failure, match="another migration"):
         run(data)
     os.close(descriptor)
-    monkeypatch.setattr("fencepost.admin.migrate.free_bytes_of", lambda _: lambda: 1 << 20)
+    monkeypatch.setattr("fencepost.admin.migrate.free_space_probe", lambda _: lambda: 1 << 20)
     with pytest.raises(Failure, match="only 1 MiB"):
         run(data)
 

@@ -191,7 +191,7 @@ def test_a_voter_that_still_runs_is_named(cluster: Path, backup: Path, capsys: p
 def test_a_disk_without_room_is_named_before_anything_is_written(
     cluster: Path, backup: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(restoring, "free_bytes_of", lambda _: lambda: 256 << 10)
+    monkeypatch.setattr(restoring, "free_space_probe", lambda _: lambda: 256 << 10)
     assert restore(backup, cluster) == 1
     said = capsys.readouterr().err
     assert f"{cluster / 'data'}: 0 MiB are free, and restoring takes 48" in said

@@ -166,7 +166,7 @@ def test_the_newest_of_this_cluster_are_kept_and_nothing_else_is_touched(
 def test_a_disk_without_room_for_it_is_left_alone(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(backup_file, "free_bytes_of", lambda _: lambda: LOW_BYTES)
+    monkeypatch.setattr(backup_file, "free_space_probe", lambda _: lambda: LOW_BYTES)
     with ScriptedVoter(gives(tables())) as voter:
         words = ("backup", "--into", str(tmp_path / "new"), "--config", operator(tmp_path, voter.url))
         code, _, err = told(*words, capsys=capsys)

@@ -13,7 +13,7 @@ import pytest
 from aiohttp import web
 from yarl import URL
 
-from fencepost.cluster.http.auth import Bearers
+from fencepost.cluster.http.auth import Authenticator
 from fencepost.config.invitation import Invitation
 from fencepost.console.context import PageContext
 from fencepost.console.sessions import Session
@@ -111,7 +111,7 @@ async def test_a_session_ends_with_its_credential() -> None:
     owner, follower = night.voters(night.a_bad_night().db)
     async with console((owner, follower)) as site:
         await site.sign_in()
-        others = Bearers([(who, token) for who, token in TOKENS.items() if who != OPERATOR])
+        others = Authenticator([(who, token) for who, token in TOKENS.items() if who != OPERATOR])
         site.voters.ends.update({each.node.name: StdinHandler(each.management, others) for each in (owner, follower)})
         async with site.http.get(f"{site.url}?live=1") as stream:
             assert stream.status == 401, "an open page asks its reader to sign in"

@@ -15,7 +15,7 @@ import pytest
 
 from fencepost.admin import init
 from fencepost.cluster.http.access import Access, NamespaceScope
-from fencepost.cluster.http.auth import Bearers
+from fencepost.cluster.http.auth import Authenticator
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.config.files import load_node
 from fencepost.config.layout import ADMISSION_OFFSET, MANAGEMENT_OFFSET, Layout
@@ -218,10 +218,10 @@ def expected(access: Access, role: str, *, bounded: bool, foreign: bool) -> str:
     """Return what the table says of a cell."""
     if access.anyone:
         return "let in"
-    if role not in access.roles or (bounded and access.reach is NamespaceScope.CLUSTER_WIDE):
+    if role not in access.roles or (bounded and access.scope is NamespaceScope.CLUSTER_WIDE):
         return "refused"
     if bounded and foreign:
-        return {NamespaceScope.NAMED: "refused", NamespaceScope.OWN: "not there"}.get(access.reach, "let in")
+        return {NamespaceScope.NAMED: "refused", NamespaceScope.OWN: "not there"}.get(access.scope, "let in")
     return "let in"
 
 
@@ -248,7 +248,7 @@ async def test_every_path_answers_everybody_as_the_table_says(house: House) -> N
             for namespace in (MINE, THEIRS) if bounded else (THEIRS,):
                 says = expected(access, role, bounded=bounded, foreign=namespace == THEIRS)
                 status, text = await house.cell(listener, method, path, holder, namespace, keyed=says != "let in")
-                if status == 200 and access.reach is NamespaceScope.UNRESTRICTED:
+                if status == 200 and access.scope is NamespaceScope.UNRESTRICTED:
                     says = got = "let in"
                 else:
                     is_foreign = bounded and namespace == THEIRS
@@ -370,7 +370,7 @@ async def test_a_worker_is_given_work_of_its_namespaces_and_pools_alone(house: H
 async def test_standard_input_may_what_the_table_says() -> None:
     voter, _ = cluster()
     refused: list[Refusal] = []
-    end = StdinHandler(voter.management, Bearers([]), refused.append)
+    end = StdinHandler(voter.management, Authenticator([]), refused.append)
     for (method, path), access in MANAGEMENT.items():
         reply = await end.answer(method, path.replace("{", "").replace("}", ""), b"", {})
         assert (reply.status != 403) == access.stdin, path

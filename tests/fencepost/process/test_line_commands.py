@@ -12,7 +12,7 @@ import pytest
 from fencepost.client.failover import Response, ResponseLost
 from fencepost.client.sync import Client, Exchange
 from fencepost.cluster.api.relay import ReplyLost
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.process.line_commands import LineCommands, LineResponse
 from fencepost.process.line_splitter import Line, LineDefect
 from fencepost.process.local_transport import NO_RETRY, LocalTransport
@@ -346,7 +346,7 @@ async def test_three_endings_are_never_mixed_and_what_may_be_repeated_says_how()
     assert refused.problem is not None
     assert refused.problem["reason"] == "terminal"
 
-    voter.owner.answer = NotApplied(Why.QUEUE_FULL)
+    voter.owner.answer = NotApplied(NotAppliedReason.QUEUE_FULL)
     full = await said(voter, "cancel r1")
     assert (full.certainty, full.repeat) == ("not_done", None)
 

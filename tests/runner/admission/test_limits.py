@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission import listing, service
 from fencepost.runner.admission.listing import Listing
@@ -219,6 +219,6 @@ def test_permit_requests_about_nothing_are_forgotten_and_bounded_until_then(monk
             taken, refused = await asyncio.gather(*several, return_exceptions=True)
             assert isinstance(taken, Answers)
             assert isinstance(refused, NotApplied)
-            assert refused.why is Why.QUEUE_FULL
+            assert refused.why is NotAppliedReason.QUEUE_FULL
 
     simulate(story)

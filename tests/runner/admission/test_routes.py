@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission.routes import problem_of
 from fencepost.runner.workers.registry import IncarnationRefused
@@ -76,10 +76,10 @@ def test_a_body_that_is_no_message_is_refused_and_nothing_is_heard(body: bytes, 
 @pytest.mark.parametrize(
     ("fault", "status", "certainty", "retry"),
     [
-        (NotApplied(Why.NOT_LEADER), 503, "not_done", "1"),
-        (NotApplied(Why.STORE_FULL), 503, "not_done", "1"),
-        (NotApplied(Why.QUEUE_FULL), 429, "not_done", "1"),
-        (NotApplied(Why.TOO_LARGE), 413, "not_done", None),
+        (NotApplied(NotAppliedReason.NOT_LEADER), 503, "not_done", "1"),
+        (NotApplied(NotAppliedReason.STORE_FULL), 503, "not_done", "1"),
+        (NotApplied(NotAppliedReason.QUEUE_FULL), 429, "not_done", "1"),
+        (NotApplied(NotAppliedReason.TOO_LARGE), 413, "not_done", None),
         (OutcomeUnknown(), 503, "unknown", "1"),
         (IncarnationRefused("i1"), 409, "not_done", "1"),
     ],

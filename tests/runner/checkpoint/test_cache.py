@@ -74,7 +74,7 @@ def test_nobody_is_told_of_a_claim_that_may_still_be_taken_back(tmp_path: Path) 
         db.execute("SAVEPOINT trial")
         book.cancel(first)
         db.execute("ROLLBACK TO trial")
-        book.machine.forget()
+        book.machine.clear_caches()
         assert told() == [first], "the claim before it stays, and is not committed yet"
         db.execute("COMMIT")
         book.machine.committed()

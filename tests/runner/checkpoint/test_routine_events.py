@@ -89,7 +89,7 @@ def answers_after_upgrade(log, db):
             machine.flush(db)
         else:
             answers.append(restore(db, replace(msgspec.msgpack.decode(step, type=Restore), version=version)))
-            machine.forget()
+            machine.clear_caches()
     run_ids = sorted({event.run_id or "" for event in queries.events(db, run_id=None, limit=-1)})
     answers += [pages(db, run_id=run_id, changes=changes) for run_id in (None, *run_ids) for changes in (False, True)]
     answers += [events.newest_of_attempt_ms(db, run_id, n) for run_id in run_ids for n in (1, 2)]

@@ -5,7 +5,7 @@ import msgspec
 import pytest
 
 from fencepost.cluster.api.relay import ReplyLost, Unreachable
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.models.common import MAX_POOLS
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -148,12 +148,12 @@ async def test_what_the_checkpoint_decided_is_the_answer(result: OpResult, statu
 @pytest.mark.parametrize(
     ("fault", "status", "certainty"),
     [
-        (NotApplied(Why.NOT_LEADER), 503, "not_done"),
-        (NotApplied(Why.QUEUE_FULL), 429, "not_done"),
-        (NotApplied(Why.STORE_LOW), 409, "not_done"),
-        (NotApplied(Why.NOT_YET, "the cluster is being upgraded"), 409, "not_done"),
-        (NotApplied(Why.TOO_LARGE), 413, "not_done"),
-        (NotApplied(Why.FAILED_TRIAL, "ValueError: no"), 500, "not_done"),
+        (NotApplied(NotAppliedReason.NOT_LEADER), 503, "not_done"),
+        (NotApplied(NotAppliedReason.QUEUE_FULL), 429, "not_done"),
+        (NotApplied(NotAppliedReason.STORE_LOW), 409, "not_done"),
+        (NotApplied(NotAppliedReason.NOT_YET, "the cluster is being upgraded"), 409, "not_done"),
+        (NotApplied(NotAppliedReason.TOO_LARGE), 413, "not_done"),
+        (NotApplied(NotAppliedReason.FAILED_TRIAL, "ValueError: no"), 500, "not_done"),
         (OutcomeUnknown("stepped down"), 503, "unknown"),
     ],
 )
@@ -388,7 +388,7 @@ async def test_what_a_voter_that_is_behind_does_not_know_refuses_nothing() -> No
     voter, _ = cluster()
     put_schedule(voter.db, spec())
     ask = partial(voter.ask, "POST", "/v1/cancel", {"run_id": "r1"}, principal=TENANT)
-    voter.node.barrier_raises = NotApplied(Why.NOT_LEADER)
+    voter.node.barrier_raises = NotApplied(NotAppliedReason.NOT_LEADER)
     reply = await ask()
     assert (reply.status, decoded(reply)["certainty"]) == (503, "not_done")
 

@@ -11,7 +11,7 @@ from typing import BinaryIO
 import aiohttp
 import pytest
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.listener import Listener, bind_socket
 from fencepost.cluster.ports import PeerStatus, Status
 from fencepost.cluster.snapshot.copy import OpenCopy
@@ -23,7 +23,7 @@ from tests.rigs.management import BEARERS, RECOVERY, TENANT, VIEWER, cluster, de
 async def test_a_voter_gives_its_own_tables_and_asks_nobody() -> None:
     owner, follower = cluster()
     put_schedule(follower.db, spec())
-    follower.node.barrier_raises = NotApplied(Why.NOT_LEADER)
+    follower.node.barrier_raises = NotApplied(NotAppliedReason.NOT_LEADER)
     reply = await follower.ask("GET", "/v1/backup")
     assert reply.status == 200
     assert reply.file is not None
@@ -48,7 +48,9 @@ async def test_only_an_operator_of_everything_gets_one() -> None:
 
 async def test_a_voter_without_one_says_why() -> None:
     owner, _ = cluster()
-    owner.node.copy_raises = NotApplied(Why.NO_COPY, "the disk of its data folder has no room for a copy of 9 MiB")
+    owner.node.copy_raises = NotApplied(
+        NotAppliedReason.NO_COPY, "the disk of its data folder has no room for a copy of 9 MiB"
+    )
     reply = await owner.ask("GET", "/v1/backup")
     assert (reply.status, "node1 cannot provide a backup: the disk" in decoded(reply)["detail"]) == (503, True)
 

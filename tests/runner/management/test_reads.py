@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencepost.cluster.api.relay import ReplyLost, Unreachable
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.runner.management.api import service
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.forms import occurrence_lists
@@ -280,7 +280,7 @@ async def test_a_voter_without_the_clusters_tables_calls_nothing_empty_so_that_t
         assert (reply.status, "not accepted as node1" in decoded(reply)["detail"]) == (503, True), path
 
 
-@pytest.mark.parametrize("fault", [NotApplied(Why.NOT_LEADER), OutcomeUnknown("stepped down")])
+@pytest.mark.parametrize("fault", [NotApplied(NotAppliedReason.NOT_LEADER), OutcomeUnknown("stepped down")])
 async def test_an_owner_that_cannot_confirm_that_it_leads_says_stale(fault: Exception) -> None:
     owner, _ = cluster()
     owner.node.barrier_raises = fault

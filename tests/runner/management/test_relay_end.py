@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.cluster.api.relay import RelayRequest
-from fencepost.cluster.http.auth import INVITED, Bearers, Principal
+from fencepost.cluster.http.auth import INVITED, Authenticator, Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.runner.management.api.routes import relay_handler
@@ -83,7 +83,7 @@ async def test_whom_the_asked_voter_let_in_and_the_owner_refuses_is_told() -> No
 async def test_refused_invitation_is_not_audited_as_its_credential() -> None:
     voter, _ = cluster()
     refused: list[Refusal] = []
-    bearers = Bearers([(Principal("web3", INVITED), b"invitation-token-0001")])
+    bearers = Authenticator([(Principal("web3", INVITED), b"invitation-token-0001")])
     request = RelayRequest("POST", "/v1/freeze", b"Bearer invitation-token-0001")
     with pytest.raises(Problem):
         await relay_handler(voter.management, bearers, refused.append)(request)

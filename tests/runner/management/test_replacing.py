@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
 from tests.rigs.management import TENANT, cluster, decoded
 
@@ -47,8 +47,8 @@ async def test_without_a_linked_disk_it_is_not_done_and_worth_another_try() -> N
 @pytest.mark.parametrize(
     ("fault", "status", "certainty", "words"),
     [
-        (NotApplied(Why.NO_REPLACEMENT, "because of this"), 409, "not_done", "Refused: because of this."),
-        (NotApplied(Why.NOT_LEADER, "node2 leads"), 503, "not_done", "not_leader"),
+        (NotApplied(NotAppliedReason.NO_REPLACEMENT, "because of this"), 409, "not_done", "Refused: because of this."),
+        (NotApplied(NotAppliedReason.NOT_LEADER, "node2 leads"), 503, "not_done", "not_leader"),
         (OutcomeUnknown("lost"), 503, "unknown", "repeat it"),
     ],
 )

@@ -105,7 +105,7 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
     routes = {
         path
         for (method, path), access in MANAGEMENT.items()
-        if method == "POST" and "operator" in access.roles and access.reach is not NamespaceScope.CLUSTER_WIDE
+        if method == "POST" and "operator" in access.roles and access.scope is not NamespaceScope.CLUSTER_WIDE
     }
     others = {"/v1/redeliver", "/v1/endpoints/delete", "/v1/endpoints/enable", "/v1/jobs", "/v1/jobs/cancel"}
     assert routes == changes_of("", "").keys() | others

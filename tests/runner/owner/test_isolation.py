@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -48,7 +48,7 @@ def test_the_caller_of_the_one_operation_that_cannot_be_applied_is_told_and_all_
             results = [task.result() for task in asked]
             culprit = results.pop(13)
             assert isinstance(culprit, NotApplied)
-            assert culprit.why is Why.FAILED_TRIAL
+            assert culprit.why is NotAppliedReason.FAILED_TRIAL
             assert {result.kind for result in results if isinstance(result, OpResult)} == {"done"}
             assert len(results) == len(one.runs()) == 39
             order = [op.operation.key for command in one.log.commands for op in command.ops if isinstance(op, Trigger)]
@@ -145,7 +145,10 @@ def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered(
                 asked = [group.create_task(outcome(one, op)) for op in batch]
             whys = [task.result() for task in asked]
             assert all(isinstance(why, NotApplied) for why in whys)
-            assert {why.why for why in whys if isinstance(why, NotApplied)} == {Why.FAILED_TRIAL, Why.QUEUE_FULL}
+            assert {why.why for why in whys if isinstance(why, NotApplied)} == {
+                NotAppliedReason.FAILED_TRIAL,
+                NotAppliedReason.QUEUE_FULL,
+            }
             assert one.node.on_connection_refused == MAX_REFUSED
             assert one.node.resigned == [], "many small commands are no sign of being stuck"
             one.node.fails_trial = lambda _: False
@@ -161,7 +164,7 @@ def test_a_proposal_that_was_not_appended_in_time_is_not_done_and_the_tenure_goe
             one.node.flowing.clear()
             with pytest.raises(NotApplied) as late:
                 await one.apply(tick())
-            assert late.value.why is Why.EXPIRED
+            assert late.value.why is NotAppliedReason.EXPIRED
             one.node.flowing.set()
             assert (await one.apply(tick())).kind == "done"
             assert one.runner.epoch == 1

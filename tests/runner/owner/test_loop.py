@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.runner import schedule_spec
 from fencepost.runner.calendar.planning import MAX_COUNTED
 from fencepost.runner.checkpoint import ops
@@ -152,8 +152,8 @@ def test_an_edit_after_a_very_long_gap_waits_until_all_of_it_is_on_record() -> N
     simulate(story)
 
 
-@pytest.mark.parametrize("why", [Why.QUEUE_FULL, Why.STORE_FULL, Why.TOO_LARGE])
-def test_a_command_that_the_node_will_not_take_is_not_done_and_the_owner_goes_on(why: Why) -> None:
+@pytest.mark.parametrize("why", [NotAppliedReason.QUEUE_FULL, NotAppliedReason.STORE_FULL, NotAppliedReason.TOO_LARGE])
+def test_a_command_that_the_node_will_not_take_is_not_done_and_the_owner_goes_on(why: NotAppliedReason) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from fencepost.cluster.errors import Applied, NotApplied, Why
+from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
 from fencepost.runner.owner import loop
 from fencepost.runner.workers.registry import IncarnationRefused
@@ -92,7 +92,7 @@ def test_time_in_which_nothing_could_be_committed_is_nobodys_silence() -> None:
             real = one.node.propose
 
             async def full(*_: object) -> Applied:
-                raise NotApplied(Why.STORE_FULL)
+                raise NotApplied(NotAppliedReason.STORE_FULL)
 
             one.node.propose = full
             await asyncio.sleep(300)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED, Line, Note
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled, Trigger
@@ -43,7 +43,7 @@ def test_nothing_new_begins_and_what_makes_room_goes_on_until_there_is_space() -
             ):
                 with pytest.raises(NotApplied) as refused:
                     await one.runner.submit(op)
-                assert refused.value.why is Why.STORE_LOW
+                assert refused.value.why is NotAppliedReason.STORE_LOW
             assert (await one.runner.submit(Delete(operation("d9"), "demo", "gone"))).kind == "done"
             disable = SetEnabled(operation("e9"), "demo", "tick", enabled=False)
             assert (await one.runner.submit(disable)).kind == "done"

@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation
@@ -31,7 +31,7 @@ async def test_nothing_queues_unless_open() -> None:
     inbox = OpQueue()
     with pytest.raises(NotApplied) as refused:
         inbox.put([CloseOp("r1")])
-    assert refused.value.why is Why.NOT_LEADER
+    assert refused.value.why is NotAppliedReason.NOT_LEADER
 
 
 async def test_lanes_alternate_and_urgent_operations_lead_each_batch() -> None:
@@ -55,7 +55,7 @@ async def test_a_list_is_taken_whole_or_not_at_all() -> None:
     inbox.put([CloseOp("r")] * (MAX_WAITING - 1))
     with pytest.raises(NotApplied) as refused:
         inbox.put([CloseOp("r")] * 2)
-    assert refused.value.why is Why.QUEUE_FULL
+    assert refused.value.why is NotAppliedReason.QUEUE_FULL
     assert len(inbox) == MAX_WAITING - 1
 
 
@@ -63,7 +63,7 @@ async def test_a_list_is_taken_whole_or_not_at_all() -> None:
 async def test_an_operation_that_no_command_can_hold_is_refused(op: Op) -> None:
     with pytest.raises(NotApplied) as refused:
         opened().put([op])
-    assert refused.value.why is Why.TOO_LARGE
+    assert refused.value.why is NotAppliedReason.TOO_LARGE
 
 
 async def test_what_was_put_back_comes_first_again() -> None:
@@ -91,7 +91,7 @@ async def test_an_entry_whose_caller_went_away_is_never_proposed() -> None:
 async def test_closing_tells_every_caller_that_nothing_was_done() -> None:
     inbox = opened()
     entries = inbox.put([CloseOp("r1"), trigger("t1")])
-    inbox.close(NotApplied(Why.NOT_LEADER))
+    inbox.close(NotApplied(NotAppliedReason.NOT_LEADER))
     with pytest.raises(NotApplied):
         await await_results(entries)
     assert len(inbox) == 0
@@ -100,8 +100,8 @@ async def test_closing_tells_every_caller_that_nothing_was_done() -> None:
 @pytest.mark.parametrize(
     ("answers", "raised"),
     [
-        ((DONE, NotApplied(Why.NOT_LEADER)), NotApplied),
-        ((NotApplied(Why.NOT_LEADER), OutcomeUnknown(), DONE), OutcomeUnknown),
+        ((DONE, NotApplied(NotAppliedReason.NOT_LEADER)), NotApplied),
+        ((NotApplied(NotAppliedReason.NOT_LEADER), OutcomeUnknown(), DONE), OutcomeUnknown),
     ],
 )
 async def test_one_unknown_outcome_makes_the_whole_list_unknown(

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec import UNSET, Struct, UnsetType
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import versions
@@ -54,7 +54,7 @@ def test_what_not_every_voter_knows_is_refused_with_the_reason_and_all_else_is_d
             trigger = Trigger(operation("t1"), "demo", "tick")
             with pytest.raises(NotApplied, match="being upgraded") as refused:
                 await one.runner.submit(trigger)
-            assert refused.value.why is Why.NOT_YET
+            assert refused.value.why is NotAppliedReason.NOT_YET
             one.node.cluster_version = ops.VERSION
             assert (await one.runner.submit(trigger)).kind == "done"
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from fencepost.cluster.errors import NotApplied, Why
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from tests.rigs.clock import simulate
@@ -53,7 +53,7 @@ def test_without_one_reports_are_taken_to_the_last_and_nothing_new_begins() -> N
                 ):
                     with pytest.raises(NotApplied) as refused:
                         await one.runner.submit(op)
-                    assert refused.value.why is Why.CLOSED
+                    assert refused.value.why is NotAppliedReason.CLOSED
                 await asyncio.sleep(5)
                 assert len(one.runs()) == made, "nothing is materialised"
                 assert (await worker.poll()).claims == []

@@ -20,11 +20,11 @@ from fencepost.worker.ledger.row import (
     Acknowledge,
     Command,
     Consume,
-    End,
     Fence,
     MarkLost,
     RecordStop,
     Reserve,
+    StoreOutcome,
     StoreReceipt,
 )
 from fencepost.worker.outcome import Outcome, Receipt
@@ -46,7 +46,7 @@ from tests.rigs.clock import VirtualClock, VirtualLoop
 from tests.rigs.worker import BEGAN_MS, claim
 
 CONSUME = Consume("i1", 7, 1.0, 60.0)
-ENDED = End(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9))
+ENDED = StoreOutcome(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9))
 RECEIPT = StoreReceipt(Receipt(execution_id="x", started_ms=4))
 
 

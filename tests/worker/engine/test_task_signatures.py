@@ -53,13 +53,13 @@ def taking(kind):
     ],
 )
 def test_arguments_are_converted(kind, given, expected):
-    assert taking(kind).arguments({"value": given}) == {"value": expected}
+    assert taking(kind).convert_arguments({"value": given}) == {"value": expected}
 
 
 @pytest.mark.parametrize(("kind", "given"), [(Path, 1), (Report, {"day": "soon"}), (Exits, {})])
 def test_an_invalid_argument_is_named(kind, given):
     with pytest.raises(BadArguments, match="argument `value`"):
-        taking(kind).arguments({"value": given})
+        taking(kind).convert_arguments({"value": given})
 
 
 def test_unused_annotations_and_injected_defaults_are_ignored(caplog):
@@ -74,7 +74,7 @@ def test_unquoted_typing_only_annotations():
     def work(run: Absent, day: date, other: Absent): ...  # noqa: F821
 
     given = {"day": "2026-03-01", "other": 1}
-    assert signatures({"work": work})["work"].arguments(given) == {"day": date(2026, 3, 1), "other": 1}
+    assert signatures({"work": work})["work"].convert_arguments(given) == {"day": date(2026, 3, 1), "other": 1}
 
 
 TENANT = ContextVar("tenant")

@@ -17,12 +17,12 @@ from fencepost.worker.ledger.row import (
     Consume,
     Denied,
     Done,
-    End,
     Fence,
     Reason,
     RecordStop,
     Reserve,
     RowState,
+    StoreOutcome,
     StoreReceipt,
 )
 from fencepost.worker.outcome import Outcome, Receipt
@@ -139,7 +139,7 @@ async def test_several_attempts_share_a_page_of_the_file(folder: Path) -> None:
     ledger = opened(folder / "w1")
     keys = [(binding.run_id, 1) for binding in bindings(100)]
     long = replace(BINDING, occurrence="x" * 500)  # the ids of life are longer than those of these tests
-    end = End(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=2))
+    end = StoreOutcome(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=2))
     await ledger.steps([(key, Reserve(long, "x1")) for key in keys])
     for command in (CONSUME, StoreReceipt(Receipt("x" * 100, 1)), end, Acknowledge("recorded")):
         await ledger.steps([(key, command) for key in keys])
@@ -178,7 +178,14 @@ async def test_whoever_is_cancelled_holds_up_nobody_that_shares_its_commit(folde
 async def test_what_it_knows_is_what_the_next_life_reads(folder: Path, seed: int) -> None:
     random, ledger = Random(seed), opened(folder / "w1")
     outcome = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9)
-    ways = (CONSUME, Fence("why"), RecordStop(), StoreReceipt(Receipt("x", 4)), End(outcome), Acknowledge("recorded"))
+    ways = (
+        CONSUME,
+        Fence("why"),
+        RecordStop(),
+        StoreReceipt(Receipt("x", 4)),
+        StoreOutcome(outcome),
+        Acknowledge("recorded"),
+    )
     for _ in range(20):
         chosen = random.choices(bindings(6), k=random.randrange(1, 9))
         asked = [

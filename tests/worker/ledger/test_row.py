@@ -11,7 +11,6 @@ from fencepost.worker.ledger.row import (
     Consume,
     Denied,
     Done,
-    End,
     ExtendRetention,
     Fence,
     LedgerRow,
@@ -21,6 +20,7 @@ from fencepost.worker.ledger.row import (
     RecordStop,
     Reserve,
     RowState,
+    StoreOutcome,
     StoreReceipt,
     step,
 )
@@ -36,7 +36,7 @@ COMMANDS: list[Command] = [
     Fence("why"),
     RecordPermit(exists=True),
     StoreReceipt(RECEIPT),
-    End(ENDED),
+    StoreOutcome(ENDED),
     RecordStop(),
     MarkLost("gone"),
     AcknowledgeAccept(),
@@ -50,13 +50,13 @@ ROWS: list[LedgerRow | None] = [None, *(replace(ROW, state=state) for state in R
 ALLOWED = {
     None: "Reserve>reserved",
     RowState.RESERVED: "Consume>consumed Fence>fenced RecordStop>fenced MarkLost>lost",
-    RowState.CONSUMED: "StoreReceipt>accepted End>ended RecordStop>consumed MarkLost>lost",
-    RowState.ACCEPTED: "AcknowledgeAccept>accepted End>ended RecordStop>accepted MarkLost>lost",
+    RowState.CONSUMED: "StoreReceipt>accepted StoreOutcome>ended RecordStop>consumed MarkLost>lost",
+    RowState.ACCEPTED: "AcknowledgeAccept>accepted StoreOutcome>ended RecordStop>accepted MarkLost>lost",
     RowState.ENDED: "AcknowledgeAccept>ended Acknowledge>ended",
     RowState.FENCED: "RecordStop>fenced RecordPermit>fenced Acknowledge>fenced",
     RowState.LOST: "AcknowledgeAccept>lost Acknowledge>lost",
 }
-NEWS = "End>ended MarkLost>lost"
+NEWS = "StoreOutcome>ended MarkLost>lost"
 """What may be said of a lost attempt once what was said of it before is answered."""
 
 

@@ -30,7 +30,9 @@ router: Final = Router()
 def require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op: SetDrained) -> None:
     """Raise a 404 for an unknown worker, because a typo would drain nothing. A retry still gets its stored result."""
     polling = (each.name for each in voter.owner.workers())
-    known = sorted({*voter.bearers.names("worker"), *polling, *queries.drained_workers(db), *queries.busy_workers(db)})
+    known = sorted(
+        {*voter.bearers.names_with_role("worker"), *polling, *queries.drained_workers(db), *queries.busy_workers(db)}
+    )
     if op.worker in known or queries.stored_result(db, op.operation.key) is not None:
         return
     if credentials.was_revoked(db, op.worker.partition("/")[0]):
@@ -50,7 +52,7 @@ def get_workers(request: Request) -> ParsedRequest:
 
     async def answer(voter: Voter) -> Reply:
         """Reply with the owner's list of workers, as the caller may see it."""
-        valid_workers = voter.bearers.names("worker")
+        valid_workers = voter.bearers.names_with_role("worker")
         return json_reply(
             await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, valid_workers))
         )

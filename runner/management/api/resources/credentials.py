@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import UNSET
 
-from fencepost.cluster.http.auth import Principal, digest_of
+from fencepost.cluster.http.auth import Principal, bearer_token_digest
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.credentials import (
@@ -45,7 +45,7 @@ router: Final = Router()
 
 def _require_unused_name(_: sqlite3.Connection, voter: Voter, __: Principal, op: AddCredential) -> None:
     """Reject the name of a voter or a file-based credential, which would make the audit log ambiguous."""
-    if op.name in {principal.name for principal in voter.bearers.own} | {
+    if op.name in {principal.name for principal in voter.bearers.local_principals} | {
         each.name for each in voter.node.status().voters
     }:
         detail = f"{op.name!r} is the name of a voter, or of a credential in the voters' files; choose another name."
@@ -68,7 +68,7 @@ def get_credentials(request: Request) -> ParsedRequest:
 
     async def answer(voter: Voter) -> Reply:
         """Reply with the replicated credentials and those in this voter's configuration."""
-        return json_reply(await voter.node.read(partial(credential_forms, configured=voter.bearers.own)))
+        return json_reply(await voter.node.read(partial(credential_forms, configured=voter.bearers.local_principals)))
 
     return OwnerRequest(answer)
 
@@ -122,7 +122,7 @@ def post_join(request: Request) -> ParsedRequest:
     body = body_without_query(request, JoinBody)
     if not is_one_plain_line(body.host):
         raise parameters.bad_request("host is not one line of plain text.")
-    invitation = digest_of(request.headers["authorization"].encode("utf-8", "surrogateescape")).hex()
+    invitation = bearer_token_digest(request.headers["authorization"].encode("utf-8", "surrogateescape")).hex()
     return Change(
         lambda operation, _: JoinCredential(operation, invitation, body.digest, body.host),
         join_fields=lambda config: config.for_join(request.principal.name, body.certificate_request),

@@ -285,9 +285,9 @@ class Rig:
         """Return the commands visible to readers; empty while a trial batch blocks reads."""
         process = self.process(name)
         index = process.replica.catch_up()
-        while process.replica.read_must_wait(index) and not process.checkpoint.tried:
+        while process.replica.read_must_wait(index) and not process.checkpoint.entries_in_trial:
             self.tick(name)
-        return [] if process.checkpoint.tried else self.tables(name)
+        return [] if process.checkpoint.entries_in_trial else self.tables(name)
 
     def answers(self, op: str) -> list[str]:
         return [MEANS[type(outcome)] for outcome in self._told[op]]

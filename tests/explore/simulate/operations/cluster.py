@@ -5,7 +5,7 @@ import json
 from dataclasses import replace
 from random import Random
 
-from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.routing import RouteTable
@@ -55,13 +55,13 @@ class Cluster:
     async def start(self):
         """Replace the owner."""
         self.stop()
-        self.log.machine.forget()
+        self.log.machine.clear_caches()
         self._node = Node(self.log, self.clock)
         self._node.cluster_version = self.version
         shared = {"node": self._node, "memory": self.log.machine, "clock": self.clock}
         runner = self._runner = Runner(**shared, name="node1", voters=1, timing=TIMING)
         self.admission = Admission(**shared, runner=runner, urls=URLS, timing=TIMING)
-        unused = {"relay": None, "timing": {}, "bearers": Bearers([]), "join_config": JoinConfig(URLS)}
+        unused = {"relay": None, "timing": {}, "bearers": Authenticator([]), "join_config": JoinConfig(URLS)}
         management = Management(**shared, **unused, name="node1", owner=runner, randomness=self._random)
         self._routes = RouteTable((each.method, each.path, each) for each in management_routes(management))
         self._running = self._tasks.create_task(runner.run())
