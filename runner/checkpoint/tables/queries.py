@@ -37,7 +37,7 @@ from fencepost.runner.checkpoint.tables.rows import (
     run_of,
     schedule_of,
 )
-from fencepost.runner.checkpoint.tables.schema import CHANGES, HOLDING, OPEN, RUNS_AFTER, SENDING
+from fencepost.runner.checkpoint.tables.schema import CHANGES, HOLDING, OPEN, REPLACEMENTS, RUNS_AFTER, SENDING
 from fencepost.runner.ids import JOB_PREFIX
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
@@ -467,13 +467,16 @@ def events(
     newest = "ORDER BY revision DESC, ordinal DESC LIMIT ?"
     rows = db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit)).fetchall()
     key = None if run_id is None else run_key(run_id)
-    if not changes and (run_id is None or key is not None):
+    if changes:
+        where, values = _where({"run_id": run_id}, (*older, (REPLACEMENTS,)))
+        rows += db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit))
+    elif run_id is None or key is not None:
         where, values = _where({}, older if key is None else (*older, (OF_RUN, *key)))
         rows += db.execute(f"{SELECT_ROUTINE_EVENTS} {where} {newest}", (*values, limit))
     found = [Event(*row) for row in sorted(rows, reverse=True)[: None if limit < 0 else limit]]
     if changes and len(found) == limit:
         of_last = ("revision = ? AND ordinal < ?", found[-1].revision, found[-1].ordinal)
-        where, values = _where({"run_id": run_id}, (of_last, (CHANGES,)))
+        where, values = _where({"run_id": run_id}, (of_last, (f"({CHANGES} OR {REPLACEMENTS})",)))
         found += [Event(*row) for row in db.execute(f"{SELECT_EVENTS} {where} ORDER BY ordinal DESC", values)]
     return found
 

@@ -191,6 +191,8 @@ CHANGES: Final = (
     " 'freeze', 'join', 'redeliver', 'replace', 'rerun', 'restore', 'revoke', 'rotate', 'trigger', 'undrain', 'unfreeze')"
 )
 """SQL: the event records a requested change or a change of owner."""
+REPLACEMENTS: Final = "op = 'replace_voter'"
+"""SQL: the event records a disk replacement. `CHANGES` misses these, and is frozen because a released index uses it."""
 
 LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
 """SQL: the digest of a schedule's target, also after it was deleted."""
@@ -286,6 +288,7 @@ _INDEXES: Final = (
     "CREATE INDEX events_of_deletions ON events (why, at_ms) WHERE op = 'delete'",
     "CREATE INDEX events_of_freezes ON events (revision, ordinal) WHERE op = 'freeze'",
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
+    f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",
     "CREATE INDEX events_of_run ON events (run_id, revision, ordinal) WHERE run_id IS NOT NULL",
     # Half of the run ID is selective enough: it holds the millisecond and 12 hashed bits.

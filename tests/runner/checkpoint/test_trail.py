@@ -155,3 +155,10 @@ def test_of_refusals_the_newest_are_kept_and_nothing_else_is_forgotten(monkeypat
         ("tina", "refused", "b2"),
     ]
     assert len(rendered_events(book.db, run_id=None, limit=100)) == len(before) + 4
+
+
+def test_the_changes_filter_includes_disk_replacements():
+    book = owned_book()
+    book.do(Note((Line("olga", "replace_voter", "node2"), Line("tina", REFUSED, "freeze"))))
+    changes = rendered_events(book.db, run_id=None, limit=100, changes=True)
+    assert [each.op for each in changes] == ["replace_voter", "apply", "acquire"]
