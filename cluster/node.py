@@ -131,7 +131,7 @@ class Node:
             await self._wait_for_tick()
 
     async def _wait_for_tick(self) -> None:
-        """Wait for an event, or until the next tick is due; always give other tasks a turn."""
+        """Sleep until woken or the next tick is due, then clear the wakeup flag. Always yields to the loop."""
         delay_s = self._replica.due_mono_s - self._now_s()
         if delay_s <= 0 or self._wake.is_set():
             await asyncio.sleep(0)
@@ -410,6 +410,6 @@ class Node:
 
 
 def _close_copy(job: Future[OpenCopy]) -> None:
-    """Free a copy whose caller was cancelled."""
+    """Close the file of a finished backup copy whose caller was cancelled; ignore a failed copy."""
     if not job.cancelled() and job.exception() is None:
         job.result().file.close()

@@ -141,7 +141,7 @@ class Invocation:
                 self._work.stop()
 
     async def fence_if_unlaunched(self, why: str) -> None:
-        """Withdraw any permit request and fence the attempt, unless its permit was consumed."""
+        """Withdraw any permit request and durably bar the attempt from launching, unless its permit was consumed."""
         async with self._lock:
             await self._fence(why)
             self._context.permits.withdraw(self.key)

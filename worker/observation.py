@@ -46,7 +46,7 @@ class ActiveAttempt(Protocol):
         ...
 
     async def fence_if_unlaunched(self, why: str) -> None:
-        """Fence the attempt if it was never launched. Running work is unaffected."""
+        """Durably bar the attempt from launching, if it has not launched yet. Running work is unaffected."""
         ...
 
 

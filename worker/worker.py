@@ -210,7 +210,7 @@ class Worker:
         self._track_task(self._group.create_task(self._outputs.send(wanted, self.live)))
 
     def adopt_lineage(self, lineage: Lineage) -> None:
-        """Store a new lineage, fence earlier generations' reservations, and withdraw their permit requests."""
+        """Store the cluster ID and restore generation; abandon and report older generations' unlaunched attempts."""
         why = f"the checkpoint was restored (generation {lineage.generation}): earlier permits are invalid"
         fenced = self._ledger.adopt_lineage(lineage, why)
         for key in fenced:
@@ -220,7 +220,7 @@ class Worker:
         self._reporter.wake()
 
     def retire(self) -> None:
-        """After an attestation, stop launching and exit once running work finishes. A new incarnation may then start."""
+        """Stop launching and exit once running work finishes, because an operator attested this process as stopped."""
         if not self._drain_requested.is_set():
             _log.error("retired", incarnation=self.incarnation, why="this incarnation was attested as stopped")
             self._drain_s, self._hands_over = None, False
@@ -294,7 +294,7 @@ class Worker:
         _log.info("drained", left_running=len(self._live))
 
     def _track_task(self, task: asyncio.Task[object]) -> None:
-        """Keep a reference to the task until it finishes."""
+        """Keep a reference to the task until it finishes, so that shutdown can cancel it."""
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

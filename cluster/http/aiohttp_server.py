@@ -95,7 +95,7 @@ class GuardedServer(web.Server):
         self.protocol_errors = ProtocolErrorLog(self._loop.time)
 
     def try_admit(self, connection: "GuardedConnection") -> bool:
-        """Admit a connection, evicting the longest-waiting one if needed. Return False if all are held."""
+        """Track a new connection, aborting the longest-idle one if full; False if all are handling requests."""
         if len(self._held) + len(self._waiting) >= self._max_connections:
             oldest = next(iter(self._waiting), None)
             self._log_full(rejected=oldest is None)
@@ -309,7 +309,7 @@ class GuardedConnection(web.RequestHandler):
         return _LingeringResponse(problem, self._linger)
 
     def _update_header_deadline(self) -> None:
-        """Run the header deadline while headers are incomplete. Other limits apply afterwards."""
+        """Start the timer that drops the connection if headers are incomplete; cancel it once they are complete."""
         is_partial = self._waiter is not None and not self._waiter.done()
         if not is_partial:
             self._cancel_header_deadline()

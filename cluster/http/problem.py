@@ -82,7 +82,7 @@ def malformed_request() -> Problem:
 
 
 def headers_too_large(max_header_bytes: int) -> Problem:
-    """Return the answer to a request whose head exceeds the limit."""
+    """Return the 431 response for an oversized request line or header, or too many headers."""
     return Problem(
         431,
         "Request Header Fields Too Large",

@@ -43,7 +43,7 @@ class RefusalCounter:
         kinds[refusal if is_kept else Refusal(refusal.caller, None, ANY_PATH)] += count
 
     def take(self) -> list[tuple[Refusal, int]]:
-        """Return and reset the counts: authenticated callers, unauthenticated ones, then a total of the rest.
+        """Return and reset the rejection counts: authenticated callers, unauthenticated ones, then the rest.
 
         It lists `MAX_AUTHENTICATED` authenticated entries, with each credential's most frequent before any second one, and
         `MAX_UNAUTHENTICATED` unauthenticated entries.

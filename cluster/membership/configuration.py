@@ -76,7 +76,7 @@ def genesis_configuration(identity: Identity) -> Configuration:
 
 
 def read_configuration(db: sqlite3.Connection, identity: Identity) -> Configuration:
-    """Return the configuration from this disk's own genesis and the applied entries."""
+    """Return each voter's disks: the original ones in `identity`, updated by the stored replacements."""
     rows = db.execute("SELECT name, disk_id, since FROM cluster_disk ORDER BY since, name")
     return genesis_configuration(identity).with_disks(
         ((name, VoterDisk(since, disk_id)) for name, disk_id, since in rows), overwrite=True
@@ -84,7 +84,7 @@ def read_configuration(db: sqlite3.Connection, identity: Identity) -> Configurat
 
 
 def store_change(db: sqlite3.Connection, index: int, change: Change) -> None:
-    """Store the change that the entry at an index makes, inside the caller's transaction."""
+    """Store the disk replacement of log entry `index`, and the disks before it, in the caller's transaction."""
     before = [(name, disk_id, INITIAL_INDEX) for name, disk_id in sorted(change.before.items())]
     db.executemany("INSERT OR IGNORE INTO cluster_disk VALUES (?, ?, ?)", before)
     db.execute("INSERT OR REPLACE INTO cluster_disk VALUES (?, ?, ?)", (change.name, change.disk_id, index))

@@ -96,7 +96,7 @@ class VotingRights:
         return disk is not None and linked is not None and disk.disk_id == linked.disk_id
 
     def counts_for_commit(self, peer: str) -> bool:
-        """Whether a linked peer's acknowledgements count for commit."""
+        """Whether a peer uses its assigned disk and has applied that assignment, so its acknowledgements count."""
         linked = self._peer_disks.get(peer)
         return linked is not None and has_voting_rights(
             self.configuration.disk(peer), disk_id=linked.disk_id, applied_index=linked.applied_index

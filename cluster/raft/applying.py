@@ -55,7 +55,10 @@ class ApplyScheduler:
         self._yielded = False
 
     def entries_to_apply(self, *, follows: bool) -> Iterable[Entry]:
-        """Return this tick's entries to apply, rolling back a partly committed trial. A follower may defer them."""
+        """Return this tick's committed entries to apply; a follower may defer them.
+
+        Rolls back a speculatively applied batch if only part of it is committed.
+        """
         committed = self._apply_limit
         applied, tried = self._checkpoint.applied_index, self._checkpoint.entries_in_trial
         if tried and applied < committed < applied + tried:
@@ -91,7 +94,7 @@ class ApplyScheduler:
 
     @property
     def _apply_limit(self) -> int:
-        """The last index that may be applied. Tables in doubt are frozen until a snapshot replaces them."""
+        """The last committed, synced index; the applied index while corrupt tables await a peer's snapshot."""
         if self._log.corruption is not None and not self._alone:
             return self._checkpoint.applied_index
         return min(self._log.commit_index, self._log.synced_index)

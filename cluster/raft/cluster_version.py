@@ -16,7 +16,7 @@ from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 def propose_version_raise(
     proposals: Proposals, checkpoint: CheckpointStore, peers: Peers, counting: Collection[str]
 ) -> None:
-    """Queue the entry that raises the version, if every voter is linked, counts, and has announced a higher one.
+    """Queue a cluster version increase if every voter is connected, may vote and supports a higher version.
 
     The leader repeats this until the entry is applied. The version never falls, so a repeat changes nothing.
     """

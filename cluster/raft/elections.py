@@ -136,7 +136,7 @@ class Elections:
     # ---- decisions
 
     def has_live_leader(self, view: VoterView) -> bool:
-        """Whether this voter sticks to its leader, itself included, and ignores candidates.
+        """Whether this voter has a recently active leader, possibly itself, and so ignores candidates.
 
         A follower does for the shortest election timeout after its leader's last message, and a leader while a majority
         has answered it within that time. Only the follower's own evidence that the leader is gone ends it early.

@@ -60,7 +60,7 @@ class IntegrityMonitor:
     def __init__(
         self, identity: Identity, log: LogStore, checkpoint: CheckpointStore, clock: Clock, executor: Executor
     ) -> None:
-        """Clear the log's stored doubt if the tables are new or lack checksums; mark void tables as corrupt."""
+        """Clear the stored corruption flag if the tables are new or unverified; set it if they are a placeholder."""
         self._name, self._alone = identity.name, len(identity.members) == 1
         self._log, self._checkpoint, self._now_s, self._executor = log, checkpoint, clock.mono_s, executor
         self.comparison = DigestComparison(identity.name, identity.members)
@@ -76,14 +76,14 @@ class IntegrityMonitor:
     # ---- doubt
 
     def mark_corrupt(self, why: str) -> None:
-        """Unless already in doubt, log an error, record `why` in the log store and drop our running digests."""
+        """Unless already marked, log an error, record `why` in raft.db and drop this voter's running digests."""
         if not self.is_corrupt:
             _log.error("checkpoint.db is corrupt", why=why)
             self._log.set_corruption(why)
             self.comparison.drop_digests(self._name)
 
     def on_snapshot_installed(self) -> None:
-        """Clear the doubt and drop this voter's old digests after a snapshot was installed."""
+        """Clear the corruption flag and drop this voter's digests, which describe the replaced tables."""
         self._log.set_corruption(None)
         self.comparison.drop_digests(self._name)  # its digests describe the replaced state
         self._contents.drop_digests(self._name)
@@ -95,11 +95,11 @@ class IntegrityMonitor:
 
     @property
     def must_not_lead(self) -> bool:
-        """Whether doubt bars this voter from leading."""
+        """Whether this voter's tables are corrupt and the cluster has other voters that could lead."""
         return self.is_corrupt and not self._alone
 
     def wants_snapshot(self, index: int) -> bool:
-        """Whether to accept a snapshot: one ahead of the tables or, in doubt, any that the log can continue."""
+        """Whether a snapshot at `index` is ahead of the tables or, if they are corrupt, not before the log's start."""
         return index >= self._log.first_index if self.is_corrupt else index > self._checkpoint.applied_index
 
     @property
@@ -119,7 +119,7 @@ class IntegrityMonitor:
     # ---- comparing with the other voters
 
     def digests(self) -> Digests:
-        """Return the digests to send to peers; none while in doubt."""
+        """Return the running and full-table digests to send to peers; none while the tables are corrupt."""
         return Digests() if self.is_corrupt else Digests(self._checkpoint.digests(), self._contents.own_digests())
 
     def compare(self, voter: str, digests: Digests, leader: str | None) -> None:
@@ -146,7 +146,7 @@ class IntegrityMonitor:
         self._compare_due_s = self._compared_s + COMPARE_EVERY_S
 
     def advance_scan(self, disk_space: DiskSpace) -> None:
-        """After a tick's commit, collect or start a slice of the contents scan; this may mark the tables corrupt.
+        """Collect or start one slice of the background hash of all tables; this may mark them corrupt.
 
         A finished scan's digest is compared with the peers'. A read error, or a WAL too large for its limit or for the
         free disk space, aborts the scan and is logged.
@@ -177,6 +177,6 @@ class IntegrityMonitor:
             self._slice = self._executor.submit(scan.hash_next_slice)
 
     def _compare_contents(self, voter: str, contents: Iterable[IndexedDigest]) -> None:
-        """Unless in doubt, record a voter's table digests and mark our tables as corrupt if a majority differs."""
+        """Record a voter's table digests and mark our tables corrupt if a majority differs, unless already marked."""
         if not self.is_corrupt and (why := self._contents.compare(voter, contents)) is not None:
             self.mark_corrupt(why)

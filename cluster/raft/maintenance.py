@@ -170,7 +170,7 @@ class Maintenance:
     # ---- backups
 
     def start_backup_copy(self) -> Future[OpenCopy]:
-        """Commit the tables and start a background copy of them. Not allowed during a trial.
+        """Commit the tables and start copying them in a thread. No speculative batch may be open.
 
         Raises:
             NotApplied: the tables may be corrupt, disk space is short, or too many copies are in progress.

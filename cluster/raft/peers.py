@@ -42,7 +42,7 @@ class Peers:
         self.links: dict[str, Link] = {}
 
     def is_member(self, link: Link) -> bool:
-        """Whether the other end is a member."""
+        """Whether the link's peer is a configured voter."""
         return link.peer in self._states
 
     def is_current(self, link: Link) -> bool:
@@ -106,7 +106,7 @@ class Peers:
         return frozenset(peer for peer, state in self._states.items() if state.doubts)
 
     def transfer_targets(self) -> tuple[str, ...]:
-        """Return the linked peers that can take leadership over."""
+        """Return the connected peers that could take over leadership: disk not full, tables not corrupt."""
         return tuple(peer for peer in self.with_disk_space() if not self._states[peer].doubts)
 
     def common_version(self, counting: Collection[str]) -> int:

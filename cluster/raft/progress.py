@@ -105,7 +105,7 @@ class Progress:
         self._previous_match, self.matched = max(self._previous_match, self.matched), 0
 
     def on_connect(self, last_index: int) -> None:
-        """Resume after the previous match index, or else at the end of the log."""
+        """Set `next_index` after the match index of the previous connection, or else after `last_index`."""
         self.next_index = (self._previous_match or last_index) + 1
 
     def record_ack(self, index: int) -> None:
@@ -163,11 +163,11 @@ class Followers:
 
     @property
     def voting_peers(self) -> frozenset[str]:
-        """The linked peers whose acknowledgements count."""
+        """The connected peers that have voting rights."""
         return frozenset(filter(self.counts_for_commit, self._linked))
 
     def record_response(self, peer: str, response: Matched | Conflict | Alive) -> bool:
-        """Update a follower's progress from a current-term response; return whether it counts for liveness."""
+        """Update a follower's progress from a current-term response; return whether it has voting rights."""
         progress = self._progress[peer]
         match response:
             case Matched(index=index):
@@ -179,11 +179,11 @@ class Followers:
         return self.counts_for_commit(peer)
 
     def counts_for_commit(self, peer: str) -> bool:
-        """Whether a peer's acknowledgements count."""
+        """Whether a peer has voting rights, so that its acknowledgements count toward a majority."""
         return self._rights.counts_for_commit(peer)
 
     def quorum_match_indices(self) -> Mapping[str, int]:
-        """Return each peer's match index for commit purposes; 0 if it does not count."""
+        """Return each peer's match index; 0 if it lacks voting rights or has not caught up after a reconnect."""
         return {
             peer: each.quorum_match_index if self.counts_for_commit(peer) else 0
             for peer, each in self._progress.items()

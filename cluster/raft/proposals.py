@@ -54,7 +54,7 @@ class Proposals:
 
     @property
     def has_ready(self) -> bool:
-        """Whether the next tick can append or refuse a proposal."""
+        """Whether proposals are queued and not waiting for the previous batch to be applied."""
         return bool(self._queued) and not self.held
 
     @property
@@ -149,7 +149,7 @@ class Proposals:
         self._pending[index] = (term, proposal)
 
     def mark_failed(self, proposal: Proposal, fault: str) -> None:
-        """Record `NotApplied` for a proposal that failed its trial, for `deliver_outcomes` to deliver."""
+        """Record `NotApplied`, for later delivery, for a proposal that raised when applied speculatively."""
         self._record_outcome(proposal, lambda: NotApplied(NotAppliedReason.FAILED_TRIAL, fault))
 
     def mark_applied(self, entry: Entry, result: object) -> None:
@@ -209,7 +209,7 @@ class Proposals:
 
 
 def append_queued(proposals: Proposals, log: LogStore, checkpoint: CheckpointStore, term: int) -> None:
-    """Append up to one batch of queued proposals, rejecting those that fail their trial.
+    """Speculatively apply one batch of queued proposals; append those that succeed to the log and reject the rest.
 
     Only one batch is in flight, because the next trial needs its state; later proposals form the next batch. A barrier
     needs no trial, so it is appended immediately if it is alone in the queue.

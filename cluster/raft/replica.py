@@ -159,7 +159,7 @@ class Replica:
         self._queue_event(self._voter.leader_transfer.begin)
 
     def _queue_event(self, event: Callable[[], None]) -> None:
-        """Queue a callback for the next turn, and mark that turn as urgent."""
+        """Queue a callback for the next tick, and make that tick due immediately."""
         self._inbox.append(event)
         self.urgent = True
 
@@ -181,7 +181,7 @@ class Replica:
         self.urgent = True
 
     def barrier(self, callback: OutcomeCallback) -> None:
-        """Queue any due version raise, then a no-op; `callback` is called as in `propose`, with the result None.
+        """Queue any due cluster version increase, then a no-op; `callback` gets its outcome as in `propose`.
 
         Raises:
             NotApplied: as `propose`.
@@ -275,7 +275,7 @@ class Replica:
         return self._proposals.due_mono_s, *(() if self._disk_space.full else self._voter.deadlines())
 
     def _tick_voter(self) -> None:
-        """Tick the voter, resigning first if doubt bars it; on a full disk, only resign and reject proposals."""
+        """Tick the voter, resigning first if its tables are corrupt; on a full disk, resign and reject proposals."""
         if self._disk_space.full:
             self._voter.resign()  # and skip its tick; the first one after recovery sees a stall
             self._proposals.reject_queued(NotAppliedReason.STORE_FULL)
@@ -342,7 +342,7 @@ class Replica:
             self._outbox.post(peer, self._voter.term, Full())
 
     def _run_periodic_tasks(self) -> None:
-        """Each second: compare digests, send status, drop retired disks; a leader proposes raises and comparisons."""
+        """Each second: check digests, send status, drop retired disks; a leader proposes upgrades and table checks."""
         if (now_s := self._clock.mono_s()) < self._status_due_mono_s:
             return
         self._status_due_mono_s = now_s + STATUS_PERIOD_S
@@ -358,7 +358,7 @@ class Replica:
                 self._send_status(link.peer)
 
     def _send_status(self, peer: str) -> None:
-        """Queue our status (log end, supported version, disk space, doubt, tzdata) and state digests for a peer."""
+        """Queue our status (log end, supported version, disk space, corruption, tzdata) and digests for a peer."""
         version, tzdata = self._checkpoint.supported_version, self._peers.own_tzdata
         status = VoterStatus(self._log.last_index, version, self._disk_space.low, self._integrity.is_corrupt, tzdata)
         self._outbox.post(peer, self._voter.term, status)
@@ -424,12 +424,12 @@ class Replica:
 
     @property
     def leadership(self) -> Leadership:
-        """Term and role; a hint, never a fence."""
+        """This voter's Raft term and role, which may be stale."""
         return Leadership(self._voter.term, self._voter.role)
 
     @property
     def leader(self) -> str | None:
-        """The leader, as far as this voter knows; a hint too."""
+        """The name of the last known leader, which may be stale."""
         return self._voter.leader
 
     @property
@@ -438,7 +438,7 @@ class Replica:
 
     @property
     def configuration(self) -> Configuration:
-        """The configuration as applied here, and so committed."""
+        """Each voter's disk assignments, as of the last applied entry."""
         return self._checkpoint.configuration
 
     def hello(self, nonce: bytes, life: str = "") -> bytes:

@@ -277,7 +277,7 @@ class Voter(RaftCore):
         self.leader_node = None
 
     def _leadership_ended(self) -> None:
-        """Postpone the next election, roll back the trial, and mark appended proposals' outcomes as unknown."""
+        """Postpone the next election, undo speculative changes, and mark appended proposals' outcomes as unknown."""
         self._postpone_election()
         self._checkpoint.roll_back_trial()
         self._proposals.mark_pending_unknown()

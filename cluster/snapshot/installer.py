@@ -22,7 +22,7 @@ _log = structlog.get_logger("cluster.snapshot")
 
 
 def install_steps(log: LogStore, checkpoint: CheckpointStore, copy: Copy) -> tuple[Step, ...]:
-    """Return the steps of an installation, in order; each is durable before the next begins.
+    """Return the ordered steps that replace checkpoint.db with a snapshot and restart the log; each is durable.
 
     Args:
         log: synced.

@@ -70,7 +70,7 @@ class SnapshotReceiver:
         return PieceKept(piece.digest, self._offset)
 
     def discard_unless_verifying(self) -> None:
-        """Free the copy's space on a full disk, unless a thread still reads the copy."""
+        """Reset the transfer and delete the received file, unless a thread is still verifying it."""
         if self._check is None or self._check.done():
             self.reset()
 

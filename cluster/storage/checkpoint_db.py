@@ -278,7 +278,7 @@ class CheckpointStore:
         return result
 
     def _apply_or_reuse_trial(self, entry: Entry) -> PackedResult:
-        """Return an entry's result from the trial if it has one, else apply the entry. End an exhausted trial."""
+        """Return an entry's speculative result, ending the trial after its last one; without one, apply the entry."""
         if self._trial:
             tried = self._trial.pop_result(entry.command)
             if not self._trial:
@@ -357,7 +357,7 @@ class CheckpointStore:
 
     @contextmanager
     def trial(self) -> Iterator[Trial]:
-        """Start the trial of a batch. It stays open until `apply()` has consumed every command that passed.
+        """Yield a `Trial`, which applies uncommitted commands behind a savepoint until `apply()` confirms them all.
 
         Reads and commits are not allowed meanwhile. `roll_back_trial()` undoes the trial.
         """
@@ -370,18 +370,18 @@ class CheckpointStore:
             self._end_trial()
 
     def _end_trial(self) -> None:
-        """Keep the trial's changes: release its savepoint and tell the state machine that they are committed."""
+        """Release the speculative batch's savepoint, keeping its changes, and publish them as committed."""
         self._db.execute("RELEASE trial")
         self._trial = None
         self._machine.committed()
 
     @property
     def entries_in_trial(self) -> int:
-        """How many entries have passed their trial and are not applied yet."""
+        """The number of entries applied speculatively that `apply()` has not yet confirmed."""
         return len(self._trial or ())
 
     def roll_back_trial(self) -> None:
-        """Undo the trial: its entries may never be committed; if they are, this voter applies them again."""
+        """Undo the speculatively applied entries, if any, and clear the state machine's caches."""
         if self._trial:
             with fail_stop_on_error("rolling back a trial"):
                 self._db.execute("ROLLBACK TO trial")
@@ -407,7 +407,7 @@ class CheckpointStore:
         return result
 
     def request_idle(self) -> bool:
-        """Return True if no trial is open; otherwise reserve a trial-free tick after the current trial."""
+        """Return True if no speculative batch is open; otherwise set `idle_requested`, which delays the next batch."""
         self.idle_requested = self.entries_in_trial > 0
         return not self.idle_requested
 
@@ -452,7 +452,7 @@ class CheckpointStore:
             return wal.backfill(self.path)
 
     def stop_scan(self) -> None:
-        """Stop the contents scan, which pins the WAL. Idempotent."""
+        """Abort the background hash of all tables, whose read transaction pins the WAL. Idempotent."""
         if self.scan is not None:
             self.scan.stop()
             self.scan = None

@@ -80,7 +80,7 @@ def read_applied_state(path: Path, db: sqlite3.Connection, identity: Identity) -
 
 
 def check_file(path: Path, identity: Identity) -> None:
-    """Check a voter's file, if it exists, before any file in its folder is opened for writing.
+    """Check read-only that checkpoint.db, if it exists, has this format, cluster and restore generation.
 
     Raises:
         Unfit: as `read_applied_state`, or the file cannot be read.

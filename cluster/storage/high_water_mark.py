@@ -99,7 +99,7 @@ class HighWaterMark:
 
 
 def create(path: Path, disk_id: str, last_index: int = INITIAL_INDEX) -> None:
-    """Create and sync a new disk's mark. The caller syncs the directory.
+    """Create and sync raft.mark, the high-water mark that detects lost log writes. The caller syncs the directory.
 
     Raises:
         OSError: the file exists or cannot be written.

@@ -87,7 +87,7 @@ class LogStore:
             self.truncate_from(lost)
 
     def persist_startup_state(self) -> None:
-        """Update the mark at startup. After a rollback, also persist the floor and the resulting term and vote.
+        """Sync the high-water mark. If writes were lost, also persist the position to regain, the term and the vote.
 
         Blocks: for one fsync, or three after a rollback.
 
@@ -127,12 +127,12 @@ class LogStore:
 
     @property
     def may_vote(self) -> bool:
-        """Whether the log permits voting: False from a rollback until the voter has caught up."""
+        """Whether the log permits voting: False after it lost synced entries, until a leader has resent them."""
         return self.floor is None
 
     @property
     def problem(self) -> str | None:
-        """The rollback message for operators, or None."""
+        """The message for operators while the log is missing entries that it had synced; otherwise None."""
         return None if self.floor is None else rollback.describe_rollback(self.floor, alone=self._alone)
 
     def entry(self, index: int) -> Entry:
@@ -192,7 +192,7 @@ class LogStore:
             self.append(entry.command, entry.index, entry.term)
 
     def clear_floor_if_recovered(self, leader_term: int, matched: int, committed: int) -> None:
-        """Clear the rollback floor if the log now matches the leader's past it.
+        """Restore voting rights after lost writes, once the log matches the leader's past its old end (`floor`).
 
         Args:
             matched: the index up to which the logs match.
@@ -340,7 +340,7 @@ class LogStore:
         return True
 
     def flush(self) -> None:
-        """Sync the WAL, then write the mark. May run in any thread while no other method runs.
+        """Sync the WAL, then write the high-water mark. May run in any thread while no other method runs.
 
         Blocks: for one fsync, or two if the term, vote or floor changed.
 

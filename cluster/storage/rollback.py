@@ -63,7 +63,7 @@ def was_rolled_back(mark: Mark, syncs: int) -> bool:
 
 
 def state_at_start(mark: Mark, *, syncs: int, term: int, voted_for: str | None, name: str) -> StartState:
-    """Combine the newest mark with the transaction count, term and vote in raft.db.
+    """Return the term and vote to start with and, if `mark` shows lost writes, the log position to regain.
 
     If the vote may have been lost, the voter `name` counts as having voted for itself.
     """
@@ -77,7 +77,7 @@ def state_at_start(mark: Mark, *, syncs: int, term: int, voted_for: str | None, 
 
 
 def has_recovered(floor: Floor, *, leader_term: int, matched: int, matched_term: int, committed: int) -> bool:
-    """Whether a leader has brought this voter past its rollback floor.
+    """Whether a voter that lost log entries now matches the leader past its old log end, `floor`.
 
     Args:
         leader_term: the current term, at least the floor's.

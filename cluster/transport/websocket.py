@@ -184,7 +184,7 @@ class PeerLinks:
                 link.close("this voter is shutting down")
 
     async def accept(self, socket: web.WebSocketResponse, principal: Principal) -> None:
-        """Serve one connection that a peer has dialled, until it ends; the handler of `PATH`."""
+        """Handshake with a peer that connected to `PATH`, then carry its frames until it closes; log a rejection."""
         del principal  # all voters share the cluster bearer; the hello says which one this is
         try:
             async with asyncio.timeout(self._timing.handshake_s):

@@ -28,7 +28,7 @@ class HeldListing:
         self.restart()
 
     def restart(self) -> None:
-        """Start a full list, because the owner or its successor may have missed earlier polls."""
+        """Make the next polls list every unacknowledged attempt again, because the owner may have missed earlier ones."""
         self.since = 0
         self._changed.clear()
         self._sent.clear()

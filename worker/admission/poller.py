@@ -59,7 +59,7 @@ class ClaimHandler(Protocol):
         ...
 
     def adopt_lineage(self, lineage: Lineage) -> None:
-        """Durably switch to a lineage, and fence the unconsumed reservations of earlier generations."""
+        """Store the cluster ID and restore generation, and bar earlier generations' reservations from launching."""
         ...
 
     def retire(self) -> None:
@@ -172,7 +172,7 @@ class Poller:
                 await asyncio.sleep(self._timing.poll_pause_s)
 
     def _build_poll(self) -> Poll:
-        """Build the next poll, atomically advancing the sequence number and held list; remember the full groups."""
+        """Build the next poll, advancing the sequence number and attempt listing; remember which slots are full."""
         listed, since = self._listing.next_entries(), self._listing.since
         is_complete = len(listed) < MAX_ITEMS
         announces_shutdown = self._closed and not self._close_acknowledged.is_set()
@@ -221,7 +221,7 @@ class Poller:
             self._poll_timeout = None
 
     async def _handle_reply(self, reply: PollReply, relation: LineageRelation) -> bool:
-        """Adopt a reply's epoch and lineage and dispatch its requests and claims; return whether work was started.
+        """Adopt a reply's epoch and generation, and dispatch its requests and claims; return whether work started.
 
         A stale owner's reply is ignored.
         """

@@ -192,7 +192,10 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
 
 
 def _fenced_report(row: LedgerRow) -> PendingReport:
-    """Return a fenced row's next message: a confirmed stop if cancelled, else a fence request or a forfeit."""
+    """Return the report for an attempt barred from launching.
+
+    It confirms a requested stop, or else forfeits a known permit, or else asks that no permit is ever granted.
+    """
     if row.stop_noted_ms is not None:
         return _stop_report(row, consumed=False)
     if not row.permit_known:

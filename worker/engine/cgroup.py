@@ -61,7 +61,7 @@ def _is_populated(cgroup: Path) -> bool:
 
 
 def _current_cgroup() -> Path:
-    """Return the directory of this process's cgroup. Raises OSError."""
+    """Return the directory of this process's cgroup v2; raise OSError without one, at the root or in a container."""
     if os.readlink("/proc/self/ns/cgroup") != _HOST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
         raise CgroupsUnsupported("cgroups cannot be identified reliably inside a container")
     mounts = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines() if " - cgroup2 " in line]

@@ -76,7 +76,7 @@ class CommandEngine:
         self._keepers = KeeperPool(data_dir / "keepers", self._limits)
 
     def __enter__(self) -> Self:
-        """Start the keeper pool, logging a warning if the kernel lacks pidfds."""
+        """Start the pool of supervisor processes (keepers), logging a warning if the kernel lacks pidfds."""
         if not host.has_pidfd():
             _log.warning("pidfd_unavailable", effect="commands are signalled by PID", needs="Linux 5.3 or later")
         self._keepers.__enter__()
@@ -173,7 +173,7 @@ class CommandEngine:
         return CommandWork(self._keepers.adopt(record), record, self._limits)
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
-        """Return the outcome if the keeper has recorded one since it reported a problem."""
+        """Return the outcome of an attempt that was reported as unknown, if its supervisor has since recorded one."""
         record = self._keepers.detached_record(ref.run_id, ref.attempt)
         return _outcome_from_record(record) if record is not None and record.is_final else None
 
@@ -241,7 +241,7 @@ class CommandWork:
         return _outcome_from_record(record)
 
     def release(self) -> None:
-        """Free the keeper for another command."""
+        """Release the supervisor process for reuse or cleanup; later `stop` calls do nothing."""
         self._is_released = True
         self._keeper.release()
 

@@ -142,7 +142,7 @@ class IsolatedWork:
         return self._command.receipt
 
     def stop(self) -> None:
-        """Have the keeper terminate the process tree."""
+        """Ask the supervisor process to terminate the task's process tree, without waiting."""
         self._command.stop()
 
     async def observe(self) -> Outcome:
@@ -150,7 +150,7 @@ class IsolatedWork:
         return task_outcome(await self._command.observe(), self._folder)
 
     def release(self) -> None:
-        """Free the keeper."""
+        """Release the task's supervisor process for reuse or cleanup."""
         self._command.release()
 
 

@@ -186,7 +186,7 @@ class KeeperPool:
         self._stop_fork_server()
 
     def detached_record(self, run_id: str, attempt: int) -> Record | None:
-        """Return an attempt's current record if its keeper is inherited or detached from the pool; otherwise None."""
+        """Reread the record of an attempt inherited from an earlier worker or not confirmed stopped; else None."""
         path, record = self._detached.get((run_id, attempt), (None, None))
         return record if path is None else read_record(path) or record
 

@@ -232,7 +232,7 @@ class Call:
         return self._cause is None and self._clock.mono_s() <= self._expires_at_s
 
     async def _run_async(self) -> None:
-        """Await the task and its hooks if it may still start, then settle the call."""
+        """Await the task and its hooks if it may still start; publish the outcome once its background work is done."""
         result = await call_async(self._function, self._run, registered_hooks()) if self._may_start() else None
         if self._body is not None:
             self._body.remove_done_callback(self._on_cancelled_before_start)
@@ -243,7 +243,7 @@ class Call:
         self._finish_when_idle(None, self._cause)
 
     def _run_blocking(self) -> None:
-        """Run the task and its hooks in this thread if it may still start, then settle the call on the event loop."""
+        """Run the task and its hooks in this thread if it may still start, then pass the result to the event loop."""
         result = call_blocking(self._function, self._run, registered_hooks()) if self._may_start() else None
         try:
             self._loop.call_soon_threadsafe(self._finish_when_idle, result, self._cause)

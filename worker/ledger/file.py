@@ -108,7 +108,7 @@ def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: b
 
 
 def legacy_lineage(data_dir: Path) -> Lineage | None:
-    """Return the lineage of a ledger that `open_file` would convert, or None. Raises Unfit if the folder is in use."""
+    """Return the cluster ID and generation of an old-format ledger, or None. Raises Unfit if the folder is in use."""
     path = data_dir / "ledger.db"
     # `open_file` reports a ledger that cannot be read.
     with suppress(sqlite3.Error, OSError, ValueError), ExitStack() as held:

@@ -38,17 +38,17 @@ class Incarnation:
         return next(self._numbers)
 
     def classify_reply(self, reply: PollReply) -> LineageRelation:
-        """Compare a reply's lineage with ours. A reply from a superseded epoch also counts as EARLIER."""
+        """Compare a reply's cluster ID and restore generation with ours. A superseded epoch also counts as EARLIER."""
         relation = compare_lineages(self.lineage, lineage_of(reply))
         return LineageRelation.EARLIER if relation is LineageRelation.SAME and reply.epoch < self.epoch else relation
 
     def adopt_epoch_and_lineage(self, reply: PollReply) -> None:
-        """Adopt a reply's epoch and lineage. The lineage must already be stored in the ledger."""
+        """Remember a reply's owner epoch, cluster ID and restore generation. The ledger must already have the latter two."""
         self.lineage, self.epoch = lineage_of(reply), reply.epoch
 
 
 def lineage_of(reply: PollReply) -> Lineage:
-    """Return the lineage of the owner that replied."""
+    """Return the cluster ID and restore generation in a poll reply."""
     return Lineage(reply.cluster_id, reply.generation)
 
 

@@ -152,7 +152,7 @@ class Ledger:
         return LaunchCapability(run_id, attempt, command.token, mint=MINT, expires_at_s=expires_at_s)
 
     def adopt_lineage(self, lineage: Lineage, why: str) -> list[Key]:
-        """Store a lineage and fence earlier generations' unconsumed reservations in one commit; return their keys.
+        """Store the cluster ID and restore generation; bar older reservations from launching and return their keys.
 
         Synchronous, so that no request or launch can happen between learning of the lineage and storing it.
         """

@@ -51,7 +51,7 @@ class LineageRelation(Enum):
 
 
 def compare_lineages(known: Lineage, received: Lineage) -> LineageRelation:
-    """Compare the lineage received from an owner with the ledger's."""
+    """Classify `received` as another cluster, or as an earlier, the same or a later restore generation."""
     if known.cluster_id not in {"", received.cluster_id}:
         return LineageRelation.FOREIGN
     if received.generation < known.generation:

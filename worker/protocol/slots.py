@@ -48,7 +48,7 @@ class Places(Struct, frozen=True):
         return self.other if kind is None else self.kinds.get(kind, self.other)
 
     def group_of(self, kind: str, pool: str) -> SlotGroup:
-        """Return the slot group that attempts of this kind and pool use."""
+        """Return (kind, pool), with None in place of either one that has no dedicated slots."""
         return kind if kind in self.kinds else None, pool if pool in self.pools else None
 
 
@@ -88,7 +88,7 @@ class Occupancy:
 
     @property
     def full_groups(self) -> frozenset[SlotGroup]:
-        """The groups without a free slot."""
+        """The (kind, pool) pairs without a free slot; None stands for those without dedicated slots."""
         kinds, pools = (*self.places.kinds, None), (*self.places.pools, None)
         return frozenset((kind, pool) for kind in kinds for pool in pools if self._free_in_group((kind, pool)) <= 0)
 

@@ -167,11 +167,11 @@ _EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 def supported_extensions() -> frozenset[str]:
-    """Return the extensions that this build supports, each as `KIND.FIELD`."""
+    """Return the optional target fields added after 0.1.0 that this build supports, each as `KIND.FIELD`."""
     return frozenset(f"{kind}.{name}" for kind, names in _EXTENSION_FIELDS.items() for name in names)
 
 
 def extensions_of(target: Target) -> frozenset[str]:
-    """Return the extensions that a target uses, each as `KIND.FIELD`."""
+    """Return the optional fields added after 0.1.0 that a target sets, each as `KIND.FIELD`."""
     kind = kind_of(target)
     return frozenset(f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)

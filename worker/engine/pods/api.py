@@ -90,7 +90,7 @@ class PodApi:
             raise
 
     async def lift_gate(self, pod: Pod) -> None:
-        """Let the pod with this UID start. Idempotent; other controllers' gates remain."""
+        """Remove Fencepost's scheduling gate from the pod with this UID, so that it can start. Idempotent."""
         gates = [{"name": GATE, "$patch": "delete"}]
         await self._send_mutation(
             "PATCH", pod, {"metadata": {"uid": pod.metadata.uid}, "spec": {"schedulingGates": gates}}

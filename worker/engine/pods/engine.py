@@ -165,7 +165,7 @@ class PodEngine:
 
 
 def _refuse_if_unsafe(pod: Pod) -> None:
-    """Raise Refused if admission has made a pod unsafe to run."""
+    """Raise Refused if Kubernetes admission changed the pod so that it could run twice or without a permit."""
     if (change := unsafe_mutation(pod)) is not None:
         raise Refused(f"Kubernetes {change}; use version 1.30 or newer, and check its mutating admission webhooks")
 

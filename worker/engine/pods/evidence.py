@@ -83,7 +83,7 @@ def _was_never_created(status: ContainerStatus) -> bool:
 
 
 def _is_node_unreachable(pod: Pod) -> bool:
-    """Recognize the node controller's mark: it clears Ready but, unlike the kubelet, leaves ContainersReady set."""
+    """Return whether the phase is Unknown, or Ready is cleared without ContainersReady, as the node controller does."""
     ready = pod.condition("Ready")
     is_cleared = ready.status == "False" and ready.reason != "ReadinessGatesNotReady"
     return pod.status.phase == "Unknown" or (is_cleared and pod.condition("ContainersReady").status == "True")

@@ -138,7 +138,7 @@ class PodJob:
         return pod
 
     async def _lift_or_delete(self, pod: Pod) -> None:
-        """Delete a pod that is cancelled, timed out, or gated without a valid permit. Otherwise lift its gate.
+        """Delete a pod that is cancelled, timed out or unstarted with an expired permit; else lift its scheduling gate.
 
         Raises ApiError. A rejected lift also voids the permit, so the next call deletes the pod.
         """
@@ -169,7 +169,7 @@ class PodJob:
             raise self._outcome_unknown_error(verdict.why)
 
     def _outcome_without_pod(self) -> Outcome:
-        """Return `not_started` if no UID was ever stored, since lifting needs one. Otherwise raise OutcomeUnknown."""
+        """For a missing pod, return `not_started` if its UID was never known; otherwise raise OutcomeUnknown."""
         if self._execution_id is not None:
             raise self._outcome_unknown_error(
                 "the pod disappeared without a result, and its containers may still be running"
