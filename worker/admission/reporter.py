@@ -173,7 +173,7 @@ class Reporter:
         return 0.0
 
     async def _store_answers(self, due: Sequence[PendingReport], answers: Sequence[Answer]) -> None:
-        """Record the owner's answers in the ledger, delay repeats of denied reports and call `answered`."""
+        """Record the owner's answers in the ledger, delay repeats of denied reports and call `on_answered`."""
         changes: list[tuple[Key, Command]] = []
         for report, answer in zip(due, answers, strict=True):
             key = key_of(report)

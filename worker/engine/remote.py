@@ -315,7 +315,7 @@ class RemoteJob:
     async def observe(self) -> Outcome | Receipt:
         """Poll until the job finishes (see `base.Work`). A result that precedes a stop request is kept.
 
-        Counts in the engine's `watched` meanwhile. Returns early with a late receipt; may raise OutcomeUnknown.
+        Counts in the engine's `polled_jobs` meanwhile. Returns early with a late receipt; may raise OutcomeUnknown.
         """
         self._engine.polled_jobs += 1
         try:
