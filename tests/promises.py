@@ -5,21 +5,21 @@ voters. Each checker yields violations, prefixed with the invariant's number.
 
 | invariant | checker | used by |
 |---|---|---|
-| 1, 2, 3, 6, and that a definite state has its evidence | `of_attempt`, `of_work` | `search`, `simulate` |
-| 4, and that a run is as definite as its attempts | `of_run` | `search`, `simulate` |
-| 5 | `of_instants` | `search`, `simulate` |
-| 7 | `of_schedule` | `search`, `simulate` |
-| 8 | `of_clients` | `simulate`, `storms` |
-| 10 | `of_voters` | `raft_faults`, `simulate` |
-| 12 | `of_statement` | `search`, `simulate` |
-| 13 | `of_end` | `simulate` |
-| 14 | `of_reach` | `simulate` |
-| 15 | `of_views` | `simulate` |
-| 16 | `of_delivery` | `simulate` |
-| 17 | `of_news` | `simulate` |
-| 18 | `of_shadow` | `simulate` |
-| 19 | `of_dependant` | `simulate` |
-| 20 | `of_places` | `simulate` |
+| 1, 2, 3, 6, and that a definite state has its evidence | `check_attempt`, `check_run_work` | `search`, `simulate` |
+| 4, and that a run is as definite as its attempts | `check_run` | `search`, `simulate` |
+| 5 | `check_occurrences` | `search`, `simulate` |
+| 7 | `check_overlap` | `search`, `simulate` |
+| 8 | `check_linearizable` | `simulate`, `storms` |
+| 10 | `check_digests` | `raft_faults`, `simulate` |
+| 12 | `check_attestation` | `search`, `simulate` |
+| 13 | `check_stop_cause` | `simulate` |
+| 14 | `check_scope` | `simulate` |
+| 15 | `check_views` | `simulate` |
+| 16 | `check_delivery` | `simulate` |
+| 17 | `check_notifications` | `simulate` |
+| 18 | `check_shadow` | `simulate` |
+| 19 | `check_dependant` | `simulate` |
+| 20 | `check_slots` | `simulate` |
 
 9 and 11 concern future behaviour, so each caller tests them by sending a late proposal and running to quiescence.
 """
@@ -53,7 +53,7 @@ class Attempt(NamedTuple):
         submissions: how often an engine was asked to run it.
         work: the job's state in the engine; `alive` also if it may still start, `gone` if it ended without a result.
         released: its schedule frees the slot when the outcome is unknown.
-        vouched: attested as stopped, either uncontradicted or with an explicit override (`of_statement`).
+        vouched: attested as stopped, either uncontradicted or with an explicit override (`check_attestation`).
     """
 
     n: int
@@ -90,32 +90,37 @@ class Run(NamedTuple):
     releases: bool = False
 
 
-def of_attempt(one: Attempt) -> Iterator[str]:
+def check_attempt(attempt: Attempt) -> Iterator[str]:
     """Yield contradictions between an attempt's record and its observed behaviour."""
-    state, launched, given_back = one.state, one.submissions > 0, one.reason == NOT_CONSUMED
-    if one.permits > 1:
+    state, launched, forfeited = attempt.state, attempt.submissions > 0, attempt.reason == NOT_CONSUMED
+    if attempt.permits > 1:
         yield "invariant 1: two permits for one attempt"
-    if launched and not one.permits:
+    if launched and not attempt.permits:
         yield "invariant 1: submitted without a permit"
-    if one.submissions > 1:
+    if attempt.submissions > 1:
         yield "invariant 2: submitted twice"
-    if one.permits and (state == "NotLaunched" or one.fenced):
+    if attempt.permits and (state == "NotLaunched" or attempt.fenced):
         yield "invariant 3: a permit and a fence for one attempt"
-    if launched and (state == "NotLaunched" or given_back):
-        yield f"promise 2: {state} {one.reason}, but it was submitted"
-    if one.reason == "not_started" and one.work not in {"none", "refused"}:
+    if launched and (state == "NotLaunched" or forfeited):
+        yield f"promise 2: {state} {attempt.reason}, but it was submitted"
+    if attempt.reason == "not_started" and attempt.work not in {"none", "refused"}:
         yield "promise 2: said never to have started, but it did"
-    if state == "Succeeded" and one.work != "succeeded":
+    if state == "Succeeded" and attempt.work != "succeeded":
         yield "promise 2: Succeeded without the engine's word"
-    if state == "Failed" and not given_back and one.reason != NO_ANSWER and one.work not in {"failed", "refused"}:
+    if (
+        state == "Failed"
+        and not forfeited
+        and attempt.reason != NO_ANSWER
+        and attempt.work not in {"failed", "refused"}
+    ):
         yield "promise 2: Failed without the engine's word"
-    if (state, one.reason, one.work) == ("Quiesced", "proved_quiet", "alive"):
+    if (state, attempt.reason, attempt.work) == ("Quiesced", "proved_quiet", "alive"):
         yield "promise 2: proved to be quiet while its work is alive or can start"
-    if state in ENDED and state != "Quiesced" and one.work == "alive":
+    if state in ENDED and state != "Quiesced" and attempt.work == "alive":
         yield f"invariant 6: {state} while its work is alive or can start"
 
 
-def of_run(run: Run, attempts: Sequence[Attempt]) -> Iterator[str]:
+def check_run(run: Run, attempts: Sequence[Attempt]) -> Iterator[str]:
     """Yield inconsistencies between a run and its attempts, which must be ordered oldest first."""
     for attempt, _ in pairwise(attempts):
         has_arrived = run.delivers and run.state == "Succeeded" and attempt.state == "Succeeded"
@@ -150,7 +155,7 @@ class Delivery(NamedTuple):
     body: str
 
 
-def of_delivery(run: Run, received: Collection[Delivery], *, had_time: bool) -> Iterator[str]:
+def check_delivery(run: Run, received: Collection[Delivery], *, had_time: bool) -> Iterator[str]:
     """Yield violations of at-least-once delivery for a finished webhook run.
 
     Args:
@@ -165,20 +170,20 @@ def of_delivery(run: Run, received: Collection[Delivery], *, had_time: bool) -> 
         yield f"invariant 16: given up before its deadline, {run.state}"
 
 
-def of_news(happened: Collection[str], told: Collection[str | None], *, unnamed: int) -> Iterator[str]:
+def check_notifications(happened: Collection[str], notified: Collection[str | None], *, unnamed: int) -> Iterator[str]:
     """Yield a violation if a rule's notifications omit an event. Call after all have been delivered.
 
     Args:
         happened: runs that had a matching event.
-        told: runs named in the notifications.
+        notified: runs named in the notifications.
         unnamed: number of further events that the notifications only count.
     """
-    untold = set(happened) - set(told)
-    if len(untold) > unnamed:
-        yield f"invariant 17: nobody was told of {sorted(untold)[:3]}"
+    omitted = set(happened) - set(notified)
+    if len(omitted) > unnamed:
+        yield f"invariant 17: nobody was told of {sorted(omitted)[:3]}"
 
 
-def of_shadow(planned: Collection[int], runs: Collection[int]) -> Iterator[str]:
+def check_shadow(planned: Collection[int], runs: Collection[int]) -> Iterator[str]:
     """Yield a violation if an occurrence planned in shadow mode was run.
 
     Args:
@@ -190,7 +195,7 @@ def of_shadow(planned: Collection[int], runs: Collection[int]) -> Iterator[str]:
         yield f"invariant 18: planned in shadow, and launched all the same: {both[:3]}"
 
 
-def of_dependant(succeeded: Collection[int], runs: Sequence[int], skipped: Sequence[int]) -> Iterator[str]:
+def check_dependant(succeeded: Collection[int], runs: Sequence[int], skipped: Sequence[int]) -> Iterator[str]:
     """Yield violations in the occurrences of a dependent schedule.
 
     Args:
@@ -207,7 +212,7 @@ def of_dependant(succeeded: Collection[int], runs: Sequence[int], skipped: Seque
         yield f"invariant 19: it ran though the other schedule had not succeeded: {early[:3]}"
 
 
-def of_work(state: str, attempts: Iterable[Attempt]) -> Iterator[str]:
+def check_run_work(state: str, attempts: Iterable[Attempt]) -> Iterator[str]:
     """Yield contradictions between a run's state and the engines' observations."""
     if state == "Cancelled" and any(attempt.work == "alive" for attempt in attempts):
         yield "invariant 6: run Cancelled while its work is alive or can start"
@@ -215,7 +220,7 @@ def of_work(state: str, attempts: Iterable[Attempt]) -> Iterator[str]:
         yield "promise 2: Skipped although it was launched"
 
 
-def of_instants(
+def check_occurrences(
     planned: Sequence[int], runs: Iterable[int], skipped: Iterable[tuple[int, int, int]], since_ms: int = 0
 ) -> Iterator[str]:
     """Yield a violation unless every planned occurrence has exactly one run or skip.
@@ -239,26 +244,26 @@ def of_instants(
         yield f"invariant 5: {len(planned)} instants planned, {len(have)} on record; not both: {odd}"
 
 
-def of_schedule(alive: Mapping[str, int], most: int) -> Iterator[str]:
+def check_overlap(alive: Mapping[str, int], limit: int) -> Iterator[str]:
     """Yield overlap violations, given the number of live attempts of each run."""
     if any(count > 1 for count in alive.values()):
         yield "invariant 7: two attempts of one run are alive side by side"
-    if len(alive) > most:
-        yield f"invariant 7: {len(alive)} runs of one schedule are alive side by side, {most} may"
+    if len(alive) > limit:
+        yield f"invariant 7: {len(alive)} runs of one schedule are alive side by side, {limit} may"
 
 
-def of_clients(history: Collection[Operation], model: Model) -> list[str]:
+def check_linearizable(history: Collection[Operation], model: Model) -> list[str]:
     """Return the linearizability violations in a client history."""
     return [f"invariant 8: not linearizable: {violation}" for violation in check(history, model)]
 
 
-def of_voters(digests: dict[int, bytes], voter: str, index: int, digest: bytes) -> Iterator[str]:
+def check_digests(digests: dict[int, bytes], voter: str, index: int, digest: bytes) -> Iterator[str]:
     """Yield a violation if voters' digests differ at `index`. The first digest is stored in `digests`."""
     if digests.setdefault(index, digest) != digest:
         yield f"invariant 10: {voter} has another digest at {index}"
 
 
-def of_statement(work: Work, *, heard: bool, insists: bool) -> Iterator[str]:
+def check_attestation(work: Work, *, heard: bool, insists: bool) -> Iterator[str]:
     """Yield a violation if an attestation was accepted while the worker reported the job as running.
 
     Args:
@@ -270,26 +275,26 @@ def of_statement(work: Work, *, heard: bool, insists: bool) -> Iterator[str]:
         yield "invariant 12: taken as quiet on a human's word, while its worker is heard to say that it lives"
 
 
-def of_end(causes: Iterable[bool]) -> Iterator[str]:
+def check_stop_cause(causes: Iterable[bool]) -> Iterator[str]:
     """Yield a violation if a termination or stall was caused by neither a request nor an injected fault."""
     if not any(causes):
         yield "invariant 13: it ended or stands still, though nobody asked for that and no fault hit it"
 
 
-def of_places(at_work: Mapping[str, tuple[int, int]]) -> Iterator[str]:
+def check_slots(usage: Mapping[str, tuple[int, int]]) -> Iterator[str]:
     """Yield each exceeded worker slot limit, given (running, limit) by limit name."""
-    for name, (count, most) in at_work.items():
-        if count > most:
-            yield f"invariant 20: {count} {name} at once, and there are {most} places"
+    for name, (count, limit) in usage.items():
+        if count > limit:
+            yield f"invariant 20: {count} {name} at once, and there are {limit} places"
 
 
-def of_views(answers: Mapping[str, object]) -> Iterator[str]:
+def check_views(answers: Mapping[str, object]) -> Iterator[str]:
     """Yield a violation if the sources in `answers` disagree about one fact."""
     if any(one != other for one, other in pairwise(answers.values())):
         yield f"invariant 15: two answers about one fact differ: {dict(answers)}"
 
 
-def of_reach(namespaces: Collection[str] | None, touched: Iterable[str | None]) -> Iterator[str]:
+def check_scope(namespaces: Collection[str] | None, touched: Iterable[str | None]) -> Iterator[str]:
     """Yield a violation if a credential accessed resources outside its namespaces.
 
     Args:

@@ -11,7 +11,7 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Leadership
 from fencepost.cluster.raft import applying
 from fencepost.cluster.storage.disk_space import unlimited_space
-from tests.rigs.node import disk, join, leads, open_node, run_joined
+from tests.rigs.node import create_data_dir, link_nodes, open_node, run_linked, wait_for_leader
 from tests.rigs.state_machine import appended
 
 
@@ -32,10 +32,10 @@ async def appending(node: Node) -> None:
 
 @pytest.fixture
 async def alone(tmp_path: Path) -> AsyncIterator[Node]:
-    node = open_node(disk(tmp_path))
+    node = open_node(create_data_dir(tmp_path))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         yield node
         await node.close()
 
@@ -82,15 +82,15 @@ async def test_a_caller_that_gives_up_leaves_its_proposal_in_place(alone: Node) 
 
 
 async def test_three_voters_replicate_and_outlive_their_leader(tmp_path: Path) -> None:
-    nodes = [open_node(disk(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
+    nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
-        run_joined(tasks, nodes)
-        leader = await leads(*nodes)
+        run_linked(tasks, nodes)
+        leader = await wait_for_leader(*nodes)
         await leader.propose(b"first")
         assert {clock.name for clock in leader.clocks()} == {n.identity.name for n in nodes} - {leader.identity.name}
         await leader.close()
         rest = [node for node in nodes if node is not leader]
-        second = await leads(*rest)
+        second = await wait_for_leader(*rest)
         await second.barrier()
         assert await second.read(appended) == ["first"]
         await second.propose(b"second")
@@ -101,7 +101,7 @@ async def test_three_voters_replicate_and_outlive_their_leader(tmp_path: Path) -
 
 
 async def test_leadership_is_told_from_now_on_until_the_end(tmp_path: Path) -> None:
-    node = open_node(disk(tmp_path))
+    node = open_node(create_data_dir(tmp_path))
     seen: list[Leadership] = []
 
     async def watch() -> None:
@@ -110,7 +110,7 @@ async def test_leadership_is_told_from_now_on_until_the_end(tmp_path: Path) -> N
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(watch())
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         node.resign("a test")
         async for leadership in node.leadership():
             if leadership.term == 2 and leadership.role == "leader":
@@ -123,10 +123,10 @@ async def test_leadership_is_told_from_now_on_until_the_end(tmp_path: Path) -> N
 
 
 async def test_an_end_in_the_middle_of_a_slow_flush_answers_everybody(tmp_path: Path) -> None:
-    node = open_node(disk(tmp_path))
+    node = open_node(create_data_dir(tmp_path))
     began, may_end = asyncio.Event(), threading.Event()
     running = asyncio.ensure_future(node.run())
-    await leads(node)
+    await wait_for_leader(node)
     node._flusher.off_loop, node._flusher._mean_s = True, 1.0
     flush, loop = node._replica._log.flush, asyncio.get_running_loop()
 
@@ -149,10 +149,10 @@ async def test_an_end_in_the_middle_of_a_slow_flush_answers_everybody(tmp_path: 
 
 
 async def test_a_transfer_ends_when_another_voter_leads(tmp_path: Path) -> None:
-    nodes = [open_node(disk(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
+    nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
-        run_joined(tasks, nodes)
-        leader = await leads(*nodes)
+        run_linked(tasks, nodes)
+        leader = await wait_for_leader(*nodes)
         pending = asyncio.ensure_future(leader.propose(b"pending"))
         await appending(leader)
         heir = await leader.transfer(20.0)
@@ -172,17 +172,20 @@ async def test_a_transfer_to_nobody_ends_at_once_and_in_resignation(alone: Node)
         assert await alone.transfer(60.0) is None
     with pytest.raises(NotApplied):
         await alone.propose(b"work")
-    await leads(alone)
+    await wait_for_leader(alone)
     assert alone.status().term == term + 1
 
 
 async def test_a_transfer_ends_at_once_where_every_other_disk_is_full(tmp_path: Path) -> None:
     names = [f"node{rank}" for rank in (1, 2, 3)]
     free = dict.fromkeys(names, unlimited_space())
-    nodes = [open_node(disk(tmp_path, name, 3), name, 3, free_bytes=partial(free.__getitem__, name)) for name in names]
+    nodes = [
+        open_node(create_data_dir(tmp_path, name, 3), name, 3, free_bytes=partial(free.__getitem__, name))
+        for name in names
+    ]
     async with asyncio.TaskGroup() as tasks:
-        run_joined(tasks, nodes)
-        leader = await leads(*nodes)
+        run_linked(tasks, nodes)
+        leader = await wait_for_leader(*nodes)
         free.update({name: 0 for name in names if name != leader.identity.name})
         async with asyncio.timeout(20.0):
             while sum(voter.full for voter in leader.status().voters) < 2:  # noqa: ASYNC110 - a status has no event
@@ -193,13 +196,13 @@ async def test_a_transfer_ends_at_once_where_every_other_disk_is_full(tmp_path: 
 
 
 async def test_a_transfer_that_nobody_takes_up_ends_in_time(tmp_path: Path) -> None:
-    nodes = [open_node(disk(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
+    nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
         runs = {node.identity.name: tasks.create_task(node.run()) for node in nodes}
         for rank, one in enumerate(nodes):
             for two in nodes[rank + 1 :]:
-                join(one, two, f"{one.identity.name}-{two.identity.name}")
-        leader = await leads(*nodes)
+                link_nodes(one, two, f"{one.identity.name}-{two.identity.name}")
+        leader = await wait_for_leader(*nodes)
         await leader.propose(b"all is well")
         for name, run in runs.items():
             if name != leader.identity.name:
@@ -214,10 +217,10 @@ async def test_a_transfer_that_nobody_takes_up_ends_in_time(tmp_path: Path) -> N
 async def test_a_disk_that_speaks_for_its_voter_already_is_answered_as_done_and_no_other_is_named(
     tmp_path: Path,
 ) -> None:
-    node = open_node(disk(tmp_path))
+    node = open_node(create_data_dir(tmp_path))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         before = node.status().last_index
         assert await node.replace("node1", node.identity.disk_id) == 1
         for name in ("node1", "node9"):
@@ -229,10 +232,10 @@ async def test_a_disk_that_speaks_for_its_voter_already_is_answered_as_done_and_
 
 
 async def test_closing_leaves_what_was_appended_unknown(tmp_path: Path) -> None:
-    nodes = [open_node(disk(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
+    nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
-        run_joined(tasks, nodes)
-        leader = await leads(*nodes)
+        run_linked(tasks, nodes)
+        leader = await wait_for_leader(*nodes)
         for node in nodes:
             if node is not leader:
                 await node.close()
@@ -250,10 +253,10 @@ async def test_who_reads_a_follower_sees_all_that_it_knows_to_be_committed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(applying, "MAX_DEFERRED_S", 1e9)  # by itself it never applies what comes from its leader
-    nodes = [open_node(disk(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
+    nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
-        run_joined(tasks, nodes)
-        leader = await leads(*nodes)
+        run_linked(tasks, nodes)
+        leader = await wait_for_leader(*nodes)
         first = await leader.propose(b"first")
         await leader.propose(b"second")  # who acknowledges it has learnt that the first one is committed
         followers = [node for node in nodes if node is not leader]
@@ -267,9 +270,9 @@ async def test_who_reads_a_follower_sees_all_that_it_knows_to_be_committed(
 
 
 async def test_a_failing_disk_ends_the_run(tmp_path: Path) -> None:
-    node = open_node(disk(tmp_path))
+    node = open_node(create_data_dir(tmp_path))
     running = asyncio.ensure_future(node.run())
-    await leads(node)
+    await wait_for_leader(node)
     node._replica._log._db.close()
     pending = asyncio.ensure_future(node.propose(b"work"))
     with pytest.raises(FailStop):
@@ -281,12 +284,12 @@ async def test_a_failing_disk_ends_the_run(tmp_path: Path) -> None:
 
 
 async def test_a_restarted_voter_has_everything(tmp_path: Path) -> None:
-    home = disk(tmp_path)
+    home = create_data_dir(tmp_path)
     for number in range(3):
         node = open_node(home)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(node.run())
-            await leads(node)
+            await wait_for_leader(node)
             await node.propose(b"%d" % number)
             assert await node.read(appended) == [str(n) for n in range(number + 1)]
             await node.close()
@@ -300,7 +303,7 @@ def contents(folder: Path) -> dict[str, bytes]:
 
 
 def test_a_configuration_that_disagrees_changes_nothing(tmp_path: Path) -> None:
-    home = disk(tmp_path)
+    home = create_data_dir(tmp_path)
     before = contents(home)
     with pytest.raises(Unfit, match="voter"):
         open_node(home, name="node2")
@@ -318,7 +321,7 @@ def test_an_empty_folder_stays_empty(tmp_path: Path) -> None:
 
 
 async def test_a_second_process_is_refused_before_anything_is_opened(tmp_path: Path) -> None:
-    home = disk(tmp_path)
+    home = create_data_dir(tmp_path)
     node = open_node(home)
     before = contents(home)
     with pytest.raises(Unfit, match="another process"):
@@ -329,7 +332,7 @@ async def test_a_second_process_is_refused_before_anything_is_opened(tmp_path: P
 
 
 def test_what_cannot_be_opened_gives_the_folder_back(tmp_path: Path) -> None:
-    home = disk(tmp_path)
+    home = create_data_dir(tmp_path)
     (home / "checkpoint.db").write_bytes(b"noise" * 1000)
     for _ in range(2):
         with pytest.raises(Unfit, match=r"checkpoint\.db"):
@@ -338,10 +341,10 @@ def test_what_cannot_be_opened_gives_the_folder_back(tmp_path: Path) -> None:
 
 async def test_voters_announce_their_tzdata_version(tmp_path):
     versions = {"node1": "2025.2", "node2": "2026.6", "node3": ""}
-    nodes = [open_node(disk(tmp_path, name, 3), name, 3, tzdata=each) for name, each in versions.items()]
+    nodes = [open_node(create_data_dir(tmp_path, name, 3), name, 3, tzdata=each) for name, each in versions.items()]
     async with asyncio.TaskGroup() as tasks:
-        run_joined(tasks, nodes)
-        status = (await leads(*nodes)).status()
+        run_linked(tasks, nodes)
+        status = (await wait_for_leader(*nodes)).status()
         for node in nodes:
             await node.close()
     assert {voter.name: voter.tzdata for voter in status.voters} == versions

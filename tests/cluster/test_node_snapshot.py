@@ -15,9 +15,9 @@ from fencepost.cluster.ports import Timing
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.cluster.storage.disk_space import LOW_BYTES
-from tests.rigs.node import HostClock, disk, join, leads, open_node
+from tests.rigs.node import HostClock, create_data_dir, link_nodes, open_node, wait_for_leader
 from tests.rigs.raft import CLUSTER
-from tests.rigs.state_machine import Appends, appended
+from tests.rigs.state_machine import AppendMachine, appended
 
 NAMES = ("node1", "node2", "node3")
 
@@ -28,7 +28,7 @@ def open_small(home: Path, name: str) -> Node:
         name=name,
         cluster_id=CLUSTER,
         members=NAMES,
-        machine=Appends(),
+        machine=AppendMachine(),
         clock=HostClock(),
         randomness=Random(name),
         timing=Timing(),
@@ -39,14 +39,14 @@ def open_small(home: Path, name: str) -> Node:
 @pytest.mark.slow
 async def test_a_voter_that_was_away_is_sent_a_snapshot_while_the_others_work(tmp_path: Path) -> None:
     for name in NAMES:
-        disk(tmp_path, name, 3)
+        create_data_dir(tmp_path, name, 3)
     nodes = {name: open_small(tmp_path, name) for name in NAMES}
     async with asyncio.TaskGroup() as tasks:
         for node in nodes.values():
             tasks.create_task(node.run())
         for one, two in (("node1", "node2"), ("node1", "node3"), ("node2", "node3")):
-            join(nodes[one], nodes[two], one + two)
-        leader = await leads(*nodes.values())
+            link_nodes(nodes[one], nodes[two], one + two)
+        leader = await wait_for_leader(*nodes.values())
         late = next(name for name in NAMES if name != leader.identity.name)
         await leader.propose(b"first")
         await nodes[late].close()
@@ -60,7 +60,7 @@ async def test_a_voter_that_was_away_is_sent_a_snapshot_while_the_others_work(tm
         tasks.create_task(back.run())
         for name in NAMES:
             if name != late:
-                join(back, nodes[name], f"again-{name}")
+                link_nodes(back, nodes[name], f"again-{name}")
         seen: set[int] = set()
 
         def count(db: sqlite3.Connection) -> int:
@@ -84,7 +84,7 @@ async def test_a_voter_that_was_away_is_sent_a_snapshot_while_the_others_work(tm
 
 
 async def test_closing_in_the_middle_of_a_copy_waits_for_its_thread(tmp_path: Path) -> None:
-    disk(tmp_path, "node1", 3)
+    create_data_dir(tmp_path, "node1", 3)
     node = open_small(tmp_path, "node1")
     started, ended = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -114,10 +114,10 @@ def rows_of(copy: OpenCopy) -> tuple[list[str], int]:
 
 
 async def test_a_copy_holds_all_that_was_acknowledged_and_leaves_nothing_on_the_disk(tmp_path: Path) -> None:
-    node = open_node(disk(tmp_path))
+    node = open_node(create_data_dir(tmp_path))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         for n in range(5):
             index = (await node.propose(b"%d" % n)).index
             copy = await node.copy()
@@ -129,7 +129,7 @@ async def test_a_copy_holds_all_that_was_acknowledged_and_leaves_nothing_on_the_
 
 
 async def test_a_voter_cut_off_from_all_others_gives_a_copy(tmp_path: Path) -> None:
-    node = open_node(disk(tmp_path, voters=3), voters=3)
+    node = open_node(create_data_dir(tmp_path, voters=3), voters=3)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
         assert rows_of(await node.copy())[0] == []
@@ -140,10 +140,10 @@ async def test_a_voter_cut_off_from_all_others_gives_a_copy(tmp_path: Path) -> N
 
 async def test_no_copy_is_made_that_would_leave_the_disk_nearly_full_or_of_tables_in_doubt(tmp_path: Path) -> None:
     free = [LOW_BYTES]
-    node = open_node(disk(tmp_path), free_bytes=lambda: free[0])
+    node = open_node(create_data_dir(tmp_path), free_bytes=lambda: free[0])
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         with pytest.raises(NotApplied, match="not enough space"):
             await node.copy()
         free[0] = 2 * LOW_BYTES
@@ -159,18 +159,18 @@ async def test_no_copy_is_made_that_would_leave_the_disk_nearly_full_or_of_table
 async def test_bytes_that_change_under_a_voter_that_runs_are_in_no_copy_and_it_believes_itself_no_longer(
     tmp_path: Path,
 ) -> None:
-    home = disk(tmp_path)
+    home = create_data_dir(tmp_path)
     node = open_node(home)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         await node.propose(b"pay once")
         await node.close()
     node = open_node(home)
     file = tmp_path / "node1" / "checkpoint.db"
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         rows_of(await node.copy())
         at = file.read_bytes().index(b"pay once")
         with file.open("r+b") as opened:
@@ -184,10 +184,10 @@ async def test_bytes_that_change_under_a_voter_that_runs_are_in_no_copy_and_it_b
 
 
 async def test_slow_readers_hold_the_room_of_two_copies_and_no_more(tmp_path: Path) -> None:
-    node = open_node(disk(tmp_path))
+    node = open_node(create_data_dir(tmp_path))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         slow = [await node.copy() for _ in range(2)]
         with pytest.raises(NotApplied, match="other backups are still downloading"):
             await node.copy()
@@ -199,10 +199,10 @@ async def test_slow_readers_hold_the_room_of_two_copies_and_no_more(tmp_path: Pa
 
 
 async def test_whoever_no_longer_waits_for_a_copy_holds_no_space(tmp_path: Path) -> None:
-    node = open_node(disk(tmp_path))
+    node = open_node(create_data_dir(tmp_path))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         busy, free = threading.Event(), threading.Event()
         node._executor.submit(lambda: (busy.set(), free.wait()))
         await asyncio.to_thread(busy.wait)

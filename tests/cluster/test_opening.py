@@ -9,7 +9,7 @@ import pytest
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.node import Node
 from fencepost.cluster.storage.disk_identity import create_disk
-from tests.rigs.node import leads, open_node
+from tests.rigs.node import open_node, wait_for_leader
 from tests.rigs.raft import CLUSTER, identity
 
 OTHER = "99999999-2222-4333-8444-555555555555"
@@ -25,7 +25,7 @@ async def left_by_a_crash(home: Path, cluster_id: str = CLUSTER) -> Path:
     node = open_node(home / "live", cluster_id=cluster_id)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         await node.propose(b"work")
         shutil.copytree(home / "live", home / "left")
         await node.close()

@@ -9,7 +9,7 @@ import pytest
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import Tables, create_disk
-from tests.rigs.node import leads, open_node, run_joined
+from tests.rigs.node import open_node, run_linked, wait_for_leader
 from tests.rigs.raft import identity
 from tests.rigs.state_machine import appended
 
@@ -32,8 +32,8 @@ async def test_all_voters_begin_with_the_same_tables_and_go_on_from_them(tmp_pat
         create_disk(tmp_path / name, identity(name), tables)
     nodes = [open_node(tmp_path / name, name, len(NAMES)) for name in NAMES]
     async with asyncio.TaskGroup() as tasks:
-        run_joined(tasks, nodes)
-        leader = await leads(*nodes)
+        run_linked(tasks, nodes)
+        leader = await wait_for_leader(*nodes)
         assert (await leader.propose(b"after")).result == [2, "after"]
         assert await leader.read(appended) == ["before", "after"]
         for node in nodes:

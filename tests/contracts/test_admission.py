@@ -38,8 +38,8 @@ from fencepost.worker.protocol.slots import Places, Taken
 from tests.contracts.admission_document import OPERATIONS, document, text
 from tests.contracts.altered import altered
 from tests.contracts.schema_check import faults, named, resolved, used
-from tests.rigs.raw_http import RawAnswer, request_bytes, send_raw
-from tests.rigs.runner import Voter, running, tick, triggered, voter
+from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
+from tests.rigs.runner import Voter, running, tick, trigger_run, voter
 
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "admission.yaml"
 DOCUMENT = document()
@@ -185,7 +185,7 @@ class Rig:
 
     async def send(
         self, path: str, message: Any, *headers: bytes, who: str = "w1", kind: str = "application/json"
-    ) -> RawAnswer:
+    ) -> RawResponse:
         codec = msgspec.msgpack if kind.endswith("msgpack") else msgspec.json
         body = message if isinstance(message, bytes) else codec.encode(message)
         bearer = b"Authorization: Bearer " + TOKENS[who]
@@ -193,13 +193,13 @@ class Rig:
             path, request_bytes("POST", path, bearer, b"Content-Type: " + kind.encode(), *headers, body=body)
         )
 
-    async def raw(self, path: str, request: bytes) -> RawAnswer:
+    async def raw(self, path: str, request: bytes) -> RawResponse:
         answer = await send_raw(self.port, request)
         self._check(path, answer)
         self.seen.add((path, str(answer.status)))
         return answer
 
-    def _check(self, path: str, answer: RawAnswer) -> None:
+    def _check(self, path: str, answer: RawResponse) -> None:
         stated = DOCUMENT["paths"][path]["post"]["responses"][str(answer.status)]
         stated = resolved(stated["$ref"], DOCUMENT) if "$ref" in stated else stated
         content_type = answer.headers["content-type"]
@@ -235,7 +235,7 @@ async def serving(one: Voter, socket: sockets.socket) -> AsyncIterator[int]:
         await listener.close()
 
 
-def status(answer: RawAnswer, certainty: str | None = None) -> int:
+def status(answer: RawResponse, certainty: str | None = None) -> int:
     if certainty is not None:
         assert json.loads(answer.body)["certainty"] == certainty
     return answer.status
@@ -244,7 +244,7 @@ def status(answer: RawAnswer, certainty: str | None = None) -> int:
 async def a_day(at: Rig) -> None:
     """Have one attempt claimed, permitted, accepted, finished; and all else that is answered 200."""
     await at.one.apply(tick("a", 3_600))
-    await triggered(at.one, "ta", "a")
+    await trigger_run(at.one, "ta", "a")
     claims: list[Any] = []
     number = 0
     async with asyncio.timeout(10):

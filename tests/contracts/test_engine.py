@@ -13,7 +13,7 @@ from fencepost.worker.engine.remote import PollSettings
 from tests.contracts.engine_document import HEADERS, OPTIONAL, document, text
 from tests.contracts.schema_check import faults, resolved
 from tests.rigs.receiver import receiver
-from tests.rigs.remote_engines import TOKEN, Service, job, remote
+from tests.rigs.remote_engines import TOKEN, RemoteService, remote_claim, remote_engine
 
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "engine.yaml"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
@@ -25,8 +25,8 @@ def test_the_page_is_the_document() -> None:
 
 
 async def test_a_worker_submits_with_what_is_documented_and_no_other_header(tmp_path: Path) -> None:
-    async with receiver(ACCEPTED) as at, remote(tmp_path, PollSettings()) as engine:
-        await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), job(at.url))
+    async with receiver(ACCEPTED) as at, remote_engine(tmp_path, PollSettings()) as engine:
+        await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), remote_claim(at.url))
     (request,) = at.received
     assert request["Authorization"] == f"Bearer {TOKEN}"
     wanted = {name.lower() for name in HEADERS if name not in OPTIONAL}
@@ -38,16 +38,16 @@ async def test_a_worker_submits_with_what_is_documented_and_no_other_header(tmp_
 
 
 @pytest.fixture
-def service(tmp_path: Path) -> Iterator[Service]:
-    made = Service(tmp_path)
+def service(tmp_path: Path) -> Iterator[RemoteService]:
+    made = RemoteService(tmp_path)
     made.start()
     yield made
     made.kill()
 
 
 @pytest.mark.processes
-async def test_the_reference_engine_keeps_the_contract(service: Service) -> None:
-    service.end()
+async def test_the_reference_engine_keeps_the_contract(service: RemoteService) -> None:
+    service.finish_job()
     schema = resolved("#/components/schemas/Job", document())
 
     async def asked(method: str, place: str = "", run: str = "a", token: int = 5) -> tuple[int, str, str]:
@@ -75,6 +75,6 @@ async def test_the_reference_engine_keeps_the_contract(service: Service) -> None
         assert json.loads((await asked("GET", "?submission=c/a/1"))[1]) == job
         assert (await asked("DELETE", "/1"))[0] == 202
         assert json.loads((await asked("GET", "/1"))[1]) == job, "a stop does not change an end"
-        assert service.begun() == 1
+        assert service.launch_count() == 1
         async with session.get(f"{service.url}/1", headers={"Authorization": "Bearer other"}) as answer:
             assert answer.status == 401

@@ -14,7 +14,7 @@ import pytest
 from fencepost.client.decoding import decode
 from tests.contracts import test_management_answers as scenario
 from tests.contracts.management_operations import OPERATIONS
-from tests.rigs.night import a_bad_night
+from tests.rigs.night import build_incident
 
 DOCUMENT = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"
 
@@ -28,7 +28,7 @@ async def successes(monkeypatch):
             found.append((OPERATIONS[method, path], response))
 
     monkeypatch.setattr(scenario.Rig, "hold", record)
-    night = a_bad_night()
+    night = build_incident()
     async with scenario.serving(scenario.served(night)[0]) as rig:
         for step in (scenario.reads, scenario.changes, scenario.endings, scenario.attestations):
             await step(rig, night)

@@ -35,9 +35,9 @@ from tests.contracts.management_operations import OPERATIONS
 from tests.contracts.schema_check import faults, resolved
 from tests.rigs import occurrences
 from tests.rigs.live_management import change, live_cluster
-from tests.rigs.management import TOKENS, Voter, put_run
-from tests.rigs.night import NOW_MS, BusyOwner, Night, a_bad_night, voters
-from tests.rigs.raw_http import RawAnswer, request_bytes, send_raw
+from tests.rigs.management import TOKENS, Voter, insert_run
+from tests.rigs.night import NOW_MS, BusyOwner, IncidentDriver, build_incident, voters
+from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
 
 DOCUMENT = document()
 
@@ -61,10 +61,10 @@ def bearer(method: str, path: str, role: str | None = None) -> bytes:
     return b"Authorization: Bearer " + HOLDERS[role or ("operator" if "operator" in roles else min(roles))]
 
 
-class BookOwner(BusyOwner):
+class DriverOwner(BusyOwner):
     """Decides on the night's own checkpoint."""
 
-    def __init__(self, night: Night) -> None:
+    def __init__(self, night: IncidentDriver) -> None:
         super().__init__("node1", "node1")
         self.night = night
         self.piece = OutputPiece("1", 0, "c28gZmFy", may_grow=True, is_known=True)
@@ -105,12 +105,12 @@ class Rig:
         assert answer.status == status, (request, answer)
         return json.loads(answer.body) if "json" in answer.headers["content-type"] else answer.body
 
-    async def raw(self, method: str, path: str, request: bytes) -> RawAnswer:
+    async def raw(self, method: str, path: str, request: bytes) -> RawResponse:
         answer = await send_raw(self.port, request)
         self.hold(method, path, answer)
         return answer
 
-    def hold(self, method: str, path: str, answer: RawAnswer) -> None:
+    def hold(self, method: str, path: str, answer: RawResponse) -> None:
         """Hold an answer against what is documented of it."""
         self.seen.add((method, path, answer.status))
         stated = STRICT["paths"][path][method.lower()]["responses"][str(answer.status)]
@@ -183,16 +183,16 @@ async def serving(voter: Voter, routes: list[Route] | None = None, limits: Limit
             await listener.close()
 
 
-def served(night: Night) -> tuple[Voter, Voter]:
+def served(night: IncidentDriver) -> tuple[Voter, Voter]:
     owner, follower = voters(night.db)
-    loop = BookOwner(night)
+    loop = DriverOwner(night)
     owner.owner = loop
     terms = JoinConfig(["https://10.0.0.1:7201"], ca="-----BEGIN", issue=lambda _, request: request)
     owner.management = replace(owner.management, owner=loop, join_config=terms)
     return owner, follower
 
 
-async def reads(at: Rig, night: Night) -> None:
+async def reads(at: Rig, night: IncidentDriver) -> None:
     """Read everything, and what is not there."""
     for path in ("/healthz", "/readyz", "/metrics", "/metrics?schedules=0", "/v1/status", "/v1/workers", "/v1/backup"):
         await at.ask(200, f"GET {path}")
@@ -231,7 +231,7 @@ async def reads(at: Rig, night: Night) -> None:
         await at.ask(404, f"GET /v1/{path}")
 
 
-async def changes(at: Rig, night: Night) -> None:
+async def changes(at: Rig, night: IncidentDriver) -> None:
     """Make every change, and have each refused that can be."""
     runs = night.runs
     await at.ask(200, "POST /v1/apply?dry_run=true", BODIES["/v1/apply"])
@@ -270,7 +270,7 @@ async def changes(at: Rig, night: Night) -> None:
         await at.ask(404, f"POST /v1/{path}", {"worker": "worker9"})
 
 
-async def endings(at: Rig, night: Night) -> None:
+async def endings(at: Rig, night: IncidentDriver) -> None:
     """End what there is, and ask for it once more."""
     runs, reindex, thumbnails = (
         night.runs,
@@ -298,7 +298,7 @@ async def endings(at: Rig, night: Night) -> None:
     for run_ids in ((runs["sent"], runs["failed"]), ()):
         result = night.do(Redeliver(night.operation(), run_ids, (changed_meanwhile,)))
         reply = result_reply(result, Redelivered)
-        at.hold("POST", "/v1/redeliver", RawAnswer(reply.status, {"content-type": reply.content_type}, reply.body))
+        at.hold("POST", "/v1/redeliver", RawResponse(reply.status, {"content-type": reply.content_type}, reply.body))
     await at.ask(200, "POST /v1/cancel", {"run_id": runs["sent"]})
     await at.ask(200, "POST /v1/redeliver", {"run_id": runs["sent"]})
     await at.ask(200, "POST /v1/cancel", {"run_id": runs["sent"]})
@@ -314,7 +314,7 @@ async def endings(at: Rig, night: Night) -> None:
     await one_off_jobs(at, night)
 
 
-async def one_off_jobs(at: Rig, night: Night) -> None:
+async def one_off_jobs(at: Rig, night: IncidentDriver) -> None:
     """Submit, read and cancel jobs, with each refusal."""
     name = {"namespace": "ops", "id": "Order-43"}
     await at.ask(404, "GET /v1/job?namespace=ops&id=Order-43")
@@ -333,7 +333,7 @@ async def one_off_jobs(at: Rig, night: Night) -> None:
     await at.ask(409, "POST /v1/jobs/cancel", name)
 
 
-async def attestations(at: Rig, night: Night) -> None:
+async def attestations(at: Rig, night: IncidentDriver) -> None:
     """Attest what the night left open, once what was listed is read."""
     run_id, stuck = night.runs["unknown"], night.runs["stuck"]
     night.report(CannotTell, run_id, alive=True)
@@ -384,27 +384,27 @@ async def invitations(at: Rig) -> None:
         await at.ask(409, f"POST /v1/credentials/{path}", name | more)
 
 
-async def oddities(at: Rig, night: Night) -> None:
+async def oddities(at: Rig, night: IncidentDriver) -> None:
     """Ask for what somebody changes meanwhile, for digits that several runs end in, and of a voter that is not well."""
     voter = at.voter
     row = queries.schedule_named(night.db, "ops", "ping")
     assert row is not None
     for n in (1, 2):
-        put_run(night.db, f"019b000{n}-0000-8000-8000-0123456789ab", row.spec, NOW_MS + n, "Failed")
+        insert_run(night.db, f"019b000{n}-0000-8000-8000-0123456789ab", row.spec, NOW_MS + n, "Failed")
     await at.ask(409, "GET /v1/runs/0123456789ab")
     owner = voter.owner
-    assert isinstance(owner, BookOwner)
+    assert isinstance(owner, DriverOwner)
     owner.piece = msgspec.structs.replace(owner.piece, is_known=False)
     await at.ask(410, f"GET /v1/runs/{night.runs['failed']}/output")
-    voter.node.replace_answers = NotApplied(NotAppliedReason.NO_REPLACEMENT, "node2 is well")
+    voter.node.replace_result = NotApplied(NotAppliedReason.NO_REPLACEMENT, "node2 is well")
     await at.ask(409, "POST /v1/voters/replace", {"voter": "node2"})
-    voter.node.replace_answers = 17
+    voter.node.replace_result = 17
     await at.ask(200, "POST /v1/voters/replace", {"voter": "node2"})
     read = voter.node.read
 
     async def edited_meanwhile(query: Any) -> Any:
         answer = await read(query)
-        night.edit("UPDATE schedules SET definition_revision = definition_revision + 1")
+        night.execute_sql("UPDATE schedules SET definition_revision = definition_revision + 1")
         return answer
 
     voter.node.read = edited_meanwhile  # type: ignore[method-assign]
@@ -480,7 +480,7 @@ async def without_room(voter: Voter) -> set[tuple[str, str, int]]:
 
 async def replays(*, whole_incarnation):
     """Attest a run that caused skips, change the trigger, backfill and pause; return the reply fields seen."""
-    site, name = occurrences.Site(), {"namespace": "demo", "name": "tick"}
+    site, name = occurrences.ScheduleDriver(), {"namespace": "demo", "name": "tick"}
     await site.apply(occurrences.HOURLY)
     run_id, _ = site.block(5)
     site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
@@ -502,7 +502,7 @@ async def replays(*, whole_incarnation):
 
 @pytest.mark.slow
 async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatch: pytest.MonkeyPatch) -> None:
-    night = a_bad_night()
+    night = build_incident()
     owner, _ = served(night)
     async with serving(owner) as at:
         await reads(at, night)
@@ -545,4 +545,4 @@ async def test_headers_of_relayed_responses_are_documented() -> None:
         ("GET", "/v1/workers", await follower.ask("GET", "/v1/workers")),
     ):
         headers = {"content-type": reply.content_type, "fencepost-relayed": reply.headers["Fencepost-Relayed"]}
-        Rig(follower, 0).hold(method, path, RawAnswer(reply.status, headers, reply.body))
+        Rig(follower, 0).hold(method, path, RawResponse(reply.status, headers, reply.body))

@@ -13,7 +13,7 @@ from fencepost.worker.engine.webhook_request import RESERVED_HEADERS, build_requ
 from fencepost.worker.protocol import Endpoint, WebhookTarget
 from tests.contracts.scheduler_document import HEADERS, OPTIONAL, document, text
 from tests.contracts.schema_check import faults
-from tests.rigs.receiver import delivery, keep_secret, receiver, sent, webhooks
+from tests.rigs.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
 from tests.rigs.worker import claim
 
 HERE = Path(__file__).parent
@@ -42,7 +42,7 @@ def test_every_header_of_a_delivery_is_as_it_was_on_the_first_day(tmp_path: Path
     vector = VECTORS["delivery"]
     headers = vector["headers"]
     for name, secret in zip(("new", "old"), vector["secrets"], strict=True):
-        keep_secret(tmp_path, name, secret)
+        write_secret(tmp_path, name, secret)
     endpoint = Endpoint("https://tenant.example/hook", timeout_ms=1, sign_with=("new", "old"))
     target = WebhookTarget("hook", vector["body"])
     made = claim((headers["X-Run-Id"], 2), incarnation="i", ledger="l", target=target, endpoint=endpoint)
@@ -60,21 +60,21 @@ def test_every_header_of_a_delivery_is_as_it_was_on_the_first_day(tmp_path: Path
 def test_signatures_are_those_of_other_senders(tmp_path: Path) -> None:
     vector = VECTORS["reference"]
     for each in vector["signatures"]:
-        keep_secret(tmp_path, "key", each["secret"])
+        write_secret(tmp_path, "key", each["secret"])
         made = replace(
-            delivery("https://tenant.example/", vector["body"], sign_with=("key",)), idempotency_key=vector["id"]
+            delivery_claim("https://tenant.example/", vector["body"], sign_with=("key",)), idempotency_key=vector["id"]
         )
         request = build_request(made, SecretFiles(tmp_path / "secrets"), now_ms=each["timestamp"] * 1000)
         assert request.headers["webhook-signature"] == each["signature"]
 
 
 async def test_a_worker_sends_what_is_documented_and_no_other_header(tmp_path: Path) -> None:
-    keep_secret(tmp_path, "key", VECTORS["delivery"]["secrets"][0])
-    made = replace(delivery("", sign_with=("key",)), idempotency_key=VECTORS["keys"][0]["key"])
-    async with receiver() as at, webhooks(tmp_path) as engine:
+    write_secret(tmp_path, "key", VECTORS["delivery"]["secrets"][0])
+    made = replace(delivery_claim("", sign_with=("key",)), idempotency_key=VECTORS["keys"][0]["key"])
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
         for secrets in (("key",), ()):
             assert made.endpoint is not None
-            await sent(engine, replace(made, endpoint=replace(made.endpoint, url=at.url, sign_with=secrets)))
+            await run_delivery(engine, replace(made, endpoint=replace(made.endpoint, url=at.url, sign_with=secrets)))
     signed, unsigned = at.received
     assert set(signed.names()) - OF_THE_CONNECTION == {name.lower() for name in HEADERS}
     assert set(signed.names()) - set(unsigned.names()) == {name.lower() for name in OPTIONAL}

@@ -64,12 +64,12 @@ def test_only_root_can_attest_through_standard_input(host):
     send, read = re.search(r"```sh\n(.*)\n(.*)\n```", page).groups()
 
     def ask(line):
-        seen = len(host.says(read).splitlines())
+        seen = len(host.stdout_of(read).splitlines())
         host.run(line)
-        return json.loads(wait_for("a response", lambda: host.says(read).splitlines()[seen:])[0])
+        return json.loads(wait_for("a response", lambda: host.stdout_of(read).splitlines()[seen:])[0])
 
     host.run("fencepost trigger demo/long")
-    wait_for("the command", lambda: host.says("cat /var/tmp/long").isdigit())
+    wait_for("the command", lambda: host.stdout_of("cat /var/tmp/long").isdigit())
     host.run("systemctl kill --signal=KILL fencepost-worker; rm /var/tmp/long")
     (row,) = wait_for("an Unknown run", lambda: ask(send)["answer"])
     for line in (send, read):
@@ -84,7 +84,7 @@ def test_only_root_can_attest_through_standard_input(host):
     assert wait_for("the attestation", lambda: attest(send).get("answer"))["run_state"] == "Quiesced"
 
     host.run("systemctl kill --signal=KILL fencepost-runner@node1")
-    wait_for("a new pipe", lambda: host.says("stat --format %s /run/fencepost-node1/stdout") == "0")
+    wait_for("a new pipe", lambda: host.stdout_of("stat --format %s /run/fencepost-node1/stdout") == "0")
     wait_for("a response after the crash", lambda: ask(send).get("answer") == [])
     host.run("systemctl stop fencepost-runner@node1")
     assert host.run(send, check=False).returncode != 0, "a command must not wait for a later start"
@@ -100,7 +100,7 @@ def test_the_secrets_recipe_reaches_a_job(host):
     host.run("install sync-accounts /usr/local/bin && fencepost apply -f sync.toml")
     host.run("set -e; TOKEN=example-token\n" + recipe.replace("$ ", ""))
     host.run("fencepost trigger ops/sync --wait")
-    assert "Succeeded" in host.says("fencepost runs --schedule ops/sync")
+    assert "Succeeded" in host.stdout_of("fencepost runs --schedule ops/sync")
     host.run("fencepost delete ops/sync")
 
 
@@ -119,14 +119,14 @@ def test_an_upgrade_restarts_both_services_and_no_command(host: Host, package: P
     subprocess.run(["dpkg-deb", "--build", "-Zgzip", "-z1", tmp_path / "newer", tmp_path / "newer.deb"], check=True)
     host.put("newer.deb", (tmp_path / "newer.deb").read_bytes())
     pids = "systemctl show --value --property MainPID fencepost-runner@node1 fencepost-worker"
-    before = host.says(pids).split()
+    before = host.stdout_of(pids).split()
     host.run("fencepost trigger demo/long")
-    wait_for("the command", lambda: host.says("cat /var/tmp/long").isdigit())
+    wait_for("the command", lambda: host.stdout_of("cat /var/tmp/long").isdigit())
     host.run("apt-get install ./newer.deb")
-    assert not {*before} & {*host.says(pids).split()}
+    assert not {*before} & {*host.stdout_of(pids).split()}
     host.run("touch /var/tmp/enough")
-    wait_for("its end", lambda: "Succeeded" in host.says("fencepost runs --schedule demo/long"))
-    assert host.says("wc -l < /var/tmp/long") == "1"
+    wait_for("its end", lambda: "Succeeded" in host.stdout_of("fencepost runs --schedule demo/long"))
+    assert host.stdout_of("wc -l < /var/tmp/long") == "1"
 
 
 def test_a_restart_of_one_users_schedules_ends_no_command(host: Host) -> None:
@@ -137,8 +137,8 @@ def test_a_restart_of_one_users_schedules_ends_no_command(host: Host) -> None:
     wait_for("the command", lambda: host.run("test -s /var/tmp/long", check=False).returncode == 0)
     host.run("systemctl restart fencepost-up@anna")
     host.run("kill -0 $(cat /var/tmp/long) && touch /var/tmp/enough")
-    wait_for("its end", lambda: "Succeeded" in host.says(f"{anna} runs --schedule demo/long"))
-    assert host.says("wc -l < /var/tmp/long") == "1"
+    wait_for("its end", lambda: "Succeeded" in host.stdout_of(f"{anna} runs --schedule demo/long"))
+    assert host.stdout_of("wc -l < /var/tmp/long") == "1"
     host.run("systemctl disable --now fencepost-up@anna && userdel --remove anna")
 
 
@@ -152,14 +152,14 @@ def test_the_page_of_backups_to_the_letter(host: Host) -> None:
     for line in page.splitlines():
         if line.startswith("$ "):
             host.run(line.removeprefix("$ "))
-    first, second = host.says("ls /var/backups/fencepost").split()
-    assert host.says(f"stat --format %U /var/backups/fencepost/{second}") == "fencepost"
-    assert host.says("fencepost runs --schedule ops/backup").count("Succeeded") == 1
-    assert "Last backup: 20" in host.says("fencepost status")
-    assert "credentials/operator.token" in host.says("tar --list --file /root/fencepost-files.tar.gz")
-    assert host.says("stat --format %a /root/fencepost-files.tar.gz") == "600"
-    assert "data/" not in host.says("tar --list --file /root/fencepost-files.tar.gz")
-    listed = host.says(f"/usr/lib/fencepost/bin/python3 schedules.py /var/backups/fencepost/{first}")
+    first, second = host.stdout_of("ls /var/backups/fencepost").split()
+    assert host.stdout_of(f"stat --format %U /var/backups/fencepost/{second}") == "fencepost"
+    assert host.stdout_of("fencepost runs --schedule ops/backup").count("Succeeded") == 1
+    assert "Last backup: 20" in host.stdout_of("fencepost status")
+    assert "credentials/operator.token" in host.stdout_of("tar --list --file /root/fencepost-files.tar.gz")
+    assert host.stdout_of("stat --format %a /root/fencepost-files.tar.gz") == "600"
+    assert "data/" not in host.stdout_of("tar --list --file /root/fencepost-files.tar.gz")
+    listed = host.stdout_of(f"/usr/lib/fencepost/bin/python3 schedules.py /var/backups/fencepost/{first}")
     assert sorted(listed.splitlines()) == ["demo long", "demo who"]
     host.run("sudo -u fencepost-worker sudo -n -u fencepost /usr/bin/fencepost backup --into /tmp && exit 1 || true")
     host.run("rm -r /var/backups/fencepost /etc/sudoers.d/fencepost-backup")
@@ -167,9 +167,9 @@ def test_the_page_of_backups_to_the_letter(host: Host) -> None:
 
 def test_a_package_that_is_removed_and_comes_back_goes_on_and_a_purge_leaves_nothing(host: Host, package: Path) -> None:
     host.run("apt-get remove -y fencepost")
-    assert host.says("pgrep --uid fencepost,fencepost-worker") == ""
+    assert host.stdout_of("pgrep --uid fencepost,fencepost-worker") == ""
     host.run(f"apt-get install ./{package.name}")
     host.run("systemctl start fencepost-worker fencepost-runner@node1")
-    wait_for("what was on record", lambda: "Succeeded" in host.says("fencepost runs --schedule demo/long"))
+    wait_for("what was on record", lambda: "Succeeded" in host.stdout_of("fencepost runs --schedule demo/long"))
     host.run("apt-get purge -y fencepost")
-    assert host.says("find / -xdev -name '*fencepost*' -not -path '/root/*' -not -path '/var/log/*'") == ""
+    assert host.stdout_of("find / -xdev -name '*fencepost*' -not -path '/root/*' -not -path '/var/log/*'") == ""

@@ -32,7 +32,7 @@ def restore(first: Host) -> None:
 
 
 def succeeded(host: Host) -> int:
-    return host.says("fencepost runs --schedule demo/hello --limit 1000").count("Succeeded")
+    return host.stdout_of("fencepost runs --schedule demo/hello --limit 1000").count("Succeeded")
 
 
 def test_the_page_leads_to_a_cluster_that_survives_a_host(package: Path, network: Namespaces, tmp_path: Path) -> None:
@@ -46,7 +46,8 @@ def test_the_page_leads_to_a_cluster_that_survives_a_host(package: Path, network
         for line in lines:
             if line == "fencepost status":
                 wait_for(
-                    "the first election", lambda: "3/3. Voter failures tolerated: 1" in first.says("fencepost status")
+                    "the first election",
+                    lambda: "3/3. Voter failures tolerated: 1" in first.stdout_of("fencepost status"),
                 )
             first.run(line)
         # A run that the backup or the power cut interrupts becomes Unknown, and must not block later ones.
@@ -56,9 +57,9 @@ def test_the_page_leads_to_a_cluster_that_survives_a_host(package: Path, network
         known = succeeded(first)
         wait_for("runs that the backup does not know", lambda: succeeded(first) > known)
         restore(first)
-        wait_for("an election", lambda: "3/3. Voter failures tolerated: 1" in first.says("fencepost status"))
-        assert json.loads(first.says("fencepost status --json"))["generation"] == 2
-        owner = json.loads(first.says("fencepost status --json"))["owner"]
+        wait_for("an election", lambda: "3/3. Voter failures tolerated: 1" in first.stdout_of("fencepost status"))
+        assert json.loads(first.stdout_of("fencepost status --json"))["generation"] == 2
+        owner = json.loads(first.stdout_of("fencepost status --json"))["owner"]
         before = succeeded(first)
         wait_for("a planned run", lambda: succeeded(first) > before)
         hosts["node2" if owner == "node1" else owner].cut_power()

@@ -40,14 +40,18 @@ def test_up_on_one_host_becomes_three(package: Path, network: Namespaces, tmp_pa
         first.put("schedules.toml", SCHEDULE)
         start = "systemd-run --unit=up --working-directory=/root fencepost up schedules.toml"
         first.run(start)
-        wait_for("a run", lambda: "Succeeded" in first.says("fencepost runs"))
+        wait_for("a run", lambda: "Succeeded" in first.stdout_of("fencepost runs"))
         first.run("systemctl stop up")
         for line in block.splitlines():
             first.run(line.removeprefix("$ ").replace("fencepost up schedules.toml", start))
-        wait_for("the first election", lambda: "3/3. Voter failures tolerated: 1" in first.says("fencepost status"))
-        before = first.says("fencepost runs --limit 1000").count("Succeeded")
+        wait_for(
+            "the first election", lambda: "3/3. Voter failures tolerated: 1" in first.stdout_of("fencepost status")
+        )
+        before = first.stdout_of("fencepost runs --limit 1000").count("Succeeded")
         assert before > 0
-        wait_for("more runs", lambda: first.says("fencepost runs --limit 1000").count("Succeeded") > before)
+        wait_for("more runs", lambda: first.stdout_of("fencepost runs --limit 1000").count("Succeeded") > before)
         first.cut_power()
         second = hosts["node2"]
-        wait_for("the others to decide", lambda: "2/3. Voter failures tolerated: 0" in second.says("fencepost status"))
+        wait_for(
+            "the others to decide", lambda: "2/3. Voter failures tolerated: 0" in second.stdout_of("fencepost status")
+        )

@@ -119,7 +119,7 @@ class Release:
     def cli(self, *words):
         """Run a command with the first voter's operator.toml and return the completed process."""
         return self.local.cli(
-            *map(str, words), config=self.voters[0].folder / "config/operator.toml", patience_s=HANG_S
+            *map(str, words), config=self.voters[0].folder / "config/operator.toml", retry_for_s=HANG_S
         )
 
     def has_run(self, state):

@@ -16,7 +16,16 @@ from fencepost.models.definitions import PreviewForm
 from fencepost.models.runs import EventForm, ShowForm, UnknownForm
 from fencepost.models.schedules import Triggered
 from tests.rigs.responses import complete
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, closed_url, hangs_up, operator, problem, responds
+from tests.rigs.scripted_voter import (
+    KEY,
+    ScriptedVoter,
+    closed_url,
+    hangs_up,
+    problem,
+    responds,
+    responds_json,
+    write_operator_config,
+)
 
 SCHEDULES = '[[schedule]]\nnamespace = "demo"\nname = "close"\nevery = "2s"\ncommand.argv = ["true"]\n'
 ATTEST = ["attest", "r1", "2", "--attester", "Ada", "--statement", "the host is gone", "--evidence", "ticket 7"]
@@ -54,19 +63,19 @@ def schedules(folder: Path, text: str = SCHEDULES) -> str:
 def test_a_change_under_the_key_that_was_given(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], command: list[str], line: str, body: dict[str, str]
 ) -> None:
-    with ScriptedVoter(answers(200, {"state": "Cancelling", "again": False})) as voter:
-        assert main([*command, "--key", KEY, "--config", operator(tmp_path, voter.url)]) == 0
-    assert voter.heard[0].line == f"POST {line} HTTP/1.1"
-    assert voter.heard[0].headers["idempotency-key"] == KEY
-    assert json.loads(voter.heard[0].body) == body
+    with ScriptedVoter(responds_json(200, {"state": "Cancelling", "again": False})) as voter:
+        assert main([*command, "--key", KEY, "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert voter.requests[0].line == f"POST {line} HTTP/1.1"
+    assert voter.requests[0].headers["idempotency-key"] == KEY
+    assert json.loads(voter.requests[0].body) == body
     assert capsys.readouterr().out == "done\nstate: Cancelling\n"
 
 
 def test_each_change_without_a_key_gets_a_fresh_one(tmp_path: Path) -> None:
-    with ScriptedVoter(answers(200, {}), answers(200, {})) as voter:
+    with ScriptedVoter(responds_json(200, {}), responds_json(200, {})) as voter:
         for _ in range(2):
-            assert main(["cancel", "r1", "--config", operator(tmp_path, voter.url)]) == 0
-    keys = [uuid.UUID(heard.headers["idempotency-key"]) for heard in voter.heard]
+            assert main(["cancel", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    keys = [uuid.UUID(heard.headers["idempotency-key"]) for heard in voter.requests]
     assert [key.version for key in keys] == [7, 7]
     assert keys[0] != keys[1]
 
@@ -75,31 +84,33 @@ def test_a_lost_reply_ends_with_3_and_the_key_to_repeat_it_with(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(hangs_up) as voter:
-        assert main(["cancel", "r1", "--config", operator(tmp_path, voter.url)]) == 3
-    key = voter.heard[0].headers["idempotency-key"]
+        assert main(["cancel", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 3
+    key = voter.requests[0].headers["idempotency-key"]
     said = capsys.readouterr()
     assert said.err.endswith(f"\noutcome unknown; repeat with --key {key}\n")
     assert said.out == ""
 
 
 def test_a_lost_change_is_repeated_at_another_voter(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(hangs_up, hangs_up) as hangs, ScriptedVoter(answers(200, {})) as well:
-        config = ["--config", operator(tmp_path, hangs.url, well.url)]
+    with ScriptedVoter(hangs_up, hangs_up) as hangs, ScriptedVoter(responds_json(200, {})) as well:
+        config = ["--config", write_operator_config(tmp_path, hangs.url, well.url)]
         assert main(["freeze", *config]) == 3
         options = capsys.readouterr().err.strip().rpartition("repeat with ")[2].split()
         assert main(["freeze", *options, *config]) == 0
-    assert hangs.heard[0].headers["idempotency-key"] == well.heard[0].headers["idempotency-key"]
+    assert hangs.requests[0].headers["idempotency-key"] == well.requests[0].headers["idempotency-key"]
 
 
 def test_a_disk_is_named_when_it_is_given_and_what_was_accepted_is_told(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     done = {"voter": "node3", "disk_id": "e" * 32, "entry": 17}
-    with ScriptedVoter(answers(200, done), answers(200, done)) as voter:
+    with ScriptedVoter(responds_json(200, done), responds_json(200, done)) as voter:
         for words in (["--disk", "e" * 32], []):
-            assert main(["voter", "replace", "node3", *words, "--config", operator(tmp_path, voter.url)]) == 0
-    assert [heard.line for heard in voter.heard] == ["POST /v1/voters/replace HTTP/1.1"] * 2
-    assert [json.loads(heard.body) for heard in voter.heard] == [
+            assert (
+                main(["voter", "replace", "node3", *words, "--config", write_operator_config(tmp_path, voter.url)]) == 0
+            )
+    assert [heard.line for heard in voter.requests] == ["POST /v1/voters/replace HTTP/1.1"] * 2
+    assert [json.loads(heard.body) for heard in voter.requests] == [
         {"voter": "node3", "disk_id": "e" * 32},
         {"voter": "node3", "disk_id": None},
     ]
@@ -107,9 +118,9 @@ def test_a_disk_is_named_when_it_is_given_and_what_was_accepted_is_told(
 
 
 def test_an_attestation_names_the_row_revision_that_was_read(tmp_path: Path) -> None:
-    with ScriptedVoter(answers(200, {})) as voter:
-        assert main([*ATTEST, "--row-revision", "9", "--config", operator(tmp_path, voter.url)]) == 0
-    assert json.loads(voter.heard[0].body) == {
+    with ScriptedVoter(responds_json(200, {})) as voter:
+        assert main([*ATTEST, "--row-revision", "9", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert json.loads(voter.requests[0].body) == {
         "run_id": "r1",
         "attempt": 2,
         "attester": "Ada",
@@ -120,22 +131,22 @@ def test_an_attestation_names_the_row_revision_that_was_read(tmp_path: Path) -> 
 
 
 def test_a_lost_attestation_is_repeated_as_the_same_request(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(hangs_up, answers(200, {})) as voter:
-        config = operator(tmp_path, voter.url)
+    with ScriptedVoter(hangs_up, responds_json(200, {})) as voter:
+        config = write_operator_config(tmp_path, voter.url)
         assert main([*ATTEST, "--row-revision", "9", "--config", config]) == 3
         options = capsys.readouterr().err.strip().rpartition("repeat with ")[2].split()
         assert main([*ATTEST, "--row-revision", "9", "--config", config, *options]) == 0
-    first, second = voter.heard
+    first, second = voter.requests
     assert (first.body, first.headers["idempotency-key"]) == (second.body, second.headers["idempotency-key"])
 
 
 def test_an_attempt_that_is_not_there_is_not_attested(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(responds(ShowForm, {"attempts": []}), answers(200, ["x"])) as voter:
-        assert main([*ATTEST, "--config", operator(tmp_path, voter.url)]) == 1
+    with ScriptedVoter(responds(ShowForm, {"attempts": []}), responds_json(200, ["x"])) as voter:
+        assert main([*ATTEST, "--config", write_operator_config(tmp_path, voter.url)]) == 1
         assert "has no attempt 2" in capsys.readouterr().err
-        assert main([*ATTEST, "--config", operator(tmp_path, voter.url)]) == 1
+        assert main([*ATTEST, "--config", write_operator_config(tmp_path, voter.url)]) == 1
         assert "unexpected response format" in capsys.readouterr().err
-    assert len(voter.heard) == 2
+    assert len(voter.requests) == 2
 
 
 @pytest.mark.parametrize(
@@ -146,15 +157,25 @@ def test_a_dry_run_says_by_its_exit_code_whether_anything_would_change(
 ) -> None:
     with ScriptedVoter(responds(PreviewForm, PREVIEW | found)) as voter:
         assert (
-            main(["apply", "-f", schedules(tmp_path), "--dry-run", "--config", operator(tmp_path, voter.url)]) == code
+            main(
+                [
+                    "apply",
+                    "-f",
+                    schedules(tmp_path),
+                    "--dry-run",
+                    "--config",
+                    write_operator_config(tmp_path, voter.url),
+                ]
+            )
+            == code
         )
-    assert voter.heard[0].line == "POST /v1/apply?dry_run=true HTTP/1.1"
+    assert voter.requests[0].line == "POST /v1/apply?dry_run=true HTTP/1.1"
 
 
 def test_a_bad_schedule_file_is_never_sent(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = schedules(tmp_path, SCHEDULES + SCHEDULES.replace("every", "evry").replace("close", "open"))
     with ScriptedVoter() as voter:
-        assert main(["apply", "-f", path, "--config", operator(tmp_path, voter.url)]) == 2
+        assert main(["apply", "-f", path, "--config", write_operator_config(tmp_path, voter.url)]) == 2
     assert (
         capsys.readouterr().err
         == f'fencepost: {path}:9: schedule demo/open: unknown key "evry"; did you mean "every"?\n'
@@ -163,48 +184,50 @@ def test_a_bad_schedule_file_is_never_sent(tmp_path: Path, capsys: pytest.Captur
 
 def test_reads_as_json_and_as_tables(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     event = complete(EventForm, {"why": "é", "added_later": [1]})
-    with ScriptedVoter(answers(200, [event]), answers(200, [event])) as voter:
-        config = operator(tmp_path, voter.url)
+    with ScriptedVoter(responds_json(200, [event]), responds_json(200, [event])) as voter:
+        config = write_operator_config(tmp_path, voter.url)
         assert main(["events", "--json", "--run", "r1", "--config", config]) == 0
         assert json.loads(capsys.readouterr().out) == [event]
         assert main(["events", "--limit", "7", "--config", config]) == 0
         assert capsys.readouterr().out.startswith("AT  RUN ")
-    assert [heard.line for heard in voter.heard] == [
+    assert [heard.line for heard in voter.requests] == [
         "GET /v1/events?limit=50&run_id=r1 HTTP/1.1",
         "GET /v1/events?limit=7 HTTP/1.1",
     ]
 
 
 def test_runs_of_one_schedule_in_one_state(tmp_path: Path) -> None:
-    with ScriptedVoter(answers(200, [])) as voter:
+    with ScriptedVoter(responds_json(200, [])) as voter:
         words = ["runs", "--schedule", "demo/close", "--state", "unknown", "--limit", "3", "--json"]
-        assert main([*words, "--config", operator(tmp_path, voter.url)]) == 0
-    assert voter.heard[0].line == "GET /v1/runs?limit=3&schedule=demo%2Fclose&state=Unknown HTTP/1.1"
+        assert main([*words, "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert voter.requests[0].line == "GET /v1/runs?limit=3&schedule=demo%2Fclose&state=Unknown HTTP/1.1"
 
 
 def test_what_ran_last_night_without_the_ping(tmp_path: Path) -> None:
-    with ScriptedVoter(answers(200, []), answers(200, [])) as voter:
-        config = ["--config", operator(tmp_path, voter.url)]
+    with ScriptedVoter(responds_json(200, []), responds_json(200, [])) as voter:
+        config = ["--config", write_operator_config(tmp_path, voter.url)]
         assert main(["runs", "--since", "2026-03-28T18:00:00", "--not", "ops/ping", "--not", "ops/sync", *config]) == 0
         assert main(["runs", "--since", "18h", *config]) == 0
-    assert "not=ops%2Fping%2Cops%2Fsync&since=2026-03-28T18%3A00%3A00Z" in voter.heard[0].line
-    told = re.search(r"since=([^ &]*)", voter.heard[1].line)
+    assert "not=ops%2Fping%2Cops%2Fsync&since=2026-03-28T18%3A00%3A00Z" in voter.requests[0].line
+    told = re.search(r"since=([^ &]*)", voter.requests[1].line)
     assert told is not None
     ago = datetime.now(UTC) - datetime.fromisoformat(unquote(told[1]))
     assert timedelta(hours=18) <= ago < timedelta(hours=19)
 
 
 def test_a_stale_answer_is_printed_and_called_so_on_stderr(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(answers(200, [], Fencepost_Stale="41")) as voter:
-        assert main(["schedules", "--json", "--config", operator(tmp_path, voter.url)]) == 0
+    with ScriptedVoter(responds_json(200, [], Fencepost_Stale="41")) as voter:
+        assert main(["schedules", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     said = capsys.readouterr()
     assert (said.out, said.err.count("\n")) == ("[]\n", 1)
     assert "applied index 41" in said.err
 
 
 def test_a_list_that_goes_on_says_how_to_ask_for_more(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(answers(200, [], Fencepost_Next="7.1.r1"), answers(200, []), answers(200, [])) as voter:
-        config = ["--json", "--config", operator(tmp_path, voter.url)]
+    with ScriptedVoter(
+        responds_json(200, [], Fencepost_Next="7.1.r1"), responds_json(200, []), responds_json(200, [])
+    ) as voter:
+        config = ["--json", "--config", write_operator_config(tmp_path, voter.url)]
         assert main(["runs", "--limit", "1", *config]) == 0
         said = capsys.readouterr()
         assert (said.out, said.err.count("\n")) == ("[]\n", 1)
@@ -212,41 +235,45 @@ def test_a_list_that_goes_on_says_how_to_ask_for_more(tmp_path: Path, capsys: py
         assert main(["runs", "--before", "7.1.r1", *config]) == 0
         assert main(["events", "--before", "7.0", *config]) == 0
         assert capsys.readouterr().err == ""
-    assert [heard.line.split()[1] for heard in voter.heard[1:]] == [
+    assert [heard.line.split()[1] for heard in voter.requests[1:]] == [
         "/v1/runs?limit=50&before=7.1.r1",
         "/v1/events?limit=50&before=7.0",
     ]
 
 
 def test_all_schedules_are_read_page_by_page(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    pages = [answers(200, [1], Fencepost_Next="demo/a"), answers(200, [2], Fencepost_Stale="9"), answers(200, {})]
+    pages = [
+        responds_json(200, [1], Fencepost_Next="demo/a"),
+        responds_json(200, [2], Fencepost_Stale="9"),
+        responds_json(200, {}),
+    ]
     with ScriptedVoter(*pages) as voter:
-        assert main(["schedules", "--json", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["schedules", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     said = capsys.readouterr()
     assert json.loads(said.out) == [1, 2]
     assert "applied index 9" in said.err, "one stale page makes the whole a stale answer"
-    assert [heard.line.split()[1] for heard in voter.heard] == ["/v1/schedules", "/v1/schedules?after=demo%2Fa"]
+    assert [heard.line.split()[1] for heard in voter.requests] == ["/v1/schedules", "/v1/schedules?after=demo%2Fa"]
 
 
 @pytest.mark.parametrize("content", [{}, [1], "x", None, [{"namespace": "demo"}]])
 def test_an_answer_of_another_form_ends_in_one_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], content: object
 ) -> None:
-    with ScriptedVoter(*[answers(200, content)] * 2) as voter:
-        assert main(["status", "--config", operator(tmp_path, voter.url)]) == 1
-        assert main(["show", "r1", "--config", operator(tmp_path, voter.url)]) == 1
+    with ScriptedVoter(*[responds_json(200, content)] * 2) as voter:
+        assert main(["status", "--config", write_operator_config(tmp_path, voter.url)]) == 1
+        assert main(["show", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     assert capsys.readouterr().err.count("unexpected response format") == 2
 
 
 def test_a_run_id_from_a_person_stays_inside_the_path(tmp_path: Path) -> None:
     with ScriptedVoter(problem(404, "not_done")) as voter:
-        assert main(["show", "../status?x=1\r\n", "--config", operator(tmp_path, voter.url)]) == 1
-    assert voter.heard[0].line == "GET /v1/runs/..%2Fstatus%3Fx%3D1%0D%0A HTTP/1.1"
+        assert main(["show", "../status?x=1\r\n", "--config", write_operator_config(tmp_path, voter.url)]) == 1
+    assert voter.requests[0].line == "GET /v1/runs/..%2Fstatus%3Fx%3D1%0D%0A HTTP/1.1"
 
 
 def test_the_configuration_comes_from_the_environment_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with ScriptedVoter(answers(200, [])) as voter:
-        monkeypatch.setenv("FENCEPOST_CONFIG", operator(tmp_path, voter.url))
+    with ScriptedVoter(responds_json(200, [])) as voter:
+        monkeypatch.setenv("FENCEPOST_CONFIG", write_operator_config(tmp_path, voter.url))
         assert main(["schedules"]) == 0
 
 
@@ -256,15 +283,15 @@ def test_the_cluster_of_the_folder_is_meant_if_nothing_else_is_said(
     folder = tmp_path / ".fencepost"
     folder.mkdir()
     monkeypatch.chdir(tmp_path)
-    with ScriptedVoter(answers(200, []), answers(200, [])) as voter:
-        config = Path(operator(folder, voter.url))
+    with ScriptedVoter(responds_json(200, []), responds_json(200, [])) as voter:
+        config = Path(write_operator_config(folder, voter.url))
         assert main(["schedules"]) == 0
         with monkeypatch.context() as other:
             other.setattr(os, "geteuid", lambda: config.stat().st_uid + 1)
             assert main(["schedules"]) == 2
         config.write_text(config.read_text().replace("127.0.0.1", "192.0.2.1"))
         assert main(["schedules"]) == 2
-    assert len(voter.heard) == 1
+    assert len(voter.requests) == 1
     assert capsys.readouterr().err.count("if you trust it, pass --config .fencepost/operator.toml") == 2
 
 
@@ -287,31 +314,31 @@ def test_who_may_not_see_a_schedule_whole_is_told_what_tells_of_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(problem(403, "not_done", "it needs: operator.")) as voter:
-        assert main(["show", "ops/beat", "--config", operator(tmp_path, voter.url)]) == 1
+        assert main(["show", "ops/beat", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     assert "`fencepost schedules`, `next`, `why` and `runs` show a schedule" in capsys.readouterr().err
 
 
 def test_a_definition_is_shown_with_a_word_of_its_latest_run_for_people_alone(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    whole = answers(200, {"schedules": [{"namespace": "ops", "name": "beat", "every_s": 60}]})
+    whole = responds_json(200, {"schedules": [{"namespace": "ops", "name": "beat", "every_s": 60}]})
     latest = responds(ShowForm, {"run_id": "r1", "namespace": "ops", "schedule": "beat", "state": "Failed"})
     words = ["show", "ops/beat", "--config"]
     with ScriptedVoter(whole, latest, whole, problem(404, "not_done"), whole) as voter:
-        config = operator(tmp_path, voter.url)
+        config = write_operator_config(tmp_path, voter.url)
         assert main([*words, config]) == 0
         assert capsys.readouterr().err == "fencepost: latest run: Failed; see `fencepost show r1`\n"
         assert main([*words, config]) == 0
         assert capsys.readouterr().err == "", "it never ran"
         assert main([*words, config, "--json"]) == 0
     assert capsys.readouterr().err == ""
-    assert [each.line.split()[1] for each in voter.heard][:2] == ["/v1/schedules/ops/beat", "/v1/runs/ops%2Fbeat"]
+    assert [each.line.split()[1] for each in voter.requests][:2] == ["/v1/schedules/ops/beat", "/v1/runs/ops%2Fbeat"]
 
 
 def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    with ScriptedVoter(answers(200, [])) as voter:
-        monkeypatch.setattr("fencepost.commands.remote.ETC", (Path(operator(tmp_path, voter.url)).parent,))
+    with ScriptedVoter(responds_json(200, [])) as voter:
+        monkeypatch.setattr("fencepost.commands.remote.ETC", (Path(write_operator_config(tmp_path, voter.url)).parent,))
         assert main(["schedules"]) == 0
 
 
@@ -350,7 +377,7 @@ def test_what_goes_wrong_is_one_line_and_an_exit_code(
     code: int,
     said: str,
 ) -> None:
-    operator(tmp_path, closed_url())
+    write_operator_config(tmp_path, closed_url())
     monkeypatch.chdir(tmp_path)
     before = sorted(path.name for path in tmp_path.iterdir())
     assert main(words) == code
@@ -424,7 +451,7 @@ def test_init_then_a_client_that_finds_nobody(tmp_path: Path, capsys: pytest.Cap
 def test_a_trigger_that_overlap_skipped_is_not_called_done(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     skipped = {"run_id": "r7", "state": "Skipped", "reason": "overlap", "again": False}
     with ScriptedVoter(responds(Triggered, skipped)) as voter:
-        assert main(["trigger", "demo/close", "--config", operator(tmp_path, voter.url)]) == 1
+        assert main(["trigger", "demo/close", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     said = capsys.readouterr()
     assert said.out == "recorded, not launched\nrun_id: r7\nstate: Skipped\nreason: overlap\n"
     assert said.err.startswith("fencepost: not launched: run r7 was recorded as Skipped (overlap: ")
@@ -433,7 +460,19 @@ def test_a_trigger_that_overlap_skipped_is_not_called_done(tmp_path: Path, capsy
 
 def test_a_stale_dry_run_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(responds(PreviewForm, PREVIEW, Fencepost_Stale="41")) as voter:
-        assert main(["apply", "-f", schedules(tmp_path), "--dry-run", "--config", operator(tmp_path, voter.url)]) == 0
+        assert (
+            main(
+                [
+                    "apply",
+                    "-f",
+                    schedules(tmp_path),
+                    "--dry-run",
+                    "--config",
+                    write_operator_config(tmp_path, voter.url),
+                ]
+            )
+            == 0
+        )
     assert "stale: no owner is reachable" in capsys.readouterr().err
 
 
@@ -444,7 +483,7 @@ def test_what_a_voter_finds_wrong_in_a_schedule_file_is_said_with_the_file(
     path = schedules(tmp_path)
     unknown_pool = problem(422, "not_done", "Refused: no such pool (schedule demo/close, pool bgi).")
     with ScriptedVoter(unknown_pool) as voter:
-        assert main(["apply", "-f", path, *words, "--config", operator(tmp_path, voter.url)]) == 1
+        assert main(["apply", "-f", path, *words, "--config", write_operator_config(tmp_path, voter.url)]) == 1
     err = capsys.readouterr().err
     assert err.startswith(f"fencepost: {path}: Refused: no such pool (schedule demo/close, pool bgi).")
 
@@ -468,8 +507,8 @@ def in_shell(command: str) -> subprocess.CompletedProcess[bytes]:
 def test_a_change_that_was_done_is_done_whatever_becomes_of_its_output(
     tmp_path: Path, lost: str, said: str | None
 ) -> None:
-    with ScriptedVoter(answers(200, {"run_id": "r7", "state": "Pending"})) as voter:
-        words = ["trigger", "demo/close", "--key", KEY, "--config", operator(tmp_path, voter.url)]
+    with ScriptedVoter(responds_json(200, {"run_id": "r7", "state": "Pending"})) as voter:
+        words = ["trigger", "demo/close", "--key", KEY, "--config", write_operator_config(tmp_path, voter.url)]
         pause = "sleep 0.5; " if said is None else ""
         ended = in_shell(f"({pause}exec {fencepost(*words)}) {lost}")
     assert ended.returncode == 0, ended
@@ -480,9 +519,9 @@ def test_a_change_that_was_done_is_done_whatever_becomes_of_its_output(
 
 @pytest.mark.slow
 def test_an_outcome_is_told_by_the_exit_code_where_nothing_at_all_can_be_written(tmp_path: Path) -> None:
-    done, lost = answers(200, {"run_id": "r7", "state": "Pending"}), hangs_up
-    with ScriptedVoter(done, done, lost, answers(200, [])) as voter:
-        config = ["--config", operator(tmp_path, voter.url)]
+    done, lost = responds_json(200, {"run_id": "r7", "state": "Pending"}), hangs_up
+    with ScriptedVoter(done, done, lost, responds_json(200, [])) as voter:
+        config = ["--config", write_operator_config(tmp_path, voter.url)]
         trigger, read = fencepost("trigger", "demo/close", *config), fencepost("schedules", *config)
         codes = [in_shell(f"{command}").returncode for command in (f"{trigger} >/dev/full 2>&1", f"{trigger} >&- 2>&-")]
         codes += [in_shell(f"{command} >/dev/full 2>&1").returncode for command in (trigger, read)]
@@ -537,7 +576,7 @@ def test_the_command_that_attests_names_its_configuration_from_any_folder(
     row |= {"since": None, "worker": "w1", "incarnation": "i1", "row_revision": 7, "why": "gone"}
     monkeypatch.chdir(home)
     with ScriptedVoter(responds(list[UnknownForm], [row]), responds(list[UnknownForm], [row])) as voter:
-        config = Path(operator(home, voter.url)).name
+        config = Path(write_operator_config(home, voter.url)).name
         assert main(["unknown", "--config", config]) == 0
         assert "--config DIR/recovery.toml" in capsys.readouterr().out
         (home / "recovery.toml").touch()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.runner import ids
-from tests.rigs.scripted_voter import ScriptedVoter, answers
+from tests.rigs.scripted_voter import ScriptedVoter, responds_json
 
 ROOT = Path(__file__).parents[2]
 
@@ -55,11 +55,11 @@ def test_a_change_by_curl_has_a_key_that_a_voter_takes(tmp_path: Path) -> None:
     (lines,) = re.findall(r"^```sh\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     token = tmp_path / "operator.token"
     token.write_text("a-token\n")
-    with ScriptedVoter(answers(200, {"run_id": "r1"}), answers(200, {"run_id": "r2"})) as voter:
+    with ScriptedVoter(responds_json(200, {"run_id": "r1"}), responds_json(200, {"run_id": "r2"})) as voter:
         env = {"PATH": os.environ["PATH"], "url": voter.url, "token_file": str(token)}
         for _ in range(2):
             subprocess.run(["sh", "-ec", lines], env=env, check=True, capture_output=True)
-    one, other = voter.heard
+    one, other = voter.requests
     assert (one.line, one.headers["authorization"]) == ("POST /v1/trigger HTTP/1.1", "Bearer a-token")
     assert one.headers["content-type"] == "application/json"
     keys = [each.headers["idempotency-key"] for each in (one, other)]

@@ -18,8 +18,8 @@ from mcp.client.stdio import StdioServerParameters
 from fencepost.mcp.untrusted import MARK
 from fencepost.worker.engine import host
 from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, running_cluster, wait_for
-from tests.rigs.scripted_voter import closed_url, operator
-from tests.rigs.side_effects import UNTIL_LET_GO, command_schedule, let_go
+from tests.rigs.scripted_voter import closed_url, write_operator_config
+from tests.rigs.side_effects import WAIT_FOR_RELEASE, command_schedule, release_jobs
 
 pytestmark = pytest.mark.processes
 
@@ -87,7 +87,7 @@ def test_no_stream_ends_the_server_and_only_the_protocol_comes_out(tmp_path: Pat
     last = {"jsonrpc": "2.0", "id": "last", "method": "tools/list", **envelope}
     first = {**last, "id": "hello"} if envelope else HELLO
     sent = [json.dumps(first).encode() + b"\n", *(odd_line(chance) for _ in range(LINES)), json.dumps(last).encode()]
-    process = server("--config", operator(tmp_path, closed_url()))
+    process = server("--config", write_operator_config(tmp_path, closed_url()))
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
@@ -111,7 +111,7 @@ def test_no_stream_ends_the_server_and_only_the_protocol_comes_out(tmp_path: Pat
 
 
 def test_what_is_no_json_gets_its_error_once_and_the_end_of_the_input_ends_it(tmp_path: Path) -> None:
-    with server("--config", operator(tmp_path, closed_url())) as process:
+    with server("--config", write_operator_config(tmp_path, closed_url())) as process:
         out, log = process.communicate(b"{nonsense\nfencepost status\n", HANG_S)
     refusals = [json.loads(line) for line in out.splitlines()]
     assert [(each["id"], each["error"]["code"]) for each in refusals] == [(None, -32700)] * 2
@@ -119,7 +119,7 @@ def test_what_is_no_json_gets_its_error_once_and_the_end_of_the_input_ends_it(tm
 
 
 def test_a_client_that_reads_no_more_ends_it_without_a_word(tmp_path: Path) -> None:
-    with server("--config", operator(tmp_path, closed_url())) as process:
+    with server("--config", write_operator_config(tmp_path, closed_url())) as process:
         assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
@@ -134,7 +134,7 @@ def test_a_client_that_reads_no_more_ends_it_without_a_word(tmp_path: Path) -> N
 
 
 def test_what_keeps_it_from_starting_is_one_line(tmp_path: Path) -> None:
-    config = operator(tmp_path, closed_url())
+    config = write_operator_config(tmp_path, closed_url())
     (tmp_path / "mcp.py").write_text("raise ModuleNotFoundError('mcp')\n")
     without = {**ENVIRON, "PYTHONPATH": f"{tmp_path}{os.pathsep}{ENVIRON['PYTHONPATH']}"}
     for words, env, said in (
@@ -150,7 +150,7 @@ def test_what_keeps_it_from_starting_is_one_line(tmp_path: Path) -> None:
 def test_an_agent_can_explain_an_unknown_run(tmp_path: Path) -> None:
     """The reasons, what is not known, what it blocks and what a person has to do; and a bait in the output."""
     with running_cluster(tmp_path, voters=1) as cluster:
-        cluster.apply(command_schedule("close", f"echo {BAIT}; {UNTIL_LET_GO}", every="1h"))
+        cluster.apply(command_schedule("close", f"echo {BAIT}; {WAIT_FOR_RELEASE}", every="1h"))
         assert cluster.cli("trigger", "test/close").returncode == 0
         attempt = wait_for(
             "the launch", lambda: next((each for each in cluster.runs()[0]["attempts"] if each["execution_id"]), None)
@@ -175,7 +175,7 @@ def test_an_agent_can_explain_an_unknown_run(tmp_path: Path) -> None:
                 return found
 
         found = asyncio.run(asked())
-        let_go(tmp_path)
+        release_jobs(tmp_path)
     run_id = found["unknown"][0]["run_id"]
     assert found["status"]["runs"]["Unknown"] == 1
     assert found["schedules"][0]["blocked"]["run_id"] == run_id

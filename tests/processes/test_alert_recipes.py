@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.alert_services import ROUTING_KEY, Smtp, Webhooks, serving
+from tests.rigs.alert_services import ROUTING_KEY, AlertWebhookHandler, SmtpHandler, serving
 from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.receiver import keep_secret
+from tests.rigs.receiver import write_secret
 
 pytestmark = pytest.mark.processes
 
@@ -30,15 +30,15 @@ def test_services_accept_alerts_and_the_routing_key_is_never_stored(tmp_path):
     made = Cluster(tmp_path, voters=1)
     config = made.dir / "worker.toml"
     config.write_text('networks = ["127.0.0.0/8"]\n' + config.read_text())
-    with serving(Webhooks) as (port, received), running_cluster(tmp_path, made=made) as cluster:
+    with serving(AlertWebhookHandler) as (port, received), running_cluster(tmp_path, made=made) as cluster:
         url = f"http://127.0.0.1:{port}"
         cluster.apply('[[schedule]]\nnamespace = "billing"\nname = "job"\nevery = "1h"\ncommand.argv = ["true"]')
         assert "no notification rule covers failures in billing" in cluster.cli("doctor").stdout
-        keep_secret(cluster.dir, "pagerduty-key", ROUTING_KEY, "ops")
+        write_secret(cluster.dir, "pagerduty-key", ROUTING_KEY, "ops")
         cluster.apply(re.sub(r'https://[^"]+', f"{url}/pagerduty", recipe("PagerDuty")))
         assert "no notification rule" not in cluster.cli("doctor").stdout
         for service in ("discord", "teams"):
-            keep_secret(cluster.dir, f"{service}-url", f"{url}/{service}", "ops")
+            write_secret(cluster.dir, f"{service}-url", f"{url}/{service}", "ops")
             cluster.apply(recipe("Discord or Microsoft Teams").replace("discord", service))
         fail_a_job(cluster, tmp_path / "fixed")
         wait_for("three alerts", lambda: len(received) >= 3)
@@ -55,7 +55,7 @@ def test_services_accept_alerts_and_the_routing_key_is_never_stored(tmp_path):
 
 @pytest.mark.host
 def test_msmtp_delivers_job_output_as_text(tmp_path):
-    with serving(Smtp) as (port, received), running_cluster(tmp_path, voters=1) as cluster:
+    with serving(SmtpHandler) as (port, received), running_cluster(tmp_path, voters=1) as cluster:
         settings = tmp_path / "msmtprc"
         settings.write_text(f"account default\nhost 127.0.0.1\nport {port}\nfrom fencepost@example.com\n")
         cluster.apply(recipe("Email").replace("/etc/fencepost/msmtprc", str(settings)))

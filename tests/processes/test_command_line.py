@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.rigs.processes import Cluster, fresh_key, running_cluster, wait_for
-from tests.rigs.side_effects import LINE, command_schedule, launches
+from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = pytest.mark.processes
 
@@ -44,7 +44,7 @@ def checked(done: subprocess.CompletedProcess[str], words: tuple[str, ...], code
 def test_one_life_of_a_schedule(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1) as cluster:
         path = tmp_path / "schedules.toml"
-        path.write_text(command_schedule("job", LINE, every="1h"))
+        path.write_text(command_schedule("job", RECORD_LAUNCH, every="1h"))
         assert cluster.call("apply", "-f", str(path), "--dry-run").returncode == 10
         assert cluster.json("schedules") == []
         ran(cluster, "apply", "-f", str(path))
@@ -121,9 +121,7 @@ def stale_answer(cluster: Cluster) -> subprocess.CompletedProcess[str] | None:
 
 def test_cancel_stops_the_whole_process_group(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1) as cluster:
-        script = (
-            f'echo $$ >> pids; sleep 300 & echo $! >> pids; sh -c "sleep 301 & echo \\$! >> pids; wait" & {LINE}; wait'
-        )
+        script = f'echo $$ >> pids; sleep 300 & echo $! >> pids; sh -c "sleep 301 & echo \\$! >> pids; wait" & {RECORD_LAUNCH}; wait'
         cluster.apply(command_schedule("tree", script, every="1h"))
         ran(cluster, "trigger", "test/tree")
         pids = wait_for("the tree", lambda: tree_in(tmp_path / "pids"))
@@ -138,7 +136,7 @@ def test_cancel_stops_the_whole_process_group(tmp_path: Path) -> None:
 @pytest.mark.host
 def test_a_voter_that_does_not_own_relays_and_a_minority_says_that_it_is_stale(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
-        cluster.apply(command_schedule("job", LINE, every="1h"))
+        cluster.apply(command_schedule("job", RECORD_LAUNCH, every="1h"))
         owner = cluster.wait_for_owner()
         other, third = (name for name in cluster.voters if name != owner)
         port = cluster.base + 200 + int(other.removeprefix("node"))
@@ -154,7 +152,7 @@ def test_a_voter_that_does_not_own_relays_and_a_minority_says_that_it_is_stale(t
         stale = wait_for("a stale answer", lambda: stale_answer(cluster))
         assert "stale" in stale.stderr.lower()
         assert len(json.loads(stale.stdout)) == 1
-        done = cluster.cli("trigger", "test/job", config="other.toml", patience_s=1.0)
+        done = cluster.cli("trigger", "test/job", config="other.toml", retry_for_s=1.0)
         assert done.returncode in {1, 3}, "a minority took a change"
 
 
@@ -164,7 +162,7 @@ def test_a_worker_out_of_contact_is_lost(tmp_path: Path) -> None:
     try:
         cluster.start_voters()
         cluster.start("worker")
-        cluster.apply(command_schedule("slow", f"{LINE}; sleep 30", every="1h"))
+        cluster.apply(command_schedule("slow", f"{RECORD_LAUNCH}; sleep 30", every="1h"))
         ran(cluster, "trigger", "test/slow")
         run = wait_for("its acceptance", lambda: accepted(cluster))
         cluster.kill("worker")

@@ -21,7 +21,7 @@ from tests.processes.crash_rows import owner_stories as owner
 from tests.processes.crash_rows import worker_stories
 from tests.processes.crash_rows.crash_cluster import CrashCluster, crash_cluster
 from tests.processes.crash_rows.crash_worker import CrashWorker
-from tests.rigs.cgroups import CAN_BE_MADE
+from tests.rigs.cgroups import CAN_CREATE_CGROUPS
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(400)]
 
@@ -93,7 +93,7 @@ if host.machine() is not None and os.geteuid() == 0:  # what a new boot takes he
         "reboot", "worker's host started again", "Quiesced, where a proof counts", worker_stories.host_is_started_again
     )
     WORKERS = (*WORKERS, reboot)
-if CAN_BE_MADE and host.machine() is not None:
+if CAN_CREATE_CGROUPS and host.machine() is not None:
     service = Row(
         "service", "worker, keeper and command killed at once", "as a reboot", worker_stories.all_of_a_service_is_killed
     )

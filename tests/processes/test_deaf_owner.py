@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.processes import STABLE_OWNER, Cluster, events, wait_for
-from tests.rigs.side_effects import command_schedule, let_go
+from tests.rigs.side_effects import command_schedule, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 WORKERS = ("worker", "worker2")
@@ -36,7 +36,7 @@ def test_leadership_moves_once_before_work_is_lost(tmp_path: Path) -> None:
         moved = {name: len(events(cluster, name, MOVED)) for name in cluster.voters}
         assert moved == {name: int(name == first) for name in cluster.voters}
     finally:
-        let_go(tmp_path)
+        release_jobs(tmp_path)
         for name in WORKERS:
             if name in cluster.processes:
                 cluster.kill(name)

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import LINE, command_schedule, launches, living
+from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches, live_pids
 
 pytestmark = pytest.mark.processes
 
@@ -23,7 +23,7 @@ def test_an_escapee_is_dead_when_its_attempt_is_cancelled_or_tried_again(tmp_pat
     alive_at_retry = tmp_path / "alive_at_retry"
     again = (
         f"for pid in $(cat {second}); do kill -0 $pid && echo $pid >> {alive_at_retry}; done; "
-        f"{ESCAPE.format(pids=second)} {LINE}; sleep 600"
+        f"{ESCAPE.format(pids=second)} {RECORD_LAUNCH}; sleep 600"
     )
     more = "retry = { attempts = 2 }"
     with running_cluster(tmp_path, voters=1) as cluster:
@@ -35,16 +35,16 @@ def test_an_escapee_is_dead_when_its_attempt_is_cancelled_or_tried_again(tmp_pat
         for name in ("stopped", "again"):
             done = cluster.call("trigger", f"test/{name}")
             assert done.returncode == 0, done.stderr
-        wait_for("the escapee", lambda: living(first))
+        wait_for("the escapee", lambda: live_pids(first))
         (run,) = (run for run in cluster.runs() if run["schedule"] == "stopped")
         done = cluster.call("cancel", run["run_id"])
         assert done.returncode == 0, done.stderr
         wait_for("Cancelled", lambda: finished(cluster, "stopped", "Cancelled"))
-        assert living(first) == [], "Cancelled, and alive"
+        assert live_pids(first) == [], "Cancelled, and alive"
 
         failed = wait_for("both attempts to time out", lambda: finished(cluster, "again", "Failed"))
         assert [attempt["state"] for attempt in failed["attempts"]] == ["Failed", "Failed"]
         assert len(launches(tmp_path, "again")) == 2
         assert len(second.read_text().split()) == 2
         assert not alive_at_retry.exists(), "the second attempt met a child of the first"
-        assert living(second) == []
+        assert live_pids(second) == []

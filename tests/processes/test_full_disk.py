@@ -17,7 +17,7 @@ import pytest
 
 from fencepost.cluster.storage.disk_space import LOW_BYTES, RESERVE_BYTES, free_space_probe
 from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import LINE, command_schedule, launches
+from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 
@@ -99,7 +99,7 @@ def test_the_owner_on_a_full_disk_steps_aside_and_comes_back_by_itself(tmp_path:
     for name in cluster.voters:
         move_to_small_disk(cluster.dir / "data" / name, mounts)
     with running_cluster(tmp_path, made=cluster):
-        cluster.apply(command_schedule("tick", LINE))
+        cluster.apply(command_schedule("tick", RECORD_LAUNCH))
         full = cluster.wait_for_owner()
         folder = cluster.dir / "data" / full
         with filled(folder):
@@ -132,7 +132,7 @@ def test_on_a_disk_that_is_nearly_full_an_operator_can_still_stop_and_delete(
     cluster = Cluster(tmp_path, voters=1)
     move_to_small_disk(cluster.dir / "data" / "node1", mounts)
     with running_cluster(tmp_path, made=cluster):
-        cluster.apply(command_schedule("tick", LINE) + command_schedule("tock", LINE))
+        cluster.apply(command_schedule("tick", RECORD_LAUNCH) + command_schedule("tock", RECORD_LAUNCH))
         wait_for("a launch", lambda: launches(tmp_path, "tick") or None)
         with filled(cluster.dir / "data" / "node1", but_bytes=(RESERVE_BYTES + LOW_BYTES) // 2):
             wait_for("it to begin nothing new", lambda: not is_ready(cluster, "node1"))
@@ -153,12 +153,12 @@ def test_with_every_disk_full_nothing_is_permitted_and_all_recover(tmp_path: Pat
     cluster = Cluster(tmp_path, voters=1)
     move_to_small_disk(cluster.dir / "data" / "node1", mounts)
     with running_cluster(tmp_path, made=cluster):
-        cluster.apply(command_schedule("tick", LINE))
+        cluster.apply(command_schedule("tick", RECORD_LAUNCH))
         wait_for("a launch", lambda: launches(tmp_path, "tick") or None)
         with filled(cluster.dir / "data" / "node1"):
             wait_for("it to be not ready", lambda: not is_ready(cluster, "node1"))
             since = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-            refused = cluster.cli("disable", "test/tick", patience_s=4.0)
+            refused = cluster.cli("disable", "test/tick", retry_for_s=4.0)
             assert refused.returncode not in {0, 3}, "certainly not done, and said so"
             launched = max(instant for instant, _, _ in launches(tmp_path, "tick"))
             assert launched <= since, "launched without a durable permit"

@@ -17,7 +17,7 @@ import pytest
 
 from fencepost.main import main
 from fencepost.process import one_machine
-from tests.rigs.one_machine import HOLDS, dev, parts
+from tests.rigs.one_machine import BLOCKING_SCHEDULE, child_pids, dev
 from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, fresh_key, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
@@ -66,7 +66,7 @@ class Person:
 def test_nothing_of_one_machine_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     go = tmp_path / "go"
     os.mkfifo(go)
-    (tmp_path / "schedules.toml").write_text(HOLDS.format(pipe=go) + SAYS_TOKEN.format())
+    (tmp_path / "schedules.toml").write_text(BLOCKING_SCHEDULE.format(pipe=go) + SAYS_TOKEN.format())
     person, key = Person(tmp_path, monkeypatch), fresh_key()
     with dev(tmp_path, killed=True) as (_, said):
         wait_for("the schedules", lambda: "demo/long created" in said.read_text())
@@ -81,7 +81,7 @@ def test_nothing_of_one_machine_is_lost(tmp_path: Path, monkeypatch: pytest.Monk
     assert again == "fencepost dev schedules.toml"
     with dev(tmp_path) as (_, said):
         wait_for("the file", lambda: "no changes" in said.read_text())
-        assert parts(tmp_path / ".fencepost").keys() == {"node1", "node2", "node3", "worker", "console"}
+        assert child_pids(tmp_path / ".fencepost").keys() == {"node1", "node2", "node3", "worker", "console"}
         with go.open("w") as pipe:
             pipe.write("go\n")
         wait_for("the end of what ran all the time", lambda: "demo/long Succeeded" in said.read_text())
@@ -91,7 +91,7 @@ def test_nothing_of_one_machine_is_lost(tmp_path: Path, monkeypatch: pytest.Monk
         person.says("trigger", "demo/long", "--key", key)
         assert len(person.json("runs")) == len(before) + 1, "a change that was made is not made again"
         owner = person.json("status")["owner"]
-        os.kill(parts(tmp_path / ".fencepost")[owner], signal.SIGKILL)
+        os.kill(child_pids(tmp_path / ".fencepost")[owner], signal.SIGKILL)
         wait_for("another voter to decide", lambda: person.json("status")["owner"] not in {None, owner})
         assert person.token() > token + 1
 
@@ -135,7 +135,7 @@ def test_one_machine_becomes_three_hosts(tmp_path: Path, monkeypatch: pytest.Mon
                     there = re.sub(r"ssh (\S+) tar -C /etc/fencepost", r"tar -C \1", here)
                     subprocess.run(["sh", "-ec", there], cwd=tmp_path, check=True)
         wait_for("the file", lambda: "no changes" in said.read_text())
-        assert parts(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
+        assert child_pids(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
         wait_for("all voters", lambda: {each["connected"] for each in person.json("status")["voters"]} == {True})
         assert person.token() > token
         person.says("join", "web3", told=person.says("credential", "rotate", "web3"))

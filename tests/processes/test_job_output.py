@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, wait_for
-from tests.rigs.receiver import keep_secret
+from tests.rigs.receiver import write_secret
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(240)]
 
@@ -28,7 +28,7 @@ def cluster(tmp_path):
     for name, line in (("worker", "log_output = true"), ("node1", 'log_url = "https://logs.test/{run_id}"')):
         path = made.dir / f"{name}.toml"
         path.write_text(f"{line}\n{path.read_text()}")
-    keep_secret(made.dir, "db", "hunter2", namespace="test")
+    write_secret(made.dir, "db", "hunter2", namespace="test")
     try:
         made.start_voters()
         made.apply(SCHEDULE)

@@ -12,13 +12,13 @@ from fencepost.worker.engine import host
 from tests.rigs.attestations import is_attested
 from tests.rigs.processes import Cluster, running_cluster, wait_for
 from tests.rigs.side_effects import (
-    LINE,
-    UNTIL_LET_GO,
+    RECORD_LAUNCH,
+    WAIT_FOR_RELEASE,
     command_schedule,
-    instants_between,
     launches,
-    let_go,
-    living,
+    live_pids,
+    release_jobs,
+    timestamps_between,
 )
 
 SAID = ("--attester", "Ada", "--statement", "nothing of it runs", "--evidence", "ps on the host")
@@ -31,7 +31,7 @@ def accounted(cluster: Cluster, name: str) -> dict[str, str]:
     by_instant: dict[str, str] = {}
     for row in cluster.runs("--schedule", f"test/{name}"):
         last = row.get("scheduled_until") or row["scheduled_for"]
-        for instant in instants_between(row["scheduled_for"], last):
+        for instant in timestamps_between(row["scheduled_for"], last):
             assert instant not in by_instant, f"{instant} has two rows"
             by_instant[instant] = row["state"]
     return by_instant
@@ -41,7 +41,7 @@ def accounted(cluster: Cluster, name: str) -> dict[str, str]:
 def test_killing_the_owner_loses_and_doubles_nothing(tmp_path: Path) -> None:
     moments = random.Random(20261130)
     with running_cluster(tmp_path) as cluster:
-        cluster.apply(command_schedule("tick", LINE))
+        cluster.apply(command_schedule("tick", RECORD_LAUNCH))
         for _ in range(KILLS):
             time.sleep(moments.uniform(0.5, 2.5))  # the pace of the faults, nothing waits for it
             owner = cluster.wait_for_owner()
@@ -56,7 +56,7 @@ def test_killing_the_owner_loses_and_doubles_nothing(tmp_path: Path) -> None:
         )
         states, launched = accounted(cluster, "tick"), launches(tmp_path, "tick")
 
-    planned = instants_between(min(states), max(states))
+    planned = timestamps_between(min(states), max(states))
     assert len(planned) > KILLS
     assert sorted(states) == planned, "a planned instant has neither a run nor a Skipped row"
     assert set(launched.values()) == {1}, "an attempt was launched twice"
@@ -68,7 +68,7 @@ def test_killing_the_owner_loses_and_doubles_nothing(tmp_path: Path) -> None:
 @pytest.mark.host
 def test_all_voters_killed_at_once_come_back_with_everything(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
-        cluster.apply(command_schedule("long", f"{LINE}; {UNTIL_LET_GO}", more="retry = { attempts = 1 }"))
+        cluster.apply(command_schedule("long", f"{RECORD_LAUNCH}; {WAIT_FOR_RELEASE}", more="retry = { attempts = 1 }"))
         wait_for("the long command to start", lambda: launches(tmp_path, "long") or None)
         before = wait_for(
             "its acceptance on record",
@@ -85,12 +85,14 @@ def test_all_voters_killed_at_once_come_back_with_everything(tmp_path: Path) -> 
             "the running work reported", lambda: [r for r in cluster.runs() if r["run_id"] == before[0]["run_id"]]
         )[0]
         assert run["attempts"][0]["permit"] == before[0]["attempts"][0]["permit"]
-        let_go(tmp_path)
+        release_jobs(tmp_path)
         wait_for("its result", lambda: cluster.json("show", run["run_id"])["state"] == "Succeeded")
         assert max(launches(tmp_path, "long").values()) == 1
 
 
-SLOW = command_schedule("slow", f"{LINE}; echo $$ >> pids; {UNTIL_LET_GO}", more="retry = { attempts = 3 }")
+SLOW = command_schedule(
+    "slow", f"{RECORD_LAUNCH}; echo $$ >> pids; {WAIT_FOR_RELEASE}", more="retry = { attempts = 3 }"
+)
 
 
 def accepted(cluster: Cluster) -> str:
@@ -108,7 +110,7 @@ def test_a_killed_worker_comes_back_to_the_command_that_outlived_it(tmp_path: Pa
         run_id = accepted(cluster)
         cluster.kill("worker")
         cluster.start("worker")
-        let_go(tmp_path)
+        release_jobs(tmp_path)
         wait_for("its real result", lambda: cluster.json("show", run_id)["state"] == "Succeeded")
         assert {launched for (_, run, _), launched in launches(tmp_path, "slow").items() if run == run_id} == {1}
 
@@ -130,7 +132,7 @@ def test_a_killed_keeper_leaves_unknown_and_nothing_is_retried(tmp_path: Path) -
         assert len(unknown["attempts"]) == 1
         assert len(launches(tmp_path, "slow")) == 1
         assert cluster.json("show", run_id)["unknown_because"]
-        wait_for("what was left of it to end", lambda: not living(tmp_path / "pids"))
+        wait_for("what was left of it to end", lambda: not live_pids(tmp_path / "pids"))
 
         def attest() -> bool:
             read = str(cluster.json("show", run_id)["attempts"][0]["row_revision"])
@@ -139,6 +141,6 @@ def test_a_killed_keeper_leaves_unknown_and_nothing_is_retried(tmp_path: Path) -
             )
 
         wait_for("the attestation", attest)
-        let_go(tmp_path)
+        release_jobs(tmp_path)
         assert cluster.json("show", run_id)["state"] == "Quiesced"
         wait_for("the next occurrence once the slot is free", lambda: len(launches(tmp_path, "slow")) > 1 or None)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.processes import running_cluster, wait_for
-from tests.rigs.side_effects import UNTIL_LET_GO, command_schedule, let_go
+from tests.rigs.side_effects import WAIT_FOR_RELEASE, command_schedule, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 
@@ -13,13 +13,13 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 @pytest.mark.host
 def test_output_is_read_while_the_command_runs_after_it_and_not_without_its_worker(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
-        script = f"echo begun; echo trouble >&2; {UNTIL_LET_GO}; echo done"
+        script = f"echo begun; echo trouble >&2; {WAIT_FOR_RELEASE}; echo done"
         cluster.apply(command_schedule("noisy", script, every="1h"))
         assert cluster.call("trigger", "test/noisy").returncode == 0
         (run_id,) = [run["run_id"] for run in cluster.runs()]
         wait_for("its first line", lambda: cluster.call("logs", run_id).stdout == "begun\n")
         assert cluster.call("logs", run_id, "--stderr").stdout == "trouble\n"
-        let_go(tmp_path)
+        release_jobs(tmp_path)
         whole = cluster.call("logs", run_id, "-f")
         assert (whole.stdout, whole.stderr) == ("begun\ndone\n", "trouble\n")
         cluster.kill("worker")

@@ -59,7 +59,7 @@ def test_a_worker_works_through_nginx_and_renews_its_certificate_there(tmp_path:
     own = tmp_path / "nginx"
     own.mkdir()
     (own / "ca.pem").write_bytes(issuer.ca)
-    (own / "own.pem").write_bytes(issuer.certified("node1.example"))
+    (own / "own.pem").write_bytes(issuer.issue_pem("node1.example"))
     site = replaced(
         (ROOT / "deploy" / "nginx" / "fencepost.conf").read_text(),
         ("127.0.0.1:7201;", f"127.0.0.1:{cluster.base + 101};"),

@@ -13,7 +13,7 @@ import pytest
 from fencepost.client import sync
 from fencepost.main import main
 from fencepost.process import one_machine
-from tests.rigs.one_machine import HOLDS, SCHEDULE, dev, fencepost_on_reserved_ports, parts
+from tests.rigs.one_machine import BLOCKING_SCHEDULE, SCHEDULE, child_pids, dev, fencepost_on_reserved_ports
 from tests.rigs.processes import ENVIRON, FENCEPOST, free_base_port, wait_for
 
 pytestmark = pytest.mark.processes
@@ -52,14 +52,14 @@ def test_a_file_is_run_followed_and_picked_up_again(tmp_path: Path) -> None:
     with dev(tmp_path) as (_, said):
         wait_for("it to go on", lambda: "demo/breaks Succeeded" in said.read_text())
         assert "demo/breaks changed" in said.read_text()
-    assert not parts(tmp_path / ".fencepost")
+    assert not child_pids(tmp_path / ".fencepost")
 
 
 @pytest.mark.host
 def test_a_command_outlives_the_end_and_is_taken_up_again(tmp_path: Path) -> None:
     go = tmp_path / "go"
     os.mkfifo(go)
-    (tmp_path / "schedules.toml").write_text(HOLDS.format(pipe=go))
+    (tmp_path / "schedules.toml").write_text(BLOCKING_SCHEDULE.format(pipe=go))
     env = {**ENVIRON, "FENCEPOST_CONFIG": ".fencepost/operator.toml"}
 
     def asked(*words: str) -> str:
@@ -83,14 +83,14 @@ def test_a_command_outlives_the_end_and_is_taken_up_again(tmp_path: Path) -> Non
 def test_killed_it_leaves_commands_alone_and_the_next_start_takes_them_up(tmp_path: Path) -> None:
     go = tmp_path / "go"
     os.mkfifo(go)
-    (tmp_path / "schedules.toml").write_text(HOLDS.format(pipe=go))
+    (tmp_path / "schedules.toml").write_text(BLOCKING_SCHEDULE.format(pipe=go))
     with (tmp_path / "first").open("wb") as out:
         first = subprocess.Popen(
             [*fencepost_on_reserved_ports(), "dev", "schedules.toml"], cwd=tmp_path, env=ENVIRON, stdout=out
         )
     try:
         wait_for("the schedule", lambda: "demo/long created" in (tmp_path / "first").read_text())
-        assert parts(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
+        assert child_pids(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
         env = {**ENVIRON, "FENCEPOST_CONFIG": ".fencepost/operator.toml"}
         assert subprocess.run([*FENCEPOST, "trigger", "demo/long"], cwd=tmp_path, env=env, check=False).returncode == 0
         pipe = go.open("w")  # once the command reads
@@ -98,7 +98,7 @@ def test_killed_it_leaves_commands_alone_and_the_next_start_takes_them_up(tmp_pa
         first.kill()
         first.wait()
     with pipe:
-        wait_for("both to be gone", lambda: not parts(tmp_path / ".fencepost"))
+        wait_for("both to be gone", lambda: not child_pids(tmp_path / ".fencepost"))
         with dev(tmp_path) as (_, said):
             wait_for("the file", lambda: "no changes" in said.read_text())
             address = wait_for("the web page", lambda: re.search(r"web page: (\S+)", said.read_text()))
@@ -121,12 +121,12 @@ def test_a_dead_worker_is_started_again_while_the_voter_says_nothing(
     def say(text: str) -> None:
         said.append(text)
         if "demo/hello created" in text:
-            began.update(parts(tmp_path / ".fencepost"))
+            began.update(child_pids(tmp_path / ".fencepost"))
             os.kill(began["node1"], signal.SIGSTOP)
             os.kill(began["worker"], signal.SIGKILL)
         elif "worker was killed by SIGKILL, and was restarted" in text:
             os.kill(began["node1"], signal.SIGCONT)
-        elif "demo/hello Succeeded" in text and len(parts(tmp_path / ".fencepost")) == len(began):
+        elif "demo/hello Succeeded" in text and len(child_pids(tmp_path / ".fencepost")) == len(began):
             began.clear()  # a second one would end it at once
             os.kill(os.getpid(), signal.SIGINT)
 

@@ -16,11 +16,11 @@ from urllib.request import Request, urlopen
 import pytest
 
 from fencepost.runner.authorization import MANAGEMENT
-from tests.rigs.hooks import SECRET, Hooks
+from tests.rigs.hooks import SECRET, WebhookReceiver
 from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
 from tests.rigs.raw_http import request_bytes, send_raw
-from tests.rigs.receiver import keep_secret
-from tests.rigs.side_effects import UNTIL_LET_GO, let_go
+from tests.rigs.receiver import write_secret
+from tests.rigs.side_effects import WAIT_FOR_RELEASE, release_jobs
 
 pytestmark = pytest.mark.processes
 
@@ -61,13 +61,13 @@ def planted(cluster: Cluster, port: int) -> list[str]:
     at = {"dns": "no.such.host.invalid", "tls": f"127.0.0.1:{port}"}
     for name in PLACES:
         place = f"{MARK}-user:{MARK}-word@{at.get(name, f'127.0.0.1:{port}')}/{name}/{MARK}-path?key={MARK}-query"
-        keep_secret(cluster.dir, name, f"http{'s' if name == 'tls' else ''}://{place}", "ops")
+        write_secret(cluster.dir, name, f"http{'s' if name == 'tls' else ''}://{place}", "ops")
     for name, text in {"header": f"Bearer {MARK}", "key": SECRET, "env": f"{MARK}-env", "open": f"{MARK}-open"}.items():
-        keep_secret(cluster.dir, name, text, "ops")
+        write_secret(cluster.dir, name, text, "ops")
     (cluster.dir / "secrets" / "ops" / "open").chmod(0o644)
     commands = [COMMAND.format(name=name, argv=argv, secret="env") for name, argv in COMMANDS.items()]
     commands.append(COMMAND.format(name="unread", argv=["true"], secret="open"))
-    waits = COMMAND.format(name="waits", argv=["sh", "-c", f"touch waiting; {UNTIL_LET_GO}; exit 3"], secret="env")
+    waits = COMMAND.format(name="waits", argv=["sh", "-c", f"touch waiting; {WAIT_FOR_RELEASE}; exit 3"], secret="env")
     commands.append(waits.replace('"3s"', '"1h"'))
     cluster.apply("".join([*commands, *(ENDPOINT.format(name=name) for name in PLACES)]))
     return [*COMMANDS, "unread", "waits", *PLACES]
@@ -123,7 +123,7 @@ def misled(cluster: Cluster) -> Iterator[str]:
     pasted.write_text(f'management_urls = ["http://127.0.0.1:1"]\ncredential = "{token.read_text().strip()}"\n')
     for path in (address, pasted, token, credentials / "worker1.pem", secrets / "refuses", secrets / "key"):
         for words in (["status"], ["runner"], ["worker"], ["doctor"]):
-            done = cluster.cli(*words, "--config", str(path), patience_s=0.1)
+            done = cluster.cli(*words, "--config", str(path), retry_for_s=0.1)
             assert done.returncode != 0, (words, path)
             yield done.stdout + done.stderr
         yield cluster.cli("apply", "-f", str(path)).stderr
@@ -163,7 +163,7 @@ def answers(cluster: Cluster) -> Iterator[str]:
 @pytest.mark.host
 def test_c84_a_planted_secret_is_nowhere_else(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(ENVIRON, "PYTHONDEVMODE", "1")
-    made, said, hooks = Cluster(tmp_path, voters=1, tls=True), list[str](), Hooks(tmp_path)
+    made, said, hooks = Cluster(tmp_path, voters=1, tls=True), list[str](), WebhookReceiver(tmp_path)
     hooks.answer = answer
     worker = made.dir / "worker.toml"
     worker.write_text('networks = ["127.0.0.0/8"]\n' + worker.read_text())
@@ -174,7 +174,7 @@ def test_c84_a_planted_secret_is_nowhere_else(tmp_path: Path, monkeypatch: pytes
                 said.append(cluster.cli("trigger", f"ops/{name}").stdout)
             wait_for("a running command", (tmp_path / "waiting").exists)
             said.append(processes())
-            let_go(tmp_path)
+            release_jobs(tmp_path)
             invitation, *of_join = invited(cluster)
             said += [*of_join, *misled(cluster)]
             said += asked_wrongly(cluster.base + 201)

@@ -18,7 +18,7 @@ import pytest
 
 from fencepost.worker.engine import host
 from tests.rigs.processes import ROOT, STABLE_OWNER, Cluster, wait_for
-from tests.rigs.side_effects import LINE, UNTIL_LET_GO, instants_between, launches, let_go
+from tests.rigs.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, launches, release_jobs, timestamps_between
 from tests.rigs.stdin import StdinRunner
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
@@ -156,7 +156,7 @@ class Page:
                 self.launch("close")
                 self.kill_keeper()
             case "5. Resolve a stuck cancellation":
-                let_go(self.cluster.folder)  # the occurrence that was run once more ends
+                release_jobs(self.cluster.folder)  # the occurrence that was run once more ends
                 wait_for("the rerun to succeed", lambda: "Succeeded" in {run["state"] for run in self.cluster.runs()})
                 (self.cluster.folder / "let_go").unlink()
                 self.launch("close", "report", "ledger")
@@ -165,7 +165,7 @@ class Page:
             case "6. Recover from a lost worker host":
                 self.cluster.kill("worker")  # the one that hangs, with the two runs that nobody cancelled
                 shutil.rmtree(self.cluster.dir / "data" / "worker1")
-                let_go(self.cluster.folder)  # nothing of it is alive, as on a host without power
+                release_jobs(self.cluster.folder)  # nothing of it is alive, as on a host without power
             case "8. If the CLI is unavailable":
                 (self.cluster.folder / "let_go").unlink()
                 self.launch("close")
@@ -193,7 +193,7 @@ def test_the_page_is_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
         cluster.start(*[name for name in cluster.voters if name != "node1"])
         wait_for("every voter to be ready", lambda: {cluster.is_ready(name) for name in cluster.voters} == {True})
         cluster.wait_for_owner()
-        script = f"{LINE}; {UNTIL_LET_GO}"
+        script = f"{RECORD_LAUNCH}; {WAIT_FOR_RELEASE}"
         cluster.apply("".join(SCHEDULE.format(name=name, script=script) for name in SCHEDULES))
         page = Page(cluster, desk)
         for title, blocks in sections():
@@ -212,7 +212,7 @@ def test_the_page_is_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
         )
         assert cluster.processes["worker"].poll() is None, "one attempt was attested, not its worker"
     finally:
-        let_go(tmp_path)
+        release_jobs(tmp_path)
         if "worker" in cluster.processes:
             page.signal("worker", signal.SIGCONT)
         cluster.stop()
@@ -224,7 +224,7 @@ def test_every_occurrence_skipped_during_an_incident_runs_once(tmp_path, monkeyp
     monkeypatch.chdir(tmp_path)
     cluster = Cluster(tmp_path).set_timing(**STABLE_OWNER)
     keys = "echo $FENCEPOST_SCHEDULED_FOR $FENCEPOST_IDEMPOTENCY_KEY >> keys.log"
-    script = f"{keys}; {LINE}; if mkdir first; then {UNTIL_LET_GO}; fi"
+    script = f"{keys}; {RECORD_LAUNCH}; if mkdir first; then {WAIT_FOR_RELEASE}; fi"
     try:
         cluster.start(*cluster.voters, "worker")
         cluster.wait_for_owner()
@@ -239,7 +239,7 @@ def test_every_occurrence_skipped_during_an_incident_runs_once(tmp_path, monkeyp
                 page.follow(kind, command, promised)
 
         shown = json.loads(cluster.cli("show", page.known["RUN"], "--json").stdout)
-        killed, *skipped = instants_between(shown["scheduled_for"], page.known["TO"], 3)
+        killed, *skipped = timestamps_between(shown["scheduled_for"], page.known["TO"], 3)
         assert len(skipped) >= 3
         assert cluster.cli("disable", "billing/close").returncode == 0
         wait_for("the queue to drain", lambda: {row["state"] for row in cluster.runs()} <= {"Succeeded", "Skipped"})
@@ -251,5 +251,5 @@ def test_every_occurrence_skipped_during_an_incident_runs_once(tmp_path, monkeyp
         for at, key in map(str.split, (tmp_path / "keys.log").read_text().splitlines()):
             assert key == hashlib.sha256(f"{shown['schedule_id']}{at}".encode()).hexdigest()
     finally:
-        let_go(tmp_path)
+        release_jobs(tmp_path)
         cluster.stop()

@@ -13,16 +13,16 @@ import pytest
 
 from tests.rigs.attestations import is_attested
 from tests.rigs.processes import ENVIRON, ROOT, Cluster, fresh_key, running_cluster, wait_for
-from tests.rigs.side_effects import LINE, UNTIL_LET_GO, command_schedule, launches, let_go
+from tests.rigs.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(300)]
 
 PAGE = (ROOT / "docs" / "how-to" / "disaster-recovery.md").read_text()
 SCHEDULES = "".join(
     (
-        *(command_schedule(f"tick{n}", f"cd {{folder}} && {LINE}") for n in range(4)),
-        command_schedule("long", f"cd {{folder}} && {LINE}; {UNTIL_LET_GO}", every="1h"),
-        command_schedule("asked", f"cd {{folder}} && {LINE}", every="1h"),
+        *(command_schedule(f"tick{n}", f"cd {{folder}} && {RECORD_LAUNCH}") for n in range(4)),
+        command_schedule("long", f"cd {{folder}} && {RECORD_LAUNCH}; {WAIT_FOR_RELEASE}", every="1h"),
+        command_schedule("asked", f"cd {{folder}} && {RECORD_LAUNCH}", every="1h"),
     )
 )
 NAMES = (*(f"tick{n}" for n in range(4)), "long", "asked")
@@ -115,7 +115,7 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
         assert (shown["state"], shown["reason"]) == ("Unknown", "restored")
         assert cluster.json("status")["generation"] == 2
         assert not attest_in_bulk(cluster), "the long job is still running"
-        let_go(tmp_path)
+        release_jobs(tmp_path)
         wait_for("the attestations", lambda: attest_in_bulk(cluster))
         twice = {which: count for which, count in launched(tmp_path).items() if count > 1}
         assert not twice

@@ -59,10 +59,10 @@ def acts_by_step(folder: Path) -> dict[str, list[str]]:
     acts: dict[str, list[str]] = {}
     step = ""
     for call in read_calls(trace.read_text().splitlines()):
-        name = Path(call.what).name
+        name = Path(call.target).name
         if name == "marker":
             step = call.content.decode()
-        kinds = {call.what == str(folder): "folder", name.endswith(".db"): "db", name.endswith(".db-wal"): "wal"}
+        kinds = {call.target == str(folder): "folder", name.endswith(".db"): "db", name.endswith(".db-wal"): "wal"}
         what = kinds.get(True)
         if what is not None:
             header = "'s header" if what == "wal" and call.name == "pwrite64" and len(call.content) == 32 else ""

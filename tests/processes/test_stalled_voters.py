@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import LINE, command_schedule, launches
+from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(200)]
 PAUSE_S = 3.5  # longer than a link's ping and its answer take together: the peers give the paused one up
@@ -23,7 +23,7 @@ def caught_up(cluster: Cluster) -> bool:
 @pytest.mark.host
 def test_voters_that_were_stopped_for_seconds_come_back(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
-        cluster.apply(command_schedule("tick", LINE))
+        cluster.apply(command_schedule("tick", RECORD_LAUNCH))
         wait_for("the first launch", lambda: launches(tmp_path, "tick") or None)
         owner = cluster.wait_for_owner()
         for names in ([voter for voter in cluster.voters if voter != owner], [owner]):  # a majority, then a minority

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.rigs.processes import STABLE_OWNER, Cluster, wait_for
-from tests.rigs.side_effects import LINE, command_schedule
+from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule
 from tests.rigs.stdin import StdinRunner
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(120)]
@@ -44,7 +44,7 @@ def test_lines_on_standard_input_enter_the_same_loop_and_never_half_do_anything(
         at_owner, at_other, at_third = desks[owner], desks[other], desks[third]
 
         # On the owner's: an operator's commands, under no credential.
-        cluster.apply(command_schedule("job", LINE, every="1h"))
+        cluster.apply(command_schedule("job", RECORD_LAUNCH, every="1h"))
         run_id = ended_well(at_owner.ask('{"command": "trigger", "schedule": "test/job"}'))["run_id"]
         assert run_in(at_other, "Pending", run_id), "there is no worker"
         assert ended_well(at_owner.ask("status"))["owner"] == owner

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import LINE, command_schedule, launches
+from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(120)]
 RUNS = 3
@@ -43,7 +43,7 @@ def test_the_same_work_again_leaves_nothing_more_behind(tmp_path: Path) -> None:
         config = cluster.dir / f"{name}.toml"
         config.write_text(f"{config.read_text()}\n[timing]\n{timing}\n")
     with running_cluster(tmp_path, made=cluster):
-        cluster.apply(command_schedule("tick", LINE, more='retention = "1s"'))
+        cluster.apply(command_schedule("tick", RECORD_LAUNCH, more='retention = "1s"'))
         works_for_a_while(cluster)
         before, holds = files(cluster), held(cluster)
         works_for_a_while(cluster)

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.processes import STABLE_OWNER, Cluster, fresh_key, running_cluster, wait_for
-from tests.rigs.side_effects import LINE, command_schedule
-from tests.rigs.system_calls import STRACE, SYNCS, Call, judge, read_calls, skip_unless_ci
+from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule
+from tests.rigs.system_calls import STRACE, SYNCS, Call, check_ordering, read_calls, skip_unless_ci
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 KINDS = {"acknowledgement", "term", "vote", "commit", "answer", "answer backed"}
@@ -75,9 +75,9 @@ def judged(traces: dict[str, list[Call]], cluster: Cluster) -> tuple[list[str], 
     """Return what is wrong, with the voter, and how often there was something to look at."""
     problems, looked_at = [], Counter[str]()
     for name, calls in traces.items():
-        found = judge(calls, management_port(cluster, name))
+        found = check_ordering(calls, management_port(cluster, name))
         problems += [f"{name}: {problem}" for problem in found.problems]
-        looked_at += found.looked_at
+        looked_at += found.checked
     return problems, looked_at
 
 
@@ -87,7 +87,7 @@ def without_syncs(calls: list[Call]) -> list[Call]:
 
 def test_everything_that_voters_say_has_been_synced_before(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path).set_timing(**STABLE_OWNER)) as cluster:
-        cluster.apply(command_schedule("tick", LINE))
+        cluster.apply(command_schedule("tick", RECORD_LAUNCH))
         owner = cluster.wait_for_owner()
         with traced(cluster) as files:
             for what in ("disable", "enable") * 4:

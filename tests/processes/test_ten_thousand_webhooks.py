@@ -15,9 +15,9 @@ from random import Random
 
 import pytest
 
-from tests.rigs.hooks import SECRET, Hooks, Request
+from tests.rigs.hooks import SECRET, Request, WebhookReceiver
 from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.receiver import keep_secret
+from tests.rigs.receiver import write_secret
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(900)]
 
@@ -28,7 +28,7 @@ SEED = 15
 
 def prepared(folder: Path) -> Cluster:
     cluster = Cluster(folder, workers=3)
-    keep_secret(cluster.dir, "key", SECRET, "test")
+    write_secret(cluster.dir, "key", SECRET, "test")
     for path in cluster.dir.glob("worker*.toml"):
         path.write_text(re.sub(r"slots = \d+", 'slots = 40\nnetworks = ["127.0.0.0/8"]', path.read_text()))
     return cluster
@@ -64,7 +64,7 @@ def storm(cluster: Cluster, draw: Random, until_s: float) -> Counter[str]:
 
 
 def test_each_instant_reaches_its_endpoint_and_has_one_effect(tmp_path: Path) -> None:
-    draw, hooks = Random(SEED), Hooks(tmp_path)
+    draw, hooks = Random(SEED), WebhookReceiver(tmp_path)
     trouble = Random(SEED + 1)
 
     def answer(_path: str, _request: Request) -> int | None:

@@ -11,7 +11,7 @@ import pytest
 
 from tests.rigs.processes import HANG_S, ROOT, Cluster, events, running_cluster, wait_for
 from tests.rigs.releases import release_build
-from tests.rigs.side_effects import LINE, command_schedule, instants_between, launches
+from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches, timestamps_between
 from tests.upgrades.replay import rows_of
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
@@ -20,7 +20,7 @@ PAGE = (ROOT / "docs" / "how-to" / "upgrade.md").read_text()
 CORRUPTION = ("checkpoint.db is corrupt", "bytes of checkpoint.db have changed on this disk")  # now, and in 3f39708
 ATTESTATION = ("--attester", "operator", "--statement", "Nothing is running", "--evidence", "checked on the host")
 
-TICK = command_schedule("tick", LINE, more='overlap = "allow"\ncatch_up = { policy = "all", limit = 100 }')
+TICK = command_schedule("tick", RECORD_LAUNCH, more='overlap = "allow"\ncatch_up = { policy = "all", limit = 100 }')
 WEBHOOKS = """
 [[endpoint]]
 namespace = "test"
@@ -81,7 +81,7 @@ class MixedCluster(Cluster):
         config.write_text('networks = ["127.0.0.0/8"]\n' + config.read_text())
 
     def run(self, *words):
-        done = self.cli(*words, patience_s=HANG_S)
+        done = self.cli(*words, retry_for_s=HANG_S)
         assert done.returncode == 0, done.stderr
 
     def terminate(self, name):
@@ -98,7 +98,7 @@ class MixedCluster(Cluster):
         job = f"spans-restart-{self.restarts}"
         running = self.folder / f"{job}.running"
         running.touch()
-        script = f"{LINE}; for i in $(seq 600); do test -e {running.name} || exit 7; sleep 0.3; done"
+        script = f"{RECORD_LAUNCH}; for i in $(seq 600); do test -e {running.name} || exit 7; sleep 0.3; done"
         self.apply(FAILING.format(name=job, target=f'command.argv = ["sh", "-c", "{script}"]'))
         self.run("trigger", f"test/{job}")
         wait_for("the command to start", lambda: launches(self.folder, job))
@@ -146,7 +146,7 @@ class MixedCluster(Cluster):
         runs = self.runs("--schedule", schedule)
         assert [run for run in runs if run["state"] != "Succeeded"] == []
         times = sorted(run["scheduled_for"] for run in runs)
-        assert times == instants_between(times[0], times[-1])
+        assert times == timestamps_between(times[0], times[-1])
         return times
 
 
@@ -246,7 +246,7 @@ def test_rollback_before_the_last_voter(tmp_path):
         use_existing_features(cluster, "new-owner")
 
         (tmp_path / "put.toml").write_text(NEW_FEATURE)
-        refused = cluster.cli("apply", "-f", str(tmp_path / "put.toml"), patience_s=2)
+        refused = cluster.cli("apply", "-f", str(tmp_path / "put.toml"), retry_for_s=2)
         assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
         cluster.run("backup", "--into", str(tmp_path / "backups"))
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.rigs.hooks import SECRET
 from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
-from tests.rigs.receiver import keep_secret
+from tests.rigs.receiver import write_secret
 
 pytestmark = pytest.mark.processes
 
@@ -69,7 +69,7 @@ def test_a_delivery_that_is_refused_comes_again_with_the_same_key_and_body(
     with tenant() as (port, requests), running_cluster(tmp_path, made=made) as cluster:
         secrets = {"address": f"http://user:pw@127.0.0.1:{port}/hook?a=%2F", "token": "word", "key": SECRET}
         for name, text in secrets.items():
-            keep_secret(cluster.dir, name, text, "billing")
+            write_secret(cluster.dir, name, text, "billing")
         cluster.apply(FILE)
         run_id = next(
             word

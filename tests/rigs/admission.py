@@ -11,12 +11,12 @@ POLL = Poll(version=1, incarnation="i1", ledger="l1", life=1, number=1, epoch=0,
 JSON, MSGPACK = "application/json", "application/msgpack"
 
 
-async def post(one: Voter, path: str, body: bytes, content_type: str = JSON) -> Reply:
-    (route,) = [route for route in admission_routes(one.admission) if route.path == path]
+async def post(voter: Voter, path: str, body: bytes, content_type: str = JSON) -> Reply:
+    (route,) = [route for route in admission_routes(voter.admission) if route.path == path]
     principal = Principal("w1", "worker")
     ADMISSION[route.method, path].authorize(principal)
     return await route.handler(Request("POST", path, {}, {}, {}, body, content_type, principal))
 
 
-def words(count: int) -> list[CannotTell]:
+def cannot_tell_reports(count: int) -> list[CannotTell]:
     return [CannotTell(run_id=f"r{n}", attempt=1, incarnation="i1", ledger="l1") for n in range(count)]

@@ -20,8 +20,8 @@ def _array(items):
     return {"type": "array", "minItems": 1, "items": items}
 
 
-def _text(longest):
-    return {"type": "string", "minLength": 1, "maxLength": longest}
+def _text(max_length):
+    return {"type": "string", "minLength": 1, "maxLength": max_length}
 
 
 _RUN = _object(type={"const": "TextRun"}, text={"type": "string"})
@@ -46,18 +46,18 @@ _SCHEMAS = {
 _MAX_BYTES = {"teams": 28_000, "pagerduty": 512_000}
 
 
-def accepts(service, body):
+def is_valid_payload(service, body):
     fits = service not in _MAX_BYTES or len(json.dumps(body)) <= _MAX_BYTES[service]
     return fits and Draft202012Validator(_SCHEMAS[service]).is_valid(body)
 
 
-class Webhooks(BaseHTTPRequestHandler):
+class AlertWebhookHandler(BaseHTTPRequestHandler):
     """Serves /SERVICE. The first PagerDuty request gets a 429 that echoes it."""
 
     def do_POST(self):
         service, raw = self.path[1:], self.rfile.read(int(self.headers["Content-Length"]))
         body, status = json.loads(raw), 204 if service == "discord" else 202
-        if self.headers.get_content_type() != "application/json" or not accepts(service, body):
+        if self.headers.get_content_type() != "application/json" or not is_valid_payload(service, body):
             status = 400
         elif service == "pagerduty" and all(name != service for name, _, _ in self.server.received):
             status = 429
@@ -68,7 +68,7 @@ class Webhooks(BaseHTTPRequestHandler):
             self.wfile.write(f"throttled {body['routing_key']}".encode())
 
 
-class Smtp(StreamRequestHandler):
+class SmtpHandler(StreamRequestHandler):
     """Records each message with its envelope recipients."""
 
     def handle(self):

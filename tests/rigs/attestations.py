@@ -8,8 +8,8 @@ TEMPORARY_REFUSALS = ("still_alive", "row_changed")
 """The worker has yet to report that the job stopped, or its report arrived after the row was read."""
 
 
-def is_attested(done: CompletedProcess[str]) -> bool:
+def is_attested(result: CompletedProcess[str]) -> bool:
     """Return whether attestations succeeded. Assert that any failure is one of `TEMPORARY_REFUSALS`."""
     messages = [explain_refusal(reason, {}).summary for reason in TEMPORARY_REFUSALS]
-    assert done.returncode == 0 or any(each in done.stderr for each in messages), done.stdout + done.stderr
-    return done.returncode == 0
+    assert result.returncode == 0 or any(each in result.stderr for each in messages), result.stdout + result.stderr
+    return result.returncode == 0

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 AXE = Path(__file__).parents[2] / ".venv" / "host" / "node_modules" / "axe-core" / "axe.min.js"
-SEEN = "window.reported = []; addEventListener('securitypolicyviolation', (e) => reported.push(`${e.violatedDirective} ${e.blockedURI}`));"
+RECORD_CSP_VIOLATIONS = "window.reported = []; addEventListener('securitypolicyviolation', (e) => reported.push(`${e.violatedDirective} ${e.blockedURI}`));"
 SIZES = {390: 844, 1280: 800, 1920: 1080}
 
 
@@ -30,7 +30,9 @@ async def browser() -> AsyncIterator[Any]:
 
 
 @asynccontextmanager
-async def page(chromium: Any, url: str, *, width: int = 1280, dark: bool = False, **more: Any) -> AsyncIterator[Any]:
+async def page(
+    chromium: Any, url: str, *, width: int = 1280, dark: bool = False, **context_options: Any
+) -> AsyncIterator[Any]:
     """Yield a page in a new, signed-out browser context.
 
     Fails on a Content Security Policy violation, a request to another host, or a script or console error.
@@ -38,13 +40,13 @@ async def page(chromium: Any, url: str, *, width: int = 1280, dark: bool = False
     size = {"width": width, "height": SIZES.get(width, 800)}
     scheme = "dark" if dark else "light"
     context = await chromium.new_context(
-        viewport=size, color_scheme=scheme, timezone_id="Europe/Berlin", locale="en-GB", **more
+        viewport=size, color_scheme=scheme, timezone_id="Europe/Berlin", locale="en-GB", **context_options
     )
-    found, here, reported = await context.new_page(), urlsplit(url).netloc, list[str]()
-    await context.add_init_script(SEEN)
-    found.on("console", lambda each: reported.append(f"console: {each.text}") if _is_fault(each) else None)
+    found, own_host, reported = await context.new_page(), urlsplit(url).netloc, list[str]()
+    await context.add_init_script(RECORD_CSP_VIOLATIONS)
+    found.on("console", lambda each: reported.append(f"console: {each.text}") if _is_page_error(each) else None)
     found.on("pageerror", lambda error: reported.append(f"script: {error}"))
-    found.on("request", lambda each: reported.append(f"left: {each.url}") if _leaves(each.url, here) else None)
+    found.on("request", lambda each: reported.append(f"left: {each.url}") if _is_external(each.url, own_host) else None)
     try:
         yield found
         reported += await found.evaluate("window.reported ?? []")
@@ -53,13 +55,13 @@ async def page(chromium: Any, url: str, *, width: int = 1280, dark: bool = False
     assert not reported, reported
 
 
-def _is_fault(message: Any) -> bool:
+def _is_page_error(message: Any) -> bool:
     """Return whether a console message is a page error. Connection errors are ignored."""
     return message.type == "error" and not any(each in message.text for each in ("net::ERR", "htmx:sse:error"))
 
 
-def _leaves(url: str, here: str) -> bool:
-    return urlsplit(url).netloc != here and not url.startswith(("data:", "blob:", "about:"))
+def _is_external(url: str, own_host: str) -> bool:
+    return urlsplit(url).netloc != own_host and not url.startswith(("data:", "blob:", "about:"))
 
 
 async def accessibility_violations(window: Any) -> list[str]:

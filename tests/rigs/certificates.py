@@ -20,11 +20,11 @@ class ClusterCA:
     def __init__(self) -> None:
         self.ca, self.key = Authority.create("a-cluster", now_ms=now_ms())
 
-    def certified(self, name: str, role: Role = "voter", *, later_ms: int = 0, life: timedelta = LIFETIME) -> bytes:
+    def issue_pem(self, name: str, role: Role = "voter", *, later_ms: int = 0, lifetime: timedelta = LIFETIME) -> bytes:
         """Return a PEM certificate and key, issued `later_ms` from now."""
         key, request = new_key_and_csr()
         made = Authority(self.ca, self.key).issue(
-            request, name=name, role=role, hosts=["127.0.0.1"], now_ms=now_ms() + later_ms, lifetime=life
+            request, name=name, role=role, hosts=["127.0.0.1"], now_ms=now_ms() + later_ms, lifetime=lifetime
         )
         return made + key
 
@@ -33,16 +33,16 @@ class ClusterCA:
     ) -> TlsContexts:
         """Return TLS contexts that trust this CA and present a certificate issued by `by` (default: this CA)."""
         made = TlsContexts(self.ca)
-        made.load_certificate((by or self).certified(name, role, later_ms=later_ms), b"")
+        made.load_certificate((by or self).issue_pem(name, role, later_ms=later_ms), b"")
         return made
 
 
-def complete_handshake(caller: ssl.SSLContext, listener: ssl.SSLContext, meant: str) -> None:
+def complete_handshake(client: ssl.SSLContext, server: ssl.SSLContext, server_hostname: str) -> None:
     """Complete a TLS handshake in memory, raising either side's error."""
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
-        caller.wrap_bio(down, up, server_hostname=meant),
-        listener.wrap_bio(up, down, server_side=True),
+        client.wrap_bio(down, up, server_hostname=server_hostname),
+        server.wrap_bio(up, down, server_side=True),
     ]
     for _ in range(4):
         for end in ends:

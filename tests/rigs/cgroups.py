@@ -6,19 +6,19 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 MOUNTS = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines() if " - cgroup2 " in line]
-CAN_BE_MADE = bool(MOUNTS) and os.access(MOUNTS[0], os.W_OK) and os.geteuid() == 0
+CAN_CREATE_CGROUPS = bool(MOUNTS) and os.access(MOUNTS[0], os.W_OK) and os.geteuid() == 0
 
 
 @contextmanager
-def delegated(name: str) -> Iterator[Path]:
+def delegated_cgroup(name: str) -> Iterator[Path]:
     """Create a cgroup; on exit, kill its processes and remove it."""
-    made = Path(MOUNTS[0], f"fencepost-test-{name}")
-    made.mkdir()
+    cgroup = Path(MOUNTS[0], f"fencepost-test-{name}")
+    cgroup.mkdir()
     try:
-        yield made
+        yield cgroup
     finally:
-        (made / "cgroup.kill").write_text("1")
-        while made.is_dir():
-            for place in (*(each for each in made.iterdir() if each.is_dir()), made):
+        (cgroup / "cgroup.kill").write_text("1")
+        while cgroup.is_dir():
+            for directory in (*(each for each in cgroup.iterdir() if each.is_dir()), cgroup):
                 with suppress(OSError):  # processes may still be exiting
-                    place.rmdir()
+                    directory.rmdir()

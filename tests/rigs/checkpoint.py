@@ -37,7 +37,7 @@ def spec(name: str = "tick", **changes: Any) -> schedule_spec.ScheduleSpec:
 
 
 @dataclass
-class Book:
+class CheckpointDriver:
     db: sqlite3.Connection = field(default_factory=InMemory)
     now_ms: int = 0
     voter: str = "node1"
@@ -48,7 +48,7 @@ class Book:
     def __post_init__(self) -> None:
         self.machine.create(self.db)
 
-    def send(self, *sent: ops.Op, epoch: int | None = None, revision: int | None = None) -> CommandResult:
+    def send(self, *operations: ops.Op, epoch: int | None = None, revision: int | None = None) -> CommandResult:
         head = queries.head(self.db)
         command = ops.Command(
             version=ops.VERSION,
@@ -56,7 +56,7 @@ class Book:
             expect_revision=head.revision if revision is None else revision,
             now_ms=self.now_ms,
             actor=self.voter,
-            ops=sent,
+            ops=operations,
         )
         answer = self.machine.apply(self.db, ops.encode(command))
         self.machine.flush(self.db)
@@ -69,7 +69,7 @@ class Book:
         self.machine.clear_caches()
         return runs
 
-    def edit(self, statement: str) -> None:
+    def execute_sql(self, statement: str) -> None:
         """Run SQL directly and clear the state machine's cache, as if the database file had been replaced."""
         self.db.execute(statement)
         self.machine.clear_caches()
@@ -98,9 +98,11 @@ class Book:
 
     def claimable(self) -> list[str]:
         """Return the ids of the runs that could be claimed now, oldest first."""
-        roomy: claimable.ServedScopes = {pool.name: None for pool in queries.pools(self.db) if pool.held < pool.limit}
-        found, _ = claimable.find_claimable(self.db, roomy, self.now_ms, claimable.ScanCursor())
-        sent, _ = find_deliverable(self.db, roomy, self.now_ms, None, dict.fromkeys(roomy, 10_000))
+        free_pools: claimable.ServedScopes = {
+            pool.name: None for pool in queries.pools(self.db) if pool.held < pool.limit
+        }
+        found, _ = claimable.find_claimable(self.db, free_pools, self.now_ms, claimable.ScanCursor())
+        sent, _ = find_deliverable(self.db, free_pools, self.now_ms, None, dict.fromkeys(free_pools, 10_000))
         return sorted(one.run_id for one in (*found, *sent))
 
     def materialise(self, *due_ms: int, name: str = "tick", until_ms: int | None = None, **changes: Any) -> OpResult:
@@ -116,7 +118,7 @@ class Book:
         }
         return self.do(Materialise(**{**values, **changes}))
 
-    def a_run(self, due_ms: int = 1_000) -> str:
+    def create_run(self, due_ms: int = 1_000) -> str:
         """Materialise one occurrence and return its run ID."""
         self.now_ms = max(self.now_ms, due_ms)
         (run_id,) = self.materialise(due_ms).detail["runs"]
@@ -137,24 +139,24 @@ class Book:
         return self.do(AdmitOp(worker=worker, binding=self.binding(run_id, n), reservation=reservation))
 
     def admitted(self, due_ms: int = 1_000) -> str:
-        run_id = self.a_run(due_ms)
+        run_id = self.create_run(due_ms)
         assert self.claim(run_id).kind == "claimed"
         assert self.admit(run_id).kind == "granted"
         return run_id
 
     def report(
-        self, make: Callable[..., AnyReport], of: str, n: int = 1, worker: str | None = None, **said: Any
+        self, report_type: Callable[..., AnyReport], of: str, n: int = 1, worker: str | None = None, **fields: Any
     ) -> OpResult:
         attempt = self.attempt(of, n)
         who = {"run_id": of, "attempt": n, "incarnation": attempt.incarnation, "ledger": attempt.ledger}
-        return self.do(ReportOp(worker or attempt.worker, make(**{**who, **said})))
+        return self.do(ReportOp(worker or attempt.worker, report_type(**{**who, **fields})))
 
-    def finish(self, run_id: str, n: int = 1, *, succeeded: bool = True, **said: Any) -> OpResult:
+    def finish(self, run_id: str, n: int = 1, *, succeeded: bool = True, **fields: Any) -> OpResult:
         result = {"succeeded": succeeded, "reason": None if succeeded else "exit", "exit_code": 0 if succeeded else 1}
-        return self.report(Finish, run_id, n, **{**result, "ended_ms": self.now_ms, **said})
+        return self.report(Finish, run_id, n, **{**result, "ended_ms": self.now_ms, **fields})
 
-    def lose(self, run_id: str, n: int = 1, why: str = "worker_out_of_contact", **said: Any) -> OpResult:
-        return self.do(LoseOp(run_id=run_id, attempt=n, why=why, **said))
+    def lose(self, run_id: str, n: int = 1, why: str = "worker_out_of_contact", **fields: Any) -> OpResult:
+        return self.do(LoseOp(run_id=run_id, attempt=n, why=why, **fields))
 
     def cancel(self, run_id: str, key: str | None = None) -> OpResult:
         return self.do(CancelOp(operation=self.operation(key), run_id=run_id))
@@ -187,28 +189,32 @@ class Book:
         return (self.run(run_id).state.value, *(a.state.value for a in queries.attempts(self.db, run_id)))
 
 
-def hook(name: str = "tick", **changes: Any) -> schedule_spec.ScheduleSpec:
+def webhook_spec(name: str = "tick", **changes: Any) -> schedule_spec.ScheduleSpec:
     """Return a webhook schedule for the endpoint `ledger`."""
     return rows.webhook(name, **{"schedule_id": SCHEDULE if name == "tick" else OTHER_SCHEDULE, **changes})
 
 
-def delivering(*schedules: schedule_spec.ScheduleSpec, **endpoint: Any) -> Book:
+def webhook_checkpoint(*schedules: schedule_spec.ScheduleSpec, **endpoint: Any) -> CheckpointDriver:
     """Return a checkpoint owned by node1, with an endpoint and `schedules` (default: one webhook schedule)."""
-    book = Book()
-    book.acquire()
-    assert book.apply(*(schedules or (hook(),)), endpoints=(rows.endpoint(**endpoint),)).kind == "done"
-    return book
+    driver = CheckpointDriver()
+    driver.acquire()
+    assert driver.apply(*(schedules or (webhook_spec(),)), endpoints=(rows.endpoint(**endpoint),)).kind == "done"
+    return driver
 
 
-def owned_book(*schedules: schedule_spec.ScheduleSpec) -> Book:
+def owned_checkpoint(*schedules: schedule_spec.ScheduleSpec) -> CheckpointDriver:
     """Return a checkpoint owned by node1, with `schedules` (default: one) applied at time 0."""
-    book = Book()
-    book.acquire()
-    assert book.apply(*(schedules or (spec(),))).kind == "done"
-    return book
+    driver = CheckpointDriver()
+    driver.acquire()
+    assert driver.apply(*(schedules or (spec(),))).kind == "done"
+    return driver
 
 
 def rendered_events(db, **query):
     """Return audit events with the `why` and `evidence` that the API shows."""
     described = ((event, describe_event(event)) for event in queries.events(db, **query))
     return [replace(event, why=why, evidence=evidence) for event, (_, why, evidence) in described]
+
+
+# For tests/upgrades/record.py, which must also run with the fixtures of earlier releases.
+owned_book = owned_checkpoint

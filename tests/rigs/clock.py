@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 
-class _Jumping(selectors.DefaultSelector):
+class _TimeSkippingSelector(selectors.DefaultSelector):
     now_s = 0.0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
@@ -19,11 +19,11 @@ class _Jumping(selectors.DefaultSelector):
 
 class VirtualLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
-        self._jumping = _Jumping()
-        super().__init__(self._jumping)
+        self._timekeeper = _TimeSkippingSelector()
+        super().__init__(self._timekeeper)
 
     def time(self) -> float:
-        return self._jumping.now_s
+        return self._timekeeper.now_s
 
 
 class VirtualClock:
@@ -44,6 +44,6 @@ class VirtualClock:
         return self.step_ms + round(self.mono_s() * 1000)
 
 
-def simulate(story: Callable[[], Coroutine[Any, Any, None]]) -> None:
+def simulate(scenario: Callable[[], Coroutine[Any, Any, None]]) -> None:
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
-        runner.run(story())
+        runner.run(scenario())

@@ -32,7 +32,7 @@ class HostClock:
         return time.time_ns() // 1_000_000
 
 
-opened = ExitStack()
+cleanup_stack = ExitStack()
 """The engines of a test, which the fixture `kill_leftovers` closes."""
 
 
@@ -47,7 +47,7 @@ def engine(folder: Path, limits: Limits = LIMITS, users: Collection[str] = ()) -
         limits=limits,
         users=users,
     )
-    return opened.enter_context(made)
+    return cleanup_stack.enter_context(made)
 
 
 async def start(folder: Path, *argv: str, limits: Limits = LIMITS, **target: object) -> CommandWork:
@@ -60,7 +60,7 @@ async def submit(engine: CommandEngine, run_id: str, *argv: str, **target: objec
     return await engine.submit(LaunchCapability(run_id, 1, 7, mint=MINT), made)
 
 
-async def ended(engine: CommandEngine, run_id: str, *argv: str, **target: object) -> Outcome:
+async def run_to_completion(engine: CommandEngine, run_id: str, *argv: str, **target: object) -> Outcome:
     """Run a command to completion and release it, as a worker does."""
     work = await submit(engine, run_id, *argv, **target)
     async with asyncio.timeout(60):
@@ -82,29 +82,29 @@ def fifo(folder: Path) -> Path:
     return path
 
 
-async def up(path: Path) -> None:
+async def wait_until_up(path: Path) -> None:
     """Wait until a command has written to its named pipe."""
     assert await asyncio.to_thread(path.read_text) == "up\n"
 
 
-async def pid_from(path: Path) -> host.Process:
+async def read_process_from(path: Path) -> host.Process:
     """Read a PID from a named pipe and return its process, marked dead if it has already exited."""
     pid = int(await asyncio.to_thread(path.read_text))
     return host.read_process(pid) or host.Process(pid, 0, 0, 0, 0, "X", alive=False)
 
 
-def beside(*argv: str, stdout: Path | None = None) -> "subprocess.Popen[bytes]":
+def spawn_unrelated(*argv: str, stdout: Path | None = None) -> "subprocess.Popen[bytes]":
     """Start a process that belongs to no attempt."""
     with (stdout if stdout is not None else Path(os.devnull)).open("wb") as out:
         return subprocess.Popen(argv, stdout=out)
 
 
-def is_alive(each: host.Process) -> bool:
-    now = host.read_process(each.pid)
-    return now is not None and now.key == each.key and now.alive
+def is_alive(process: host.Process) -> bool:
+    now = host.read_process(process.pid)
+    return now is not None and now.key == process.key and now.alive
 
 
-def handles(pid: int | str = "self") -> int:
+def count_open_fds(pid: int | str = "self") -> int:
     return len(list(Path(f"/proc/{pid}/fd").iterdir()))
 
 
@@ -113,7 +113,7 @@ def keepers(folder: Path) -> list[host.Key]:
     return [record.keeper for path in sorted((folder / "keepers").glob("*")) if (record := read_record(path))]
 
 
-def living(folder: Path) -> list[host.Process]:
+def live_processes(folder: Path) -> list[host.Process]:
     """Find the live processes of the run named after `folder`, by environment or keeper."""
     kept = [record for path in (folder / "keepers").glob("*") if (record := read_record(path))]
     keeper = next((record.keeper for record in kept if record.run_id == folder.name and not record.is_final), None)
@@ -122,10 +122,10 @@ def living(folder: Path) -> list[host.Process]:
 
 def kill_all(folder: Path) -> None:
     """Kill the commands of `folder` and its subfolders, and close the engines."""
-    for place in (folder, *folder.iterdir()):
-        for each in living(place):
+    for directory in (folder, *folder.iterdir()):
+        for each in live_processes(directory):
             host.send_signal(each.key, signal.SIGKILL)
-    opened.close()
+    cleanup_stack.close()
 
 
 def output(folder: Path, kind: str = "out") -> Path:

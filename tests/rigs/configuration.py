@@ -21,7 +21,7 @@ def layout(
     )
 
 
-def numbers() -> Callable[[int], str]:
+def secret_generator() -> Callable[[int], str]:
     """Return a deterministic generator of distinct secrets."""
     drawn = itertools.count(1)
     return lambda length: f"{next(drawn):0{2 * length}x}"

@@ -43,28 +43,28 @@ class MemoryVoters(AsyncClient):
     """A client that calls voters in memory.
 
     Attributes:
-        ends: transports by voter name.
-        away: voters that refuse connections.
-        losing: voters that execute a request but lose the response.
+        handlers: transports by voter name.
+        unreachable: voters that refuse connections.
+        losing_responses: voters that execute a request but lose the response.
         hanging: voters that accept a request and never respond.
     """
 
-    ends: dict[str, StdinHandler] = field(default_factory=dict)
-    away: set[str] = field(default_factory=set)
-    losing: set[str] = field(default_factory=set)
+    handlers: dict[str, StdinHandler] = field(default_factory=dict)
+    unreachable: set[str] = field(default_factory=set)
+    losing_responses: set[str] = field(default_factory=set)
     hanging: set[str] = field(default_factory=set)
-    heard: list[Request] = field(default_factory=list)
+    requests: list[Request] = field(default_factory=list)
 
-    async def _exchange(self, offer: Request, token: bytes) -> Response | None:
-        if offer.voter in self.away:
+    async def _exchange(self, request: Request, token: bytes) -> Response | None:
+        if request.voter in self.unreachable:
             return None
-        self.heard.append(offer)
-        if offer.voter in self.hanging:
+        self.requests.append(request)
+        if request.voter in self.hanging:
             await asyncio.Event().wait()
-        headers = {name.lower(): value for name, value in offer.headers.items()}
+        headers = {name.lower(): value for name, value in request.headers.items()}
         headers["authorization"] = f"Bearer {token.decode()}"
-        reply = await self.ends[offer.voter].answer(offer.method, offer.target, offer.body, headers)
-        if offer.voter in self.losing:
+        reply = await self.handlers[request.voter].answer(request.method, request.target, request.body, headers)
+        if request.voter in self.losing_responses:
             raise ResponseLost("no whole answer")
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
 
@@ -81,9 +81,9 @@ class Console:
     site: Site
     http: aiohttp.ClientSession
 
-    async def sign_in(self, who: Principal = OPERATOR, **more: str) -> aiohttp.ClientResponse:
+    async def sign_in(self, principal: Principal = OPERATOR, **more: str) -> aiohttp.ClientResponse:
         """Sign in as a person does in a browser; the session's cookies stay in `http`."""
-        return await self.post("sign-in", token=TOKENS[who].decode(), **more)
+        return await self.post("sign-in", token=TOKENS[principal].decode(), **more)
 
     async def get(self, path: str = "", **headers: str) -> str:
         async with self.http.get(self.url + path, headers=headers) as answer:
@@ -100,15 +100,15 @@ async def console(
     voters: tuple[Voter, Voter] | None = None, config: ConsoleConfig = CONFIG, now_ms: Callable[[], int] | None = None
 ) -> AsyncIterator[Console]:
     """Serve a console for `voters`, by default the incident scenario in `night.py`."""
-    owner, follower = voters or night.voters(night.a_bad_night().db)
+    owner, follower = voters or night.voters(night.build_incident().db)
     wall_ms, randomness = now_ms or owner.clock.wall_ms, Random(7)
-    ends = {each.node.name: StdinHandler(each.management, BEARERS) for each in (owner, follower)}
+    handlers = {each.node.name: StdinHandler(each.management, BEARERS) for each in (owner, follower)}
     async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)) as http:
-        asked = MemoryVoters(config.management_urls, http, _counting(), ends)
+        client = MemoryVoters(config.management_urls, http, _fast_clock(), handlers)
         known = [each(lambda: 0.0, lambda size: randomness.randbytes(size).hex()) for each in (Sessions, SignInLinks)]
         site = Site(
             config=config,
-            auth=Authenticator(asked, *known, wall_ms, "fencepost-test", config.encrypted),
+            auth=Authenticator(client, *known, wall_ms, "fencepost-test", config.encrypted),
             renderer=_renderer(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
             new_key=lambda: uuid7(wall_ms(), randomness),
@@ -118,7 +118,7 @@ async def console(
         try:
             await web.TCPSite(runner, "127.0.0.1", 0).start()
             host, port = runner.addresses[0][:2]
-            yield Console(f"http://{host}:{port}/", asked, site, http)
+            yield Console(f"http://{host}:{port}/", client, site, http)
         finally:
             await runner.cleanup()
 
@@ -129,7 +129,7 @@ def _renderer(cluster, stage, colour):
     return Renderer({"cluster": cluster, "stage": stage, "colour": colour})
 
 
-def _counting() -> Callable[[], float]:
+def _fast_clock() -> Callable[[], float]:
     """Return a monotonic clock that advances 10 s per call, so cached responses always expire."""
     at: list[Any] = [0.0]
 

@@ -13,7 +13,7 @@ from tests.rigs.browser import SIZES, browser, page
 from tests.rigs.console import Console, console
 from tests.rigs.management import OPERATOR, TOKENS
 
-SHOWN = Path(__file__).parents[2] / "docs" / "console"
+DOCS_FOLDER = Path(__file__).parents[2] / "docs" / "console"
 IN_DOCS = {"now-1280-light", "now-390-dark", "schedule-1280-light"}
 PAGES = {
     "now": "",
@@ -27,7 +27,9 @@ PAGES = {
 }
 
 
-async def shown(chromium: Any, site: Console, path: str, width: int, file: Path, *, dark: bool, whole: bool) -> None:
+async def take_screenshot(
+    chromium: Any, site: Console, path: str, width: int, file: Path, *, dark: bool, full_page: bool
+) -> None:
     """Sign in as an operator and take a screenshot of a page."""
     async with page(chromium, site.url, width=width, dark=dark) as window:
         await window.goto(site.url)
@@ -36,11 +38,11 @@ async def shown(chromium: Any, site: Console, path: str, width: int, file: Path,
         await window.wait_for_selector("#main")
         await window.goto(site.url + path)
         await window.wait_for_selector("#main")
-        await window.screenshot(path=file, full_page=whole)
+        await window.screenshot(path=file, full_page=full_page)
 
 
-async def pictures(folder: Path | None) -> None:
-    target = folder or SHOWN
+async def write_screenshots(folder: Path | None) -> None:
+    target = folder or DOCS_FOLDER
     target.mkdir(parents=True, exist_ok=True)
     async with browser() as chromium:
         for kind in ("bad", "good"):
@@ -53,8 +55,10 @@ async def pictures(folder: Path | None) -> None:
                             if folder is None and (kind == "good" or file not in IN_DOCS):
                                 continue
                             file = f"{file}.png" if folder is None else f"{name}-{kind}-{width}-{scheme}.png"
-                            await shown(chromium, site, path, width, target / file, dark=dark, whole=folder is not None)
+                            await take_screenshot(
+                                chromium, site, path, width, target / file, dark=dark, full_page=folder is not None
+                            )
 
 
 if __name__ == "__main__":
-    asyncio.run(pictures(Path(sys.argv[1]) if sys.argv[1:] else None))
+    asyncio.run(write_screenshots(Path(sys.argv[1]) if sys.argv[1:] else None))

@@ -18,9 +18,9 @@ _CHANGES = {"os.rename", "os.remove", "os.mkdir", "os.rmdir"}
 _KILLED = 9
 
 
-def killed_at_each_name(home: Path, *words: str) -> list[Path]:
+def kill_at_each_change(home: Path, *argv: str) -> list[Path]:
     """Return the folder that each kill left, in order."""
-    line = [sys.executable, "-m", "tests.rigs.cut_off", str(home), *words]
+    line = [sys.executable, "-m", "tests.rigs.cut_off", str(home), *argv]
     subprocess.run(line, env=ENVIRON, check=True, timeout=120, stdout=subprocess.DEVNULL)
     return sorted((each for each in home.iterdir() if each.name.isdigit()), key=lambda each: int(each.name))
 
@@ -38,10 +38,10 @@ def _kill_before(change: int) -> None:
     sys.addaudithook(watch)
 
 
-def _run(home: Path, words: list[str]) -> None:
+def _run(home: Path, argv: list[str]) -> None:
     shutil.copytree(home / "before", home / "whole")
     os.chdir(home / "whole")
-    assert main(words) == 0  # also imports every module before forking
+    assert main(argv) == 0  # also imports every module before forking
     for change in count(1):
         folder = home / str(change)
         shutil.copytree(home / "before", folder)
@@ -49,7 +49,7 @@ def _run(home: Path, words: list[str]) -> None:
         if child == 0:
             os.chdir(folder)
             _kill_before(change)
-            os._exit(main(words))
+            os._exit(main(argv))
         _, status = os.waitpid(child, 0)
         if os.waitstatus_to_exitcode(status) != _KILLED:
             shutil.rmtree(folder)

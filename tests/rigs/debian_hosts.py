@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from tests.rigs.cgroups import CAN_BE_MADE, MOUNTS
+from tests.rigs.cgroups import CAN_CREATE_CGROUPS, MOUNTS
 from tests.rigs.processes import wait_for
 
 ROOT: Final = Path(__file__).parents[2]
@@ -19,21 +19,21 @@ BASE: Final = ROOT / "build" / "debian"
 """Minimal Debian with ssh, sudo and the package's dependencies preinstalled, since the hosts cannot reach a mirror."""
 PACKAGES: Final = "systemd-sysv,dbus,python3,adduser,libstdc++6,iproute2,openssh-server,sudo"
 _TOOLS: Final = ("mmdebstrap", "dpkg-buildpackage", "dh", "lintian", "ip", "ssh-keygen")
-_STACK: Final = "cd $0 && mkdir a b c d && mount -t overlay overlay -o lowerdir=a,upperdir=b,workdir=c d"
+_OVERLAY_PROBE: Final = "cd $0 && mkdir a b c d && mount -t overlay overlay -o lowerdir=a,upperdir=b,workdir=c d"
 
 
-def _missing() -> str:
-    if not CAN_BE_MADE:
+def _missing_prerequisites() -> str:
+    if not CAN_CREATE_CGROUPS:
         return "root and a cgroup tree (version 2) that it may write"
     if lacks := [each for each in _TOOLS if not shutil.which(each)]:
         return ", ".join(lacks)
     with TemporaryDirectory() as folder:
         spaces = ["unshare", "--mount", "--pid", "--uts", "--ipc", "--net", "--fork"]
-        mounted = subprocess.run([*spaces, "sh", "-c", _STACK, folder], capture_output=True, check=False)
+        mounted = subprocess.run([*spaces, "sh", "-c", _OVERLAY_PROBE, folder], capture_output=True, check=False)
     return "" if mounted.returncode == 0 else "the right to mount an overlay in namespaces of its own"
 
 
-MISSING: Final = _missing()
+MISSING: Final = _missing_prerequisites()
 """The unmet prerequisites for booting these hosts, or an empty string."""
 
 _BOOT: Final = """
@@ -58,13 +58,13 @@ exec env -i container=test PATH=/usr/sbin:/usr/bin /sbin/init
 """
 
 
-def base() -> Path:
+def base_image() -> Path:
     """Return the base image, which is built once and cached until `make clean`."""
     if not BASE.exists():
         draft = BASE.with_name(f"{BASE.name}-{secrets.token_hex(4)}")
         draft.mkdir(parents=True)
-        words = ["mmdebstrap", "--variant=apt", f"--include={PACKAGES}", "bookworm", str(draft)]
-        subprocess.run(words, check=True, capture_output=True, text=True)
+        argv = ["mmdebstrap", "--variant=apt", f"--include={PACKAGES}", "bookworm", str(draft)]
+        subprocess.run(argv, check=True, capture_output=True, text=True)
         key = draft / "root/.ssh/id_ed25519"
         key.parent.mkdir(mode=0o700, exist_ok=True)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
@@ -85,8 +85,8 @@ class Host:
         """Run a shell command as root; with `check`, assert that it succeeds."""
         enter = ["nsenter", f"--target={self._init}", "--mount", "--uts", "--ipc", "--net", "--pid"]
         environ = ["env", "-i", "PATH=/usr/sbin:/usr/bin", "HOME=/root", "USER=root"]
-        words = [*enter, *environ, "bash", "-c", f"cd; {command}"]
-        done = subprocess.run(words, capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
+        argv = [*enter, *environ, "bash", "-c", f"cd; {command}"]
+        done = subprocess.run(argv, capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
         assert done.returncode == 0 or not check, f"{self.name}# {command}\n{done.stdout}{done.stderr}"
         return done
 
@@ -98,7 +98,7 @@ class Host:
         """Write a file into root's home."""
         Path(f"/proc/{self._init}/root/root", name).write_bytes(content)
 
-    def says(self, command: str) -> str:
+    def stdout_of(self, command: str) -> str:
         """Run a shell command and return its stripped standard output."""
         return self.run(command, check=False).stdout.strip()
 
@@ -117,7 +117,7 @@ def running_host(folder: Path, name: str, network: str | None = None) -> Iterato
     cgroup.mkdir()
     spaces = ["--mount", "--pid", "--uts", "--ipc", "--fork", "--kill-child", *(["--net"] if network is None else [])]
     enter = [] if network is None else ["nsenter", f"--net={network}"]
-    environ = {**os.environ, "BASE": str(base()), "FOLDER": str(folder), "CGROUP": str(cgroup), "NAME": name}
+    environ = {**os.environ, "BASE": str(base_image()), "FOLDER": str(folder), "CGROUP": str(cgroup), "NAME": name}
     with (folder / "boot.log").open("ab") as log:
         process = subprocess.Popen(
             [*enter, "unshare", *spaces, "sh", "-c", _BOOT],
@@ -127,25 +127,25 @@ def running_host(folder: Path, name: str, network: str | None = None) -> Iterato
             stderr=log,
         )
     try:
-        host = Host(name, wait_for(f"systemd of {name}", lambda: _init_below(process)))
-        wait_for(f"{name} to be up", lambda: host.says("systemctl is-system-running") in {"running", "degraded"})
+        host = Host(name, wait_for(f"systemd of {name}", lambda: _systemd_pid(process)))
+        wait_for(f"{name} to be up", lambda: host.stdout_of("systemctl is-system-running") in {"running", "degraded"})
         yield host
     finally:
         process.kill()
         process.wait()
-        wait_for(f"the end of {name}", lambda: _removed(cgroup))
+        wait_for(f"the end of {name}", lambda: _try_remove_cgroup(cgroup))
 
 
-def _init_below(process: subprocess.Popen[bytes]) -> int | None:
+def _systemd_pid(process: subprocess.Popen[bytes]) -> int | None:
     assert process.poll() is None, "it did not boot; see boot.log"
     children = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
     return next((int(pid) for pid in children if Path(f"/proc/{pid}/comm").read_text().strip() == "systemd"), None)
 
 
-def _removed(cgroup: Path) -> bool:
-    for place in sorted((each for each in cgroup.rglob("*") if each.is_dir()), reverse=True):
+def _try_remove_cgroup(cgroup: Path) -> bool:
+    for directory in sorted((each for each in cgroup.rglob("*") if each.is_dir()), reverse=True):
         with suppress(OSError):  # processes may still be exiting
-            place.rmdir()
+            directory.rmdir()
     with suppress(OSError):
         cgroup.rmdir()
     return not cgroup.exists()

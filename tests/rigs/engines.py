@@ -20,52 +20,52 @@ from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.protocol import Claim, CommandTarget, TaskTarget
 from fencepost.worker.task import Run
-from tests.explore.simulate.engine import FOR_EVER_S, Machine, Manner, SimulatedEngine
-from tests.explore.simulate.loop import Life
+from tests.explore.simulate.engine import FOR_EVER_S, Behaviour, Machine, SimulatedEngine
+from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.plan import Plan
 from tests.rigs import commands, remote_engines
 from tests.rigs.pods import PodNamespace, pod_claim, script
-from tests.rigs.receiver import OK, delivery, receiver, webhooks
+from tests.rigs.receiver import OK, delivery_claim, receiver, webhook_engine
 from tests.rigs.worker import claim
 
 
-class Rig(Protocol):
+class EngineHarness(Protocol):
     """An engine and its environment, running the first attempt of one run."""
 
     run_id: str
 
-    def life(self) -> AbstractAsyncContextManager[Engine]:
+    def incarnation(self) -> AbstractAsyncContextManager[Engine]:
         """Yield the engine of one worker incarnation. Exiting simulates a crash, which detached jobs survive."""
         ...
 
     def claim(self) -> Claim:
-        """A claim of work that lasts until `end`."""
+        """A claim of work that lasts until `finish_job`."""
         ...
 
-    def impossible(self) -> Claim:
+    def unstartable_claim(self) -> Claim:
         """A claim of work that cannot be started."""
         ...
 
-    def begun(self) -> int:
+    def launch_count(self) -> int:
         """Return the number of launches."""
         ...
 
-    async def until_begun(self) -> None: ...
+    async def wait_for_launch(self) -> None: ...
 
     async def is_alive(self) -> bool: ...
 
-    def end(self) -> None:
+    def finish_job(self) -> None:
         """Let the work succeed by itself."""
         ...
 
 
-async def _until(holds: Callable[[], bool]) -> None:
+async def _until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(20):
-        while not holds():  # noqa: ASYNC110 - polls files and other processes
+        while not condition():  # noqa: ASYNC110 - polls files and other processes
             await asyncio.sleep(0.005)
 
 
-class Commands:
+class CommandHarness:
     """Real processes that exit slowly on SIGTERM."""
 
     SCRIPT = """
@@ -78,36 +78,36 @@ class Commands:
         self.run_id = folder.name  # must be unique on this host
 
     @asynccontextmanager
-    async def life(self) -> AsyncIterator[Engine]:
+    async def incarnation(self) -> AsyncIterator[Engine]:
         yield commands.engine(self.folder, Limits(stop_grace_s=5.0, drain_s=0.2))
-        commands.opened.close()
+        commands.cleanup_stack.close()
 
     def claim(self) -> Claim:
         return self._claim("sh", "-c", self.SCRIPT)
 
-    def impossible(self) -> Claim:
+    def unstartable_claim(self) -> Claim:
         return self._claim(str(self.folder / "no-such-program"))
 
     def _claim(self, *argv: str) -> Claim:
         target = CommandTarget(argv=argv, cwd=str(self.folder))
         return claim((self.run_id, 1), incarnation="i", ledger="l", target=target)
 
-    def begun(self) -> int:
+    def launch_count(self) -> int:
         path = self.folder / "begun"
         return path.read_text().count("begun") if path.exists() else 0
 
-    async def until_begun(self) -> None:
-        await _until(self.begun)
+    async def wait_for_launch(self) -> None:
+        await _until(self.launch_count)
 
     async def is_alive(self) -> bool:
         return bool(host.find_by_environment(self.run_id, 1))
 
-    def end(self) -> None:
+    def finish_job(self) -> None:
         (self.folder / "end").touch()
 
 
-class Webhooks:
-    """A real endpoint that responds once `end` is called. It detects closed connections after a short delay."""
+class WebhookHarness:
+    """A real endpoint that responds once `finish_job` is called. It detects closed connections after a short delay."""
 
     run_id = "r1"
 
@@ -116,8 +116,8 @@ class Webhooks:
         self.may_answer = asyncio.Event()
 
     @asynccontextmanager
-    async def life(self) -> AsyncIterator[Engine]:
-        async with receiver(self._answer) as self.endpoint, webhooks(self.folder) as engine:
+    async def incarnation(self) -> AsyncIterator[Engine]:
+        async with receiver(self._answer) as self.endpoint, webhook_engine(self.folder) as engine:
             yield engine
 
     async def _answer(self, writer: asyncio.StreamWriter) -> None:
@@ -129,28 +129,28 @@ class Webhooks:
         await writer.drain()
 
     def claim(self) -> Claim:
-        return delivery(self.endpoint.url)
+        return delivery_claim(self.endpoint.url)
 
-    def impossible(self) -> Claim:
-        return delivery(self.endpoint.url, sign_with=("no-such-secret",))
+    def unstartable_claim(self) -> Claim:
+        return delivery_claim(self.endpoint.url, sign_with=("no-such-secret",))
 
-    def begun(self) -> int:
+    def launch_count(self) -> int:
         return len(self.endpoint.received)
 
-    async def until_begun(self) -> None:
-        await _until(self.endpoint.came.is_set)
+    async def wait_for_launch(self) -> None:
+        await _until(self.endpoint.request_arrived.is_set)
 
     async def is_alive(self) -> bool:
-        if self.begun():
+        if self.launch_count():
             async with asyncio.timeout(5):
                 await self.endpoint.hung_up.wait()
         return False
 
-    def end(self) -> None:
+    def finish_job(self) -> None:
         self.may_answer.set()
 
 
-class Tasks:
+class TaskHarness:
     """In-process async tasks that exit slowly when cancelled."""
 
     run_id = "r1"
@@ -180,7 +180,7 @@ class Tasks:
             self.is_running = False
 
     @asynccontextmanager
-    async def life(self) -> AsyncIterator[Engine]:
+    async def incarnation(self) -> AsyncIterator[Engine]:
         engine = TaskEngine(signatures({"work": self.function}), commands.HostClock(), self.folder)
         yield engine
         self.may_end.set()  # in-process tasks die with their worker
@@ -189,24 +189,24 @@ class Tasks:
     def claim(self) -> Claim:
         return claim((self.run_id, 1), incarnation="i", ledger="l", target=TaskTarget("work"))
 
-    def impossible(self) -> Claim:
+    def unstartable_claim(self) -> Claim:
         target = TaskTarget("work", {"unheard_of": 1})
         return claim((self.run_id, 1), incarnation="i", ledger="l", target=target)
 
-    def begun(self) -> int:
+    def launch_count(self) -> int:
         return self.count
 
-    async def until_begun(self) -> None:
-        await _until(self.begun)
+    async def wait_for_launch(self) -> None:
+        await _until(self.launch_count)
 
     async def is_alive(self) -> bool:
         return self.is_running
 
-    def end(self) -> None:
+    def finish_job(self) -> None:
         self.may_end.set()
 
 
-class BlockingTasks(Tasks):
+class BlockingTaskHarness(TaskHarness):
     """Threaded tasks, which can only be cancelled cooperatively."""
 
     def function(self, run: Run) -> None:
@@ -217,41 +217,41 @@ class BlockingTasks(Tasks):
                     raise InterruptedError
 
 
-class Remote:
+class RemoteHarness:
     """Jobs on the reference remote engine that exit slowly when cancelled."""
 
     run_id = "r1"
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.service = remote_engines.Service(folder)
+        self.service = remote_engines.RemoteService(folder)
 
     @asynccontextmanager
-    async def life(self) -> AsyncIterator[Engine]:
+    async def incarnation(self) -> AsyncIterator[Engine]:
         self.service.start()
-        async with remote_engines.remote(self.folder) as engine:
+        async with remote_engines.remote_engine(self.folder) as engine:
             yield engine
 
     def claim(self) -> Claim:
-        return remote_engines.job(self.service.url, self.service.job_body)
+        return remote_engines.remote_claim(self.service.url, self.service.job_body)
 
-    def impossible(self) -> Claim:
-        return remote_engines.job(self.service.url, "no JSON")
+    def unstartable_claim(self) -> Claim:
+        return remote_engines.remote_claim(self.service.url, "no JSON")
 
-    def begun(self) -> int:
-        return self.service.begun()
+    def launch_count(self) -> int:
+        return self.service.launch_count()
 
-    async def until_begun(self) -> None:
-        await _until(self.begun)
+    async def wait_for_launch(self) -> None:
+        await _until(self.launch_count)
 
     async def is_alive(self) -> bool:
         return self.service.is_alive()
 
-    def end(self) -> None:
-        self.service.end()
+    def finish_job(self) -> None:
+        self.service.finish_job()
 
 
-class Pods:
+class PodHarness:
     """Pods on a real API server, whose containers exit slowly on SIGTERM. The caller enters `running()`."""
 
     run_id = "r1"
@@ -260,29 +260,29 @@ class Pods:
         self.namespace = PodNamespace(folder)
         self.kubelet, self.running = self.namespace.kubelet, self.namespace.running
 
-    def life(self) -> AbstractAsyncContextManager[Engine]:
+    def incarnation(self) -> AbstractAsyncContextManager[Engine]:
         return self.namespace.engine()
 
     def claim(self) -> Claim:
-        return pod_claim(script(Commands.SCRIPT))
+        return pod_claim(script(CommandHarness.SCRIPT))
 
-    def impossible(self) -> Claim:
+    def unstartable_claim(self) -> Claim:
         return pod_claim(script("true", resources={"limits": {"memory": "plenty"}}))
 
-    def begun(self) -> int:
+    def launch_count(self) -> int:
         return len(self.kubelet.starts)
 
-    async def until_begun(self) -> None:
+    async def wait_for_launch(self) -> None:
         await _until((self.kubelet.folder / "begun").exists)
 
     async def is_alive(self) -> bool:
         return self.namespace.has_live_process()
 
-    def end(self) -> None:
+    def finish_job(self) -> None:
         (self.kubelet.folder / "end").touch()
 
 
-class Simulated:
+class SimulatedHarness:
     """The simulator's engine, on a real clock."""
 
     run_id = "r1"
@@ -298,57 +298,57 @@ class Simulated:
                 started=lambda key: self.counted.update([key]),
                 causes=nothing,
                 submitted=lambda *_: None,
-                judge=lambda *_: None,
+                report_all=lambda *_: None,
             ),
             plan=Plan(seed=0),
-            manner_of=self._manner,
+            behaviour_of=self._behaviour,
         )
         self.machine = Machine(world, "host")
         self.world = world
 
-    def _after(self, length_s: float, _: object, act: Callable[..., None], *args: object) -> None:
-        if length_s < FOR_EVER_S:
-            asyncio.get_running_loop().call_later(length_s, act, *args)
+    def _after(self, delay_s: float, _: object, callback: Callable[..., None], *args: object) -> None:
+        if delay_s < FOR_EVER_S:
+            asyncio.get_running_loop().call_later(delay_s, callback, *args)
 
-    def _manner(self, made: Claim) -> Manner:
-        if made == self.impossible():
-            return Manner(accepts="refuses")
-        return Manner(lasts_s=FOR_EVER_S, addressable=True, obeys_s=0.05, obeys_with=3)
+    def _behaviour(self, made: Claim) -> Behaviour:
+        if made == self.unstartable_claim():
+            return Behaviour(accepts="refuses")
+        return Behaviour(lasts_s=FOR_EVER_S, addressable=True, stop_delay_s=0.05, stop_exit_code=3)
 
     @asynccontextmanager
-    async def life(self) -> AsyncIterator[Engine]:
-        life = Life("host")
+    async def incarnation(self) -> AsyncIterator[Engine]:
+        life = Incarnation("host")
         yield SimulatedEngine(self.world, self.machine, life)
         self.machine.worker_died(life, power=False)
 
     def claim(self) -> Claim:
         return claim((self.run_id, 1), incarnation="i", ledger="l")
 
-    def impossible(self) -> Claim:
+    def unstartable_claim(self) -> Claim:
         return claim((self.run_id, 1), incarnation="i", ledger="l", target=CommandTarget(argv=("no-such-program",)))
 
-    def begun(self) -> int:
+    def launch_count(self) -> int:
         return self.counted[self.run_id, 1]
 
-    async def until_begun(self) -> None:
-        await _until(self.begun)
+    async def wait_for_launch(self) -> None:
+        await _until(self.launch_count)
 
     async def is_alive(self) -> bool:
         work = self.machine.works.get((self.run_id, 1))
         return work is not None and work.alive
 
-    def end(self) -> None:
+    def finish_job(self) -> None:
         self.machine.end(self.machine.works[self.run_id, 1], 0)
 
 
-RIGS: Mapping[str, Callable[[Path], Rig]] = MappingProxyType(
+HARNESSES: Mapping[str, Callable[[Path], EngineHarness]] = MappingProxyType(
     {
-        "commands": Commands,
-        "webhooks": Webhooks,
-        "tasks": Tasks,
-        "blocking tasks": BlockingTasks,
-        "remote": Remote,
-        "pods": Pods,
-        "simulated": Simulated,
+        "commands": CommandHarness,
+        "webhooks": WebhookHarness,
+        "tasks": TaskHarness,
+        "blocking tasks": BlockingTaskHarness,
+        "remote": RemoteHarness,
+        "pods": PodHarness,
+        "simulated": SimulatedHarness,
     }
 )

@@ -60,7 +60,7 @@ class FakeNode:
     Attributes:
         fail: returns the error for the next proposal only.
         fails_trial: selects operations that always fail the leader's trial application.
-        flowing: proposals block while this event is clear.
+        unblocked: proposals block while this event is clear.
         others: the peers listed in its status.
     """
 
@@ -68,7 +68,7 @@ class FakeNode:
         self.log = log
         self.clock = clock
         self.name = name
-        self.leads: int | None = None
+        self.leader_term: int | None = None
         self.leader: str | None = None
         self.cluster_version = ops.VERSION
         self.peers: list[VirtualClock] = []
@@ -80,30 +80,30 @@ class FakeNode:
         self.transfers: list[float] = []
         self.ends = False
         self.fail: Callable[[bytes], Exception] | None = None
-        self.flowing = asyncio.Event()
-        self.flowing.set()
+        self.unblocked = asyncio.Event()
+        self.unblocked.set()
         self._changed = asyncio.Event()
         self._pending: set[asyncio.Future[None]] = set()
 
     def elect(self) -> None:
         self.log.term += 1
-        self.leads, self.leader = self.log.term, self.name
+        self.leader_term, self.leader = self.log.term, self.name
         self._changed.set()
 
     def depose(self, leader: str | None = None) -> None:
         """Step down; in-flight proposals raise `OutcomeUnknown`."""
-        self.leads, self.leader = None, leader
+        self.leader_term, self.leader = None, leader
         for pending in self._pending:
             pending.set_exception(OutcomeUnknown("leadership ended"))
         self._pending.clear()
         self._changed.set()
 
     async def propose(self, command: bytes, within_s: float, version: int) -> Applied:
-        self._must_lead()
+        self._require_leader()
         assert version == self.cluster_version
         try:
             async with asyncio.timeout(within_s):
-                await self._round()
+                await self._replication_round()
         except TimeoutError:
             raise NotApplied(NotAppliedReason.EXPIRED) from None
         if self.fail is not None:
@@ -119,8 +119,8 @@ class FakeNode:
         return OutcomeUnknown("the reply was lost")
 
     async def barrier(self) -> int:
-        self._must_lead()
-        await self._round()
+        self._require_leader()
+        await self._replication_round()
         return len(self.log.commands) + 1
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
@@ -130,11 +130,11 @@ class FakeNode:
     async def leadership(self) -> AsyncIterator[Leadership]:
         while not self.ends:
             self._changed.clear()
-            yield Leadership(self.log.term, "leader" if self.leads is not None else "follower")
+            yield Leadership(self.log.term, "leader" if self.leader_term is not None else "follower")
             await self._changed.wait()
 
     def status(self) -> Status:
-        role = "leader" if self.leads is not None else "follower"
+        role = "leader" if self.leader_term is not None else "follower"
         mine = PeerStatus(self.name, connected=True, applied_index=1)
         return Status(self.name, role, self.log.term, self.leader, 1, 1, 1, "", (mine, *self.others))
 
@@ -143,7 +143,7 @@ class FakeNode:
         return tuple(PeerClock(f"peer{n}", peer.wall_ms(), mono_s) for n, peer in enumerate(self.peers))
 
     def resign(self, why: str) -> None:
-        if self.leads is not None:
+        if self.leader_term is not None:
             self.resigned.append(why)
             self.depose()
 
@@ -158,18 +158,18 @@ class FakeNode:
         self.depose("node2")
         return self.leader
 
-    def _must_lead(self) -> None:
-        if self.leads is None:
+    def _require_leader(self) -> None:
+        if self.leader_term is None:
             raise NotApplied(NotAppliedReason.NOT_LEADER)
 
-    async def _round(self) -> None:
+    async def _replication_round(self) -> None:
         pending = asyncio.get_running_loop().create_future()
         self._pending.add(pending)
         try:
             await asyncio.wait({pending}, timeout=ROUND_S)
-            if not pending.done() and not self.flowing.is_set():
+            if not pending.done() and not self.unblocked.is_set():
                 async with asyncio.TaskGroup() as group:
-                    flow = group.create_task(self.flowing.wait())
+                    flow = group.create_task(self.unblocked.wait())
                     await asyncio.wait({pending, flow}, return_when=asyncio.FIRST_COMPLETED)
                     flow.cancel()
             if pending.done():

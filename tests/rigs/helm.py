@@ -22,9 +22,9 @@ def program(name):
     return found
 
 
-def helm(kubeconfig, *words, values=None):
+def helm(kubeconfig, *args, values=None):
     """Run helm against only the cluster in `kubeconfig`, ignoring the caller's environment."""
-    command = [program("helm"), f"--kubeconfig={kubeconfig}", *words, *([] if values is None else ["--values=-"])]
+    command = [program("helm"), f"--kubeconfig={kubeconfig}", *args, *([] if values is None else ["--values=-"])]
     environ = {"HOME": str(kubeconfig.parent)}
     return subprocess.run(
         command, input=json.dumps(values), env=environ, capture_output=True, text=True, timeout=HANG_S, check=False

@@ -28,7 +28,7 @@ class Request:
         return self.headers["x-idempotency-key"]
 
 
-class Hooks:
+class WebhookReceiver:
     """Records requests by path and responds with the status that `answer` returns, or disconnects on None.
 
     An effect is a row of the tenant's own database, committed with the key of its request.
@@ -38,7 +38,7 @@ class Hooks:
         self.answer: Callable[[str, Request], int | None] = lambda _path, _request: 204
         self.received: defaultdict[str, list[Request]] = defaultdict(list)
         self._database = folder / "tenant.db"
-        with closing(self._connected()) as db, db:
+        with closing(self._connect()) as db, db:
             db.execute("PRAGMA journal_mode = WAL")
             db.execute(SCHEMA)
             db.execute("CREATE TABLE effect (path TEXT, scheduled_for TEXT)")
@@ -49,7 +49,7 @@ class Hooks:
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 headers = {name.lower(): value for name, value in self.headers.items()}
-                status = hooks.take(self.path, headers, body)
+                status = hooks.handle(self.path, headers, body)
                 if status is not None:
                     self.send_response(status)
                     self.send_header("Content-Length", "0")
@@ -75,24 +75,24 @@ class Hooks:
         self._thread.join()
         self.server.server_close()
 
-    def take(self, path: str, headers: dict[str, str], body: bytes) -> int | None:
+    def handle(self, path: str, headers: dict[str, str], body: bytes) -> int | None:
         with self._lock:
             request = Request(headers, body, len(self.received[path]) + 1)
             self.received[path].append(request)
         status = self.answer(path, request)
         if status == 204:
             key = verify(body, headers, SECRET)
-            with closing(self._connected()) as db, db:
+            with closing(self._connect()) as db, db:
                 if once(db, key):
                     db.execute("INSERT INTO effect VALUES (?, ?)", (path, headers["x-scheduled-for"]))
         return status
 
-    def _connected(self) -> sqlite3.Connection:
+    def _connect(self) -> sqlite3.Connection:
         db = sqlite3.connect(self._database, timeout=30)
         db.execute("PRAGMA synchronous = OFF")  # this process is not killed
         return db
 
     def effects(self) -> list[tuple[str, str]]:
         """Return the path and scheduled time of each effect."""
-        with closing(self._connected()) as db:
+        with closing(self._connect()) as db:
             return db.execute("SELECT path, scheduled_for FROM effect").fetchall()

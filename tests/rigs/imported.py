@@ -42,7 +42,7 @@ class Imported:
         return schedule
 
 
-def imported(
+def run_import(
     folder: Path, text: str | Source, *, form: Format | None = None, defaults: Defaults | None = None, now: str = NOW
 ) -> Imported:
     source = Source({"": text}) if isinstance(text, str) else text

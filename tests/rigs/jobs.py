@@ -13,12 +13,12 @@ from fencepost.worker.protocol import TaskTarget
 CHARGE = TaskTarget("charge", {"order": 42, "currency": "EUR"})
 
 
-def submission(book, job_id="Order-42", delay_ms=0, *, bounded=False, **fields):
+def submission(driver, job_id="Order-42", delay_ms=0, *, bounded=False, **fields):
     """Return a submission whose first try is now."""
     body = JobBody(**{"namespace": "demo", "id": job_id, "call": CHARGE, "retention_s": 3_600, **fields})
-    key = uuid7(book.now_ms, Random(book.keys))
-    return SubmitJob(book.operation(key), replace(job_spec(body, 0), schedule_id=key), delay_ms, bounded)
+    key = uuid7(driver.now_ms, Random(driver.keys))
+    return SubmitJob(driver.operation(key), replace(job_spec(body, 0), schedule_id=key), delay_ms, bounded)
 
 
-def submit(book, *args, **fields):
-    return book.do(submission(book, *args, **fields))
+def submit(driver, *args, **fields):
+    return driver.do(submission(driver, *args, **fields))

@@ -9,7 +9,7 @@ from tests.rigs.worker import claim
 BINDING = claim(("r1", 1), incarnation="i1", ledger="l1").binding
 
 
-class StillClock:
+class FrozenClock:
     now_ms = 1_000
 
     def mono_s(self) -> float:
@@ -19,5 +19,5 @@ class StillClock:
         return self.now_ms
 
 
-def opened(data_dir: Path, worker: str = "w1", clock: StillClock | None = None) -> Ledger:
-    return Ledger.open(data_dir, worker=worker, clock=clock or StillClock(), randomness=Random(1))
+def open_ledger(data_dir: Path, worker: str = "w1", clock: FrozenClock | None = None) -> Ledger:
+    return Ledger.open(data_dir, worker=worker, clock=clock or FrozenClock(), randomness=Random(1))

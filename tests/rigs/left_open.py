@@ -8,7 +8,7 @@ from unittest.mock import patch
 from weakref import WeakSet
 
 
-class Known(sqlite3.Connection):
+class TrackedConnection(sqlite3.Connection):
     """A connection that supports weak references and tracks whether it is open."""
 
     is_open = True
@@ -21,14 +21,14 @@ class Known(sqlite3.Connection):
 @contextmanager
 def closing_databases() -> Iterator[None]:
     """On exit, close every SQLite connection that was opened in the block and is still open."""
-    opened, connect = WeakSet[Known](), sqlite3.connect
+    opened, connect = WeakSet[TrackedConnection](), sqlite3.connect
 
-    def known(*what: Any, **how: Any) -> Known:
-        made = connect(*what, factory=Known, **how)
-        opened.add(made)
-        return made
+    def tracked_connect(*args: Any, **kwargs: Any) -> TrackedConnection:
+        connection = connect(*args, factory=TrackedConnection, **kwargs)
+        opened.add(connection)
+        return connection
 
-    with patch.object(sqlite3, "connect", known):
+    with patch.object(sqlite3, "connect", tracked_connect):
         yield
     for each in opened:
         if each.is_open:

@@ -55,13 +55,13 @@ async def change(voter: Voter, path: str, body: object, n: int, **more: Any) -> 
     return await voter.ask("POST", path, body, key=key(n), **more)
 
 
-async def permitted(owner: Voter, live: LiveOwner, name: str, n: int) -> str:
+async def trigger_and_admit(owner: Voter, live: LiveOwner, name: str, n: int) -> str:
     run_id = decoded(await change(owner, "/v1/trigger", NAME | {"name": name}, n))["run_id"]
-    permit(owner, live, run_id)
+    claim_and_admit(owner, live, run_id)
     return run_id
 
 
-def permit(owner: Voter, live: LiveOwner, run_id: str) -> None:
+def claim_and_admit(owner: Voter, live: LiveOwner, run_id: str) -> None:
     """Claim and admit the first attempt of a run."""
     assert live.commit(ClaimOp(run_id, 1, "w1", "a4", "l1", ("default",))).kind == "claimed"
     run, (attempt,) = queries.run(owner.db, run_id), queries.attempts(owner.db, run_id)

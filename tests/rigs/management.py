@@ -38,7 +38,7 @@ from tests.rigs import rows
 from tests.rigs.in_memory import InMemory
 
 T = TypeVar("T")
-PIECE_BYTES = 2_000
+CHUNK_BYTES = 2_000
 """Size of the output chunks that the fake owner returns."""
 NOW_MS = 1_767_225_600_000  # 2026-01-01T00:00:00Z
 KEY = "019b76da-a800-7000-8000-000000000001"  # minted at NOW_MS
@@ -101,12 +101,12 @@ class FakeNode:
         self.barriers = 0
         self.copy_raises: NotApplied | None = None
         self.replaced: list[tuple[str, str]] = []
-        self.replace_answers: int | BaseException = 17
+        self.replace_result: int | BaseException = 17
         self.linked_disk = "e" * 32  # of node2
         self.db = InMemory()
         for statement in STATEMENTS:
             self.db.execute(statement)
-        put(
+        insert_row(
             self.db,
             "head",
             id=1,
@@ -120,7 +120,7 @@ class FakeNode:
             frozen=0,
             forgotten_ms=0,
         )
-        put(self.db, "pools", name="default", capacity=64, revision=1)
+        insert_row(self.db, "pools", name="default", capacity=64, revision=1)
 
     async def propose(self, command: bytes, within_s: float, version: int) -> Applied:  # noqa: ARG002 - named as the port names them
         raise AssertionError("management proposes nothing by itself")
@@ -136,9 +136,9 @@ class FakeNode:
     async def replace(self, name: str, disk_id: str, within_s: float) -> int:
         assert within_s < 10
         self.replaced.append((name, disk_id))
-        if isinstance(self.replace_answers, BaseException):
-            raise self.replace_answers
-        return self.replace_answers
+        if isinstance(self.replace_result, BaseException):
+            raise self.replace_result
+        return self.replace_result
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         return query(self.db)
@@ -216,8 +216,8 @@ class FakeOwner:
         self, _worker: str, of: tuple[str, int], stream: str, offset: int, *, back: bool = False
     ) -> OutputPiece:
         text = self.written.get((of[0], stream), b"")
-        begins = max(0, min(offset, len(text)) - PIECE_BYTES) if back else offset
-        piece = text[begins : offset if back else begins + PIECE_BYTES]
+        begins = max(0, min(offset, len(text)) - CHUNK_BYTES) if back else offset
+        piece = text[begins : offset if back else begins + CHUNK_BYTES]
         return OutputPiece("q", begins, b64encode(piece).decode(), of[0] in self.writing, is_known=True)
 
     def lineage_errors(self) -> dict[str, str]:
@@ -237,24 +237,24 @@ class FakeOwner:
 
 
 class FakeRelay:
-    """Relays to another fake voter. `fails` is raised before delivery and `loses` after it."""
+    """Relays to another fake voter. `error_before` is raised before delivery and `error_after` after it."""
 
     def __init__(self) -> None:
         self.voters: dict[str, Voter] = {}
-        self.fails: BaseException | None = None
-        self.loses: BaseException | None = None
+        self.error_before: BaseException | None = None
+        self.error_after: BaseException | None = None
         self.sent: list[RelayRequest] = []
 
     async def relay(self, voter: str, request: RelayRequest) -> Reply:
         self.sent.append(request)
-        if self.fails is not None:
-            raise self.fails
+        if self.error_before is not None:
+            raise self.error_before
         try:
             reply = await relay_handler(self.voters[voter].management, BEARERS)(request)
         except Problem as problem:
             reply = Reply(problem.status, problem.body(), "application/problem+json", problem.headers)
-        if self.loses is not None:
-            raise self.loses
+        if self.error_after is not None:
+            raise self.error_after
         return reply
 
 
@@ -319,7 +319,7 @@ def decoded(reply: Reply) -> Any:
     return msgspec.json.decode(reply.body)
 
 
-def put(db: sqlite3.Connection, table: str, **columns: object) -> None:
+def insert_row(db: sqlite3.Connection, table: str, **columns: object) -> None:
     names = ", ".join(columns)
     db.execute(f"INSERT INTO {table} ({names}) VALUES ({', '.join('?' * len(columns))})", tuple(columns.values()))
 
@@ -336,8 +336,10 @@ def schedule_id(namespace: str, name: str) -> str:
     return f"id-of-{namespace}-{name}"
 
 
-def put_schedule(db: sqlite3.Connection, row: ScheduleSpec, *, enabled: bool = True, slot: str | None = None) -> None:
-    put(
+def insert_schedule(
+    db: sqlite3.Connection, row: ScheduleSpec, *, enabled: bool = True, slot: str | None = None
+) -> None:
+    insert_row(
         db,
         "schedules",
         schedule_id=row.schedule_id,
@@ -354,7 +356,7 @@ def put_schedule(db: sqlite3.Connection, row: ScheduleSpec, *, enabled: bool = T
     )
 
 
-def put_run(
+def insert_run(
     db: sqlite3.Connection,
     run_id: str,
     row: ScheduleSpec,
@@ -363,7 +365,7 @@ def put_run(
     *,
     manual: bool = False,
 ) -> None:
-    put(
+    insert_row(
         db,
         "runs",
         run_id=run_id,
@@ -397,7 +399,7 @@ def put_run(
     )
 
 
-def put_attempt(db: sqlite3.Connection, run_id: str, n: int, state: str, **changed: object) -> None:
+def insert_attempt(db: sqlite3.Connection, run_id: str, n: int, state: str, **changed: object) -> None:
     columns: dict[str, object] = {
         "run_id": run_id,
         "n": n,
@@ -431,11 +433,13 @@ def put_attempt(db: sqlite3.Connection, run_id: str, n: int, state: str, **chang
         "evidence": "",
         "revision": 12,
     }
-    put(db, "attempts", **(columns | changed))
+    insert_row(db, "attempts", **(columns | changed))
 
 
-def put_event(db: sqlite3.Connection, revision: int, run_id: str | None, op: str, evidence: str | None = None) -> None:
-    put(
+def insert_event(
+    db: sqlite3.Connection, revision: int, run_id: str | None, op: str, evidence: str | None = None
+) -> None:
+    insert_row(
         db,
         "events",
         revision=revision,

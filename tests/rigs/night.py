@@ -28,10 +28,10 @@ from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol import Accept, CommandTarget
 from fencepost.worker.protocol.slots import Places, Taken
 from tests.rigs import rows
-from tests.rigs.checkpoint import Book
+from tests.rigs.checkpoint import CheckpointDriver
 from tests.rigs.management import BEARERS, OPERATOR, TOKENS, FakeOwner, Voter, bearers_with_workers, cluster
 
-LONG = "billing/close-of-the-month-for-every-subsidiary-in-europe"
+LONG_NAME = "billing/close-of-the-month-for-every-subsidiary-in-europe"
 HOSTILE = "no route to [bold]billing.example[/bold]\n\x1b[2J\x1b[31mfatal\u202e: gave up"
 W1, W2 = "worker1/a4c1e7", "worker2/9be203"
 
@@ -44,7 +44,7 @@ def ms(text: str) -> int:
 NOW_MS = ms("17T03:12:40")
 
 
-class Night(Book):
+class IncidentDriver(CheckpointDriver):
     """A checkpoint with helpers for building the scenario."""
 
     def __init__(self) -> None:
@@ -53,20 +53,20 @@ class Night(Book):
         self.runs: dict[str, str] = {}  # selected run IDs by label
         self.acquire()
         self.apply(
-            self.named("billing/invoices", Cron("0 2 * * *"), retry=Retry(attempts=3)),
-            self.named(LONG, Cron("0 1 * * *"), timezone="Europe/Berlin"),
-            self.named("media/reindex", Cron("0 4 * * sun")),
-            self.named("media/transcode", Every(600), overlap="queue_all"),
-            self.named("media/thumbnails", Every(3_600), webhook="cdn"),
-            self.named("ops/nightly-backup", Cron("30 2 * * *")),
-            self.named("ops/ping", Every(30)),
-            self.named("ops/rotate-keys", Cron("0 3 * * *")),
-            self.named("ops/on-call", rows.rule().trigger, webhook="pager"),
+            self.define_schedule("billing/invoices", Cron("0 2 * * *"), retry=Retry(attempts=3)),
+            self.define_schedule(LONG_NAME, Cron("0 1 * * *"), timezone="Europe/Berlin"),
+            self.define_schedule("media/reindex", Cron("0 4 * * sun")),
+            self.define_schedule("media/transcode", Every(600), overlap="queue_all"),
+            self.define_schedule("media/thumbnails", Every(3_600), webhook="cdn"),
+            self.define_schedule("ops/nightly-backup", Cron("30 2 * * *")),
+            self.define_schedule("ops/ping", Every(30)),
+            self.define_schedule("ops/rotate-keys", Cron("0 3 * * *")),
+            self.define_schedule("ops/on-call", rows.rule().trigger, webhook="pager"),
             endpoints=(rows.endpoint("cdn", namespace="media"), rows.endpoint("pager", namespace="ops")),
         )
         self.do(SetEnabled(self.operation(), "media", "reindex", enabled=False))
 
-    def named(self, name: str, trigger: Any, *, webhook: str = "", **changes: Any) -> ScheduleSpec:
+    def define_schedule(self, name: str, trigger: Any, *, webhook: str = "", **changes: Any) -> ScheduleSpec:
         namespace, _, short = name.partition("/")
         self.ids[name] = f"0190a0a0-0000-7000-8000-{len(self.ids):012x}"
         more = {"namespace": namespace, "schedule_id": self.ids[name], "trigger": trigger, **changes}
@@ -91,22 +91,22 @@ class Night(Book):
         self.report(Accept, run_id, n, execution_id="17687", started_ms=self.now_ms)
         return n
 
-    def ran(self, name: str, at: str, took_s: float, **said: Any) -> str:
+    def run_occurrence(self, name: str, at: str, duration_s: float, **fields: Any) -> str:
         """Plan, launch and finish one occurrence."""
         run_id = self.plan(name, at)
         n = self.launch(run_id)
-        self.now_ms += round(took_s * 1_000)
-        self.finish(run_id, n, **said)
+        self.now_ms += round(duration_s * 1_000)
+        self.finish(run_id, n, **fields)
         return run_id
 
 
-def a_bad_night() -> Night:
-    night = Night()
-    night.ran("ops/nightly-backup", "16T02:30:00", 1_325)
-    night.ran("billing/invoices", "16T02:00:00", 48)
-    night.ran("ops/rotate-keys", "16T03:00:00", 2)
-    night.ran(LONG, "17T00:00:00", 3_912)
-    invoices = night.ran("billing/invoices", "17T02:00:00", 12.4, succeeded=False, exit_code=3, tail=HOSTILE)
+def build_incident() -> IncidentDriver:
+    night = IncidentDriver()
+    night.run_occurrence("ops/nightly-backup", "16T02:30:00", 1_325)
+    night.run_occurrence("billing/invoices", "16T02:00:00", 48)
+    night.run_occurrence("ops/rotate-keys", "16T03:00:00", 2)
+    night.run_occurrence(LONG_NAME, "17T00:00:00", 3_912)
+    invoices = night.run_occurrence("billing/invoices", "17T02:00:00", 12.4, succeeded=False, exit_code=3, tail=HOSTILE)
     night.now_ms += 2_000
     night.launch(invoices, W2)
     night.now_ms += 11_000
@@ -128,7 +128,7 @@ def a_bad_night() -> Night:
     sent = night.plan("media/thumbnails", "17T03:00:00")
     night.launch(sent, W2)
     night.finish(sent, succeeded=False, reason="http", exit_code=None, http_status=503, tail="<h1>try later</h1>")
-    night.ran("ops/ping", "17T03:11:00", 0.3)
+    night.run_occurrence("ops/ping", "17T03:11:00", 0.3)
     busy = night.plan("ops/ping", "17T03:11:30")
     night.launch(busy)
     night.plan("ops/ping", "17T03:12:00", "17T03:12:30")
@@ -174,18 +174,18 @@ class BusyOwner(FakeOwner):
 
 def client(voter: Voter) -> Client:
     """Return an operator client connected to one voter."""
-    end = StdinHandler(voter.management, BEARERS)
+    handler = StdinHandler(voter.management, BEARERS)
 
     def exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
         sent = {"authorization": f"Bearer {TOKENS[OPERATOR].decode()}"}
         sent |= {name.lower(): value for name, value in headers.items()}
-        reply = asyncio.run(end.answer(method, target, body, sent))
+        reply = asyncio.run(handler.answer(method, target, body, sent))
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
 
     return Client({voter.node.name: lambda: exchange}, RetryPolicy(lambda: 0.0, lambda _: None, total_s=0))
 
 
-def drawn(page: Page, width: int | None, *, local: bool = False, colours: bool = False) -> str:
+def render_page(page: Page, width: int | None, *, local: bool = False, colours: bool = False) -> str:
     """Render a page for a terminal of `width` columns, or for a pipe if None."""
     if width is None:
         return plain(page, local)
@@ -193,20 +193,20 @@ def drawn(page: Page, width: int | None, *, local: bool = False, colours: bool =
     return Terminal(console, datetime.fromtimestamp(NOW_MS / 1_000, UTC), local).render(page)
 
 
-def screen(voter: Voter, words: list[str], width: int | None = None, *, colours: bool = False) -> str:
+def cli_output(voter: Voter, argv: list[str], width: int | None = None, *, colours: bool = False) -> str:
     """Run a CLI command and return its output, including errors."""
-    said: list[str] = []
+    output: list[str] = []
     shell = Shell(
         connect=lambda: client(voter),
-        write=lambda text, _: said.append(text),
-        write_error=said.append,
-        warn=lambda line: said.append(f"fencepost: {line}"),
+        write=lambda text, _: output.append(text),
+        write_error=output.append,
+        warn=lambda line: output.append(f"fencepost: {line}"),
         now_ms=lambda: NOW_MS,
-        render=lambda page, local: drawn(page, width, local=local, colours=colours),
+        render=lambda page, local: render_page(page, width, local=local, colours=colours),
     )
-    arguments = parser().parse_words(words)
+    arguments = parser().parse_words(argv)
     try:
         arguments.do(arguments, shell)
     except Failure as fault:
-        said.append(f"fencepost: {fault}")
-    return "\n".join(said)
+        output.append(f"fencepost: {fault}")
+    return "\n".join(output)

@@ -11,7 +11,7 @@ from fencepost.cluster.ports import Identity, Timing
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.disk_space import FreeBytes
 from tests.rigs.raft import CLUSTER, identity
-from tests.rigs.state_machine import Appends
+from tests.rigs.state_machine import AppendMachine
 
 
 class HostClock:
@@ -55,20 +55,20 @@ class PipeEnd:
         raise AssertionError(why)
 
 
-def join(one: Node, two: Node, session: str) -> None:
+def link_nodes(one: Node, two: Node, session: str) -> None:
     ends = PipeEnd(two.identity, session), PipeEnd(one.identity, session)
     ends[0].far, ends[1].far = (two, ends[1]), (one, ends[0])
     one.connected(ends[0])
     two.connected(ends[1])
 
 
-def run_joined(tasks: asyncio.TaskGroup, nodes: Sequence[Node]) -> None:
+def run_linked(tasks: asyncio.TaskGroup, nodes: Sequence[Node]) -> None:
     """Run nodes that are all linked to each other."""
     for node in nodes:
         tasks.create_task(node.run())
     for rank, one in enumerate(nodes):
         for two in nodes[rank + 1 :]:
-            join(one, two, f"{one.identity.name}-{two.identity.name}")
+            link_nodes(one, two, f"{one.identity.name}-{two.identity.name}")
 
 
 def open_node(
@@ -84,7 +84,7 @@ def open_node(
         name=name,
         cluster_id=cluster_id,
         members=[f"node{rank}" for rank in range(1, voters + 1)],
-        machine=Appends(),
+        machine=AppendMachine(),
         clock=HostClock(),
         randomness=Random(name),  # voters with equal timeouts would split every vote
         timing=Timing() if voters > 1 else Timing(raft_min_s=0.1, raft_max_s=0.12, heartbeat_s=0.03),
@@ -93,12 +93,12 @@ def open_node(
     )
 
 
-def disk(home: Path, name: str = "node1", voters: int = 1) -> Path:
+def create_data_dir(home: Path, name: str = "node1", voters: int = 1) -> Path:
     create_disk(home / name, identity(name, voters))
     return home / name
 
 
-async def leads(*nodes: Node) -> Node:
+async def wait_for_leader(*nodes: Node) -> Node:
     """Wait for one of the nodes to become leader and return it."""
 
     async def wait(node: Node) -> Node:

@@ -30,11 +30,11 @@ def hour_of(text):
     return (datetime.fromisoformat(text).timestamp() * 1000 - NOW_MS) / HOUR_MS
 
 
-def left(reply):
+def omitted_hours(reply):
     return {hour_of(each["scheduled_for"]): each["why"] for each in reply["left"]}
 
 
-class Site:
+class ScheduleDriver:
     """The management API, planner and state machine, with a worker that records every permit it gets."""
 
     def __init__(self):

@@ -18,7 +18,7 @@ command = {{ argv = ["sh", "-c", "echo this is {name}; exit {code}"] }}
 """
 
 
-HOLDS = """
+BLOCKING_SCHEDULE = """
 [[schedule]]
 namespace = "demo"
 name = "long"
@@ -35,31 +35,31 @@ def fencepost_on_reserved_ports() -> list[str]:
 
 @contextmanager
 def dev(
-    folder: Path, *words: str, command: str = "dev", killed: bool = False
+    folder: Path, *args: str, command: str = "dev", killed: bool = False
 ) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
     """Yield the process and its output file. On exit, send SIGINT, or SIGKILL if `killed`."""
-    said = folder / "said"
-    with said.open("ab") as out:
+    output = folder / "said"
+    with output.open("ab") as out:
         process = subprocess.Popen(
-            [*fencepost_on_reserved_ports(), command, "schedules.toml", *words],
+            [*fencepost_on_reserved_ports(), command, "schedules.toml", *args],
             cwd=folder,
             env=ENVIRON,
             stdout=out,
             stderr=out,
         )
     try:
-        yield process, said
+        yield process, output
         if not killed:
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 0
     finally:
         process.kill()
         process.wait()
-        wait_for("the voter and worker to exit", lambda: not parts(folder / ".fencepost"))
+        wait_for("the voter and worker to exit", lambda: not child_pids(folder / ".fencepost"))
 
 
-def parts(folder: Path) -> dict[str, int]:
+def child_pids(folder: Path) -> dict[str, int]:
     """Return the PIDs of the voter and worker running from `folder`, by configuration file name."""
-    words = ["pgrep", "-af", "--", f"--config {folder}/"]
-    found = subprocess.run(words, capture_output=True, text=True, check=False).stdout.splitlines()
+    args = ["pgrep", "-af", "--", f"--config {folder}/"]
+    found = subprocess.run(args, capture_output=True, text=True, check=False).stdout.splitlines()
     return {Path(line.split()[-1]).stem: int(line.split()[0]) for line in found}

@@ -25,11 +25,11 @@ BINDING = Binding(
     digest="d",
     authority="default",
 )
-WHO = {"worker": "w1", "incarnation": "a", "ledger": "disk"}
-OF: dict[str, Any] = {"run_id": "r", "attempt": 1, "incarnation": "a", "ledger": "disk"}
+WORKER_FIELDS = {"worker": "w1", "incarnation": "a", "ledger": "disk"}
+REPORT_FIELDS: dict[str, Any] = {"run_id": "r", "attempt": 1, "incarnation": "a", "ledger": "disk"}
 NOW_MS = 1_000
 TIMEOUT_MS = 2_000
-ANSWERED_BY_MS = NOW_MS + 60_000 + TIMEOUT_MS
+DELIVERY_DEADLINE_MS = NOW_MS + 60_000 + TIMEOUT_MS
 """The deadline of a delivery attempt admitted at `NOW_MS`."""
 EXPIRED_MS = NOW_MS + 60_001
 """The time at which a permit granted at `NOW_MS` has expired."""
@@ -39,7 +39,7 @@ def claim(n: int = 1, **changes: Any) -> words.Claim:
     values = {
         "run_id": "r",
         "n": n,
-        **WHO,
+        **WORKER_FIELDS,
         "owner": "node1",
         "epoch": 1,
         "generation": 1,
@@ -61,37 +61,37 @@ def facts(worker: str | None = "w1", **changes: Any) -> words.Facts:
 
 
 def accept(**changes: Any) -> Accept:
-    return Accept(**{**OF, "execution_id": "e1", "started_ms": 10, **changes})
+    return Accept(**{**REPORT_FIELDS, "execution_id": "e1", "started_ms": 10, **changes})
 
 
 def finish(*, succeeded: bool = True, **changes: Any) -> Finish:
     result = {"succeeded": succeeded, "reason": None if succeeded else "exit", "exit_code": 0 if succeeded else 1}
-    return Finish(**{**OF, **result, "ended_ms": 20, **changes})
+    return Finish(**{**REPORT_FIELDS, **result, "ended_ms": 20, **changes})
 
 
 def stopped(*, consumed: bool = True, **changes: Any) -> ConfirmStopped:
-    return ConfirmStopped(**{**OF, "consumed": consumed, "exit_code": None, "ended_ms": 30, **changes})
+    return ConfirmStopped(**{**REPORT_FIELDS, "consumed": consumed, "exit_code": None, "ended_ms": 30, **changes})
 
 
 def forfeit(**changes: Any) -> Forfeit:
-    return Forfeit(**{**OF, **changes})
+    return Forfeit(**{**REPORT_FIELDS, **changes})
 
 
 def hand_over(**changes: Any) -> HandOver:
-    return HandOver(**{**OF, "by": "i1", **changes})
+    return HandOver(**{**REPORT_FIELDS, "by": "i1", **changes})
 
 
 def quiet(**changes: Any) -> Quiet:
-    return Quiet(**{**OF, **changes})
+    return Quiet(**{**REPORT_FIELDS, **changes})
 
 
 def cannot_tell(**changes: Any) -> CannotTell:
-    return CannotTell(**{**OF, **changes})
+    return CannotTell(**{**REPORT_FIELDS, **changes})
 
 
 def attest(row_revision: int = 0, **changes: Any) -> words.Attest:
-    said = {"attester": "Rita", "statement": "gone", "evidence": "ticket 7", "row_revision": row_revision}
-    return words.Attest(**{**said, **changes})
+    fields = {"attester": "Rita", "statement": "gone", "evidence": "ticket 7", "row_revision": row_revision}
+    return words.Attest(**{**fields, **changes})
 
 
 RESTORE = words.Restore(run_id="r", n=1, pool="default", digest="d", generation=2)
@@ -102,7 +102,7 @@ def now_for(command: words.Command) -> int:
     return EXPIRED_MS if isinstance(command, words.Attest) else NOW_MS
 
 
-def after(*commands: words.Command, n: int = 1, **claimed: Any) -> Attempt:
+def attempt_after(*commands: words.Command, n: int = 1, **claimed: Any) -> Attempt:
     """Return the attempt that these commands lead to, each of them taking effect."""
     attempt: Attempt | None = None
     for command in (claim(n, **claimed), *commands):
@@ -112,9 +112,9 @@ def after(*commands: words.Command, n: int = 1, **claimed: Any) -> Attempt:
     return attempt
 
 
-def tried(*commands: words.Command, n: int = 1, now_ms: int = NOW_MS) -> Attempt:
+def delivery_after(*commands: words.Command, n: int = 1, now_ms: int = NOW_MS) -> Attempt:
     """Return an admitted delivery attempt after applying `commands` at `now_ms`."""
-    attempt = after(admit(), n=n, timeout_ms=TIMEOUT_MS)
+    attempt = attempt_after(admit(), n=n, timeout_ms=TIMEOUT_MS)
     for command in commands:
         moved, decision = step(attempt, command, facts(awaited=True), now_ms=now_ms)
         assert moved is not None, command
@@ -130,7 +130,7 @@ def delivery_attempt(state: AttemptState, n: int = 1) -> Attempt:
 
 def in_state(state: AttemptState, n: int = 1) -> Attempt:
     """Return an attempt that reached `state` through real transitions."""
-    ways: dict[AttemptState, tuple[words.Command, ...]] = {
+    paths: dict[AttemptState, tuple[words.Command, ...]] = {
         AttemptState.CLAIMED: (),
         AttemptState.ADMITTED: (admit(),),
         AttemptState.ACCEPTED: (admit(), accept()),
@@ -142,8 +142,8 @@ def in_state(state: AttemptState, n: int = 1) -> Attempt:
         AttemptState.NOT_LAUNCHED: (words.Fence(why="claim_deadline", worker=None),),
         AttemptState.QUIESCED: (admit(), words.Lose("worker_out_of_contact"), attest()),
     }
-    return after(*ways[state], n=n)
+    return attempt_after(*paths[state], n=n)
 
 
 def unresolved() -> Attempt:
-    return after(admit(), words.Cancel(), words.Lose("stop_deadline"))
+    return attempt_after(admit(), words.Cancel(), words.Lose("stop_deadline"))

@@ -34,7 +34,7 @@ RETIRED = "9" * 32
 
 
 class FakeVoter:
-    """Queues (event, peer, session or frame) tuples; `seen` waits for the next one."""
+    """Queues (event, peer, session or frame) tuples; `expect_event` waits for the next one."""
 
     def __init__(self, name: str) -> None:
         self.identity = identity(name)
@@ -43,8 +43,8 @@ class FakeVoter:
         self.refusals: asyncio.Queue[str] = asyncio.Queue()
         self.links: list[Link] = []
         self.hellos = 0
-        self.turned: list[tuple[str, str]] = []
-        self.ends_at = b""
+        self.rejections: list[tuple[str, str]] = []
+        self.close_on_frame = b""
 
     def hello(self, nonce: bytes, life: str) -> bytes:
         self.hellos += 1
@@ -59,7 +59,7 @@ class FakeVoter:
 
     def received(self, link: Link, frame: bytes) -> None:
         self.notes.put_nowait(("received", link.peer, frame))
-        if frame == self.ends_at:
+        if frame == self.close_on_frame:
             link.close("what came was wrong")
 
     def disconnected(self, link: Link) -> None:
@@ -69,12 +69,12 @@ class FakeVoter:
         self.refusals.put_nowait(peer)
 
     def record_rejection(self, peer: str, why: str) -> None:
-        self.turned.append((peer, why))
+        self.rejections.append((peer, why))
 
-    async def seen(self, what: str) -> bytes:
+    async def expect_event(self, event: str) -> bytes:
         async with asyncio.timeout(20):
             note = await self.notes.get()
-        assert note[0] == what, note
+        assert note[0] == event, note
         return note[2]
 
 
@@ -129,12 +129,12 @@ async def serving(
                 await listener.close()
 
 
-async def until(holds: Callable[[], object]) -> None:
+async def until(condition: Callable[[], object]) -> None:
     """Poll until a condition holds, typically that a log line has been captured."""
     async with asyncio.timeout(20):
-        while not holds():  # noqa: ASYNC110 - structlog's capture is a plain list
+        while not condition():  # noqa: ASYNC110 - structlog's capture is a plain list
             await asyncio.sleep(0.005)
 
 
-def quick(**changes: float) -> LinkTiming:
+def quick_timing(**changes: float) -> LinkTiming:
     return replace(QUICK, **changes)  # type: ignore[arg-type] - queue_bytes is an int, and given as one

@@ -31,7 +31,7 @@ ENVIRON = {**os.environ, "PYTHONPATH": str(ROOT), "SSL_CERT_FILE": os.devnull}
 """Import from this checkout, and skip the system CA bundle, which is unused and takes a tenth of startup time."""
 HANG_S = 60.0
 """A step that takes this long is assumed to hang."""
-LOOK_MOST_S = 0.2
+MAX_POLL_INTERVAL_S = 0.2
 
 
 STABLE_OWNER = {"raft_min_s": 4.0, "raft_max_s": 5.0, "stalled_s": HANG_S, "acquire_s": HANG_S}
@@ -70,16 +70,16 @@ def _is_free(port: int) -> bool:
         return True
 
 
-def wait_for(what: str, look: Callable[[], T | None], within_s: float = HANG_S) -> T:
-    """Poll `look` and return its first truthy result. `what` describes the condition in the timeout error."""
-    deadline, pause_s = time.monotonic() + within_s, 0.01
+def wait_for(description: str, probe: Callable[[], T | None], within_s: float = HANG_S) -> T:
+    """Poll `probe` and return its first truthy result. `description` describes the condition in the timeout error."""
+    deadline, delay_s = time.monotonic() + within_s, 0.01
     while True:
-        if found := look():
+        if found := probe():
             return found
         if time.monotonic() > deadline:
-            raise AssertionError(f"timed out after {within_s:.0f} s waiting for {what}")
-        time.sleep(pause_s)
-        pause_s = min(1.3 * pause_s, LOOK_MOST_S)
+            raise AssertionError(f"timed out after {within_s:.0f} s waiting for {description}")
+        time.sleep(delay_s)
+        delay_s = min(1.3 * delay_s, MAX_POLL_INTERVAL_S)
 
 
 def fresh_key() -> str:
@@ -99,7 +99,7 @@ class Cluster:
         self.dir = folder / "cluster"
         self.voters = [f"node{i}" for i in range(1, voters + 1)]
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        self._earlier_lives: dict[str, int] = {}
+        self._log_offsets: dict[str, int] = {}
         self.program = FENCEPOST
         self.base = free_base_port(voters)
         hosts = [f"--host={name}=127.0.0.1" for name in self.voters] if tls else []
@@ -121,41 +121,39 @@ class Cluster:
         folder = self.dir / "credentials"
         authority = Authority((folder / "ca.pem").read_bytes(), (folder / "ca.key").read_bytes())
         key, request = new_key_and_csr()
-        now_ms, life = time.time_ns() // 1_000_000, timedelta(minutes=1)
-        made = authority.issue(request, name=worker, role="worker", now_ms=now_ms, lifetime=life)
+        now_ms, lifetime = time.time_ns() // 1_000_000, timedelta(minutes=1)
+        made = authority.issue(request, name=worker, role="worker", now_ms=now_ms, lifetime=lifetime)
         (folder / f"{worker}.pem").write_bytes(made + key)
 
     def cli(
-        self, *words: str, config: str = "operator.toml", patience_s: float = 10.0
+        self, *args: str, config: str = "operator.toml", retry_for_s: float = 10.0
     ) -> subprocess.CompletedProcess[str]:
         """Run a CLI command in this process, avoiding interpreter startup.
 
-        `patience_s` overrides the client's total retry time.
+        `retry_for_s` overrides the client's total retry time.
         """
         out, err = StringIO(), StringIO()
         with (
-            patch("fencepost.commands.remote.RetryPolicy", partial(RetryPolicy, total_s=patience_s)),
+            patch("fencepost.commands.remote.RetryPolicy", partial(RetryPolicy, total_s=retry_for_s)),
             patch.dict(os.environ, FENCEPOST_CONFIG=str(self.dir / config)),
             redirect_stdout(out),
             redirect_stderr(err),
         ):
-            code = main(words)
-        return subprocess.CompletedProcess(words, code, out.getvalue(), err.getvalue())
+            code = main(args)
+        return subprocess.CompletedProcess(args, code, out.getvalue(), err.getvalue())
 
     told = cli  # for tests/upgrades/record.py, which must also run with the fixtures of earlier releases
 
-    def call(
-        self, *words: str, config: str = "operator.toml", program: Path = ROOT
-    ) -> subprocess.CompletedProcess[str]:
+    def call(self, *args: str, config: str = "operator.toml", program: Path = ROOT) -> subprocess.CompletedProcess[str]:
         """Run a CLI command in a subprocess, using the build at `program`."""
         env = {**ENVIRON, "PYTHONPATH": str(program), "FENCEPOST_CONFIG": str(self.dir / config)}
         return subprocess.run(
-            [*FENCEPOST, *words], capture_output=True, text=True, timeout=HANG_S, cwd=self.folder, env=env, check=False
+            [*FENCEPOST, *args], capture_output=True, text=True, timeout=HANG_S, cwd=self.folder, env=env, check=False
         )
 
-    def json(self, *words: str, config: str = "operator.toml") -> Any:
+    def json(self, *args: str, config: str = "operator.toml") -> Any:
         """Return a command's parsed `--json` output, or None if it fails."""
-        done = self.cli(*words, "--json", config=config)
+        done = self.cli(*args, "--json", config=config)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def log(self, name: str) -> Path:
@@ -166,7 +164,7 @@ class Cluster:
         for name in names:
             role = {"work": "worker", "cons": "console"}.get(name[:4], "runner")
             with self.log(name).open("ab") as log:
-                self._earlier_lives[name] = log.tell()
+                self._log_offsets[name] = log.tell()
                 self.processes[name] = subprocess.Popen(
                     [*self.program, role, "--config", str(self.dir / f"{name}.toml"), *options],
                     stdin=subprocess.DEVNULL,
@@ -184,13 +182,13 @@ class Cluster:
 
     def has_linked(self, name: str) -> bool:
         """Return whether a voter has connected to every peer since its last start. Readiness needs only the leader."""
-        lines = self.log(name).read_bytes()[self._earlier_lives.get(name, 0) :].split(b"\n")[:-1]
+        lines = self.log(name).read_bytes()[self._log_offsets.get(name, 0) :].split(b"\n")[:-1]
         peers = {json.loads(line)["peer"] for line in lines if b'"event": "link up"' in line}
         return len(peers) == len(self.voters) - 1
 
     def is_ready(self, name: str) -> bool:
         assert self.processes[name].poll() is None, f"{name} ended: {self.log(name).read_text()[-3000:]}"
-        return b'"event": "ready"' in self.log(name).read_bytes()[self._earlier_lives.get(name, 0) :]
+        return b'"event": "ready"' in self.log(name).read_bytes()[self._log_offsets.get(name, 0) :]
 
     def kill(self, *names: str) -> None:
         for name in names:
@@ -206,8 +204,8 @@ class Cluster:
     def wait_for_owner(self) -> str:
         return wait_for("an owner", self.owner)
 
-    def runs(self, *words: str) -> list[dict[str, Any]]:
-        return wait_for("a list of runs", lambda: self.json("runs", "--limit", "1000", *words) or None)
+    def runs(self, *args: str) -> list[dict[str, Any]]:
+        return wait_for("a list of runs", lambda: self.json("runs", "--limit", "1000", *args) or None)
 
     def apply(self, text: str) -> None:
         path = self.folder / "schedules.toml"
@@ -219,10 +217,10 @@ class Cluster:
         """Stop all processes. Workers go first because they need a voter to accept their final reports."""
         voters = [process for name, process in self.processes.items() if name in self.voters]
         workers = [process for process in self.processes.values() if process not in voters]
-        for several in (workers, voters):
-            for process in several:
+        for group in (workers, voters):
+            for process in group:
                 process.send_signal(signal.SIGTERM)
-            for process in several:
+            for process in group:
                 try:
                     process.wait(timeout=15)
                 except subprocess.TimeoutExpired:

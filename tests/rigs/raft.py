@@ -23,7 +23,7 @@ from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.rigs.executor import ManualExecutor
-from tests.rigs.state_machine import Appends
+from tests.rigs.state_machine import AppendMachine
 
 CLUSTER = "11111111-2222-4333-8444-555555555555"
 TIMING = Timing(raft_min_s=0.3, raft_max_s=0.6, heartbeat_s=0.1)
@@ -47,7 +47,7 @@ class ManualClock:
 
 
 class FakeLink:
-    """Records sent frames; `say` encodes a frame from the peer."""
+    """Records sent frames; `peer_frame` encodes a frame from the peer."""
 
     def __init__(self, peer: str, session: str = "s1", disk_id: str | None = None) -> None:
         self._peer, self._session = peer, session
@@ -76,11 +76,11 @@ class FakeLink:
     def sent(self, kind: type) -> list[Frame]:
         return [frame for frame in self.frames if isinstance(frame.message, kind)]
 
-    def say(self, term: int, message: Message, session: str | None = None, applied_index: int = 1) -> bytes:
+    def peer_frame(self, term: int, message: Message, session: str | None = None, applied_index: int = 1) -> bytes:
         return encode_frame(Frame(session or self._session, term, 5, applied_index, message))
 
 
-class Bench:
+class ReplicaHarness:
     """One replica with fake links to its peers."""
 
     def __init__(
@@ -94,7 +94,7 @@ class Bench:
     ) -> None:
         self.executor, self.bounds = ManualExecutor(), bounds
         self.clock, self.identity, self.home = ManualClock(), identity(voters=voters), home
-        self.machine, self._seed = machine or Appends(), seed
+        self.machine, self._seed = machine or AppendMachine(), seed
         self.free_bytes = unlimited_space()
         if not (home / "raft.db").exists():
             create_disk(home, self.identity)
@@ -122,9 +122,9 @@ class Bench:
         self.replica.connected(link)
         return link
 
-    def hear(self, peer: str, term: int, message: Message, *, applied_index: int = 1, tick: bool = True) -> None:
+    def receive(self, peer: str, term: int, message: Message, *, applied_index: int = 1, tick: bool = True) -> None:
         link = self.links[peer]
-        self.replica.received(link, link.say(term, message, applied_index=applied_index))
+        self.replica.received(link, link.peer_frame(term, message, applied_index=applied_index))
         if tick:
             self.replica.tick()
 
@@ -142,42 +142,42 @@ class Bench:
             self.replica.tick()
 
 
-def gather(bench: Bench) -> None:
-    for peer in bench.links:
-        bench.hear(peer, 0, VoterStatus(1))
+def announce_peers(harness: ReplicaHarness) -> None:
+    for peer in harness.links:
+        harness.receive(peer, 0, VoterStatus(1))
 
 
-def stand(bench: Bench) -> int:
+def become_candidate(harness: ReplicaHarness) -> int:
     """Grant the voter a pre-vote majority so that it becomes a candidate; return its term."""
-    gather(bench)
-    bench.wait(0.7)
-    asked_term = bench.replica.leadership.term + 1
-    for peer in sorted(bench.links)[: len(bench.links) // 2]:
-        bench.hear(peer, 0, WouldVote(asked_term))
-    assert (bench.replica.leadership.term, bench.replica.leadership.role) == (asked_term, "candidate")
+    announce_peers(harness)
+    harness.wait(0.7)
+    asked_term = harness.replica.leadership.term + 1
+    for peer in sorted(harness.links)[: len(harness.links) // 2]:
+        harness.receive(peer, 0, WouldVote(asked_term))
+    assert (harness.replica.leadership.term, harness.replica.leadership.role) == (asked_term, "candidate")
     return asked_term
 
 
-def elect(bench: Bench) -> int:
+def elect(harness: ReplicaHarness) -> int:
     """Make the bench's voter leader; return its term."""
-    term = stand(bench)
-    bench.hear("node2", term, Vote())
-    assert bench.replica.leadership.role == "leader"
+    term = become_candidate(harness)
+    harness.receive("node2", term, Vote())
+    assert harness.replica.leadership.role == "leader"
     return term
 
 
-def lead(bench: Bench) -> int:
+def become_leader(harness: ReplicaHarness) -> int:
     """Make the bench's voter a leader that takes proposals: its no-op is committed; return its term."""
-    term = elect(bench)
-    settle(bench, term)
+    term = elect(harness)
+    acknowledge_all(harness, term)
     return term
 
 
-def settle(bench: Bench, term: int) -> None:
+def acknowledge_all(harness: ReplicaHarness, term: int) -> None:
     """Let node2 acknowledge everything."""
-    bench.hear("node2", term, Matched(bench.log.last_index))
+    harness.receive("node2", term, Matched(harness.log.last_index))
 
 
-def follow(bench: Bench, term: int = 1) -> None:
+def become_follower(harness: ReplicaHarness, term: int = 1) -> None:
     """Make node2 the leader of a term, with its no-op."""
-    bench.hear("node2", term, Append(1, bench.log.last_index, bench.log.last_term, ((term, NO_OP),)))
+    harness.receive("node2", term, Append(1, harness.log.last_index, harness.log.last_term, ((term, NO_OP),)))

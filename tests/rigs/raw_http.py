@@ -5,13 +5,13 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
-class RawAnswer:
+class RawResponse:
     status: int
     headers: dict[str, str]
     body: bytes
 
 
-async def send_raw(port: int, request: bytes) -> RawAnswer:
+async def send_raw(port: int, request: bytes) -> RawResponse:
     """Send a request and read one response. Raises if the connection closes first."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
@@ -24,7 +24,7 @@ async def send_raw(port: int, request: bytes) -> RawAnswer:
             body = await reader.readexactly(int(headers.get("content-length", "0")))
     finally:
         writer.close()
-    return RawAnswer(int(lines[0].split(" ")[1]), headers, body)
+    return RawResponse(int(lines[0].split(" ")[1]), headers, body)
 
 
 def request_bytes(method: str, path: str, *headers: bytes, body: bytes = b"") -> bytes:

@@ -43,7 +43,7 @@ class Receiver:
     port: int = 0
     answer: Answer = OK
     received: list[Received] = field(default_factory=list)
-    came: asyncio.Event = field(default_factory=asyncio.Event)
+    request_arrived: asyncio.Event = field(default_factory=asyncio.Event)
     hung_up: asyncio.Event = field(default_factory=asyncio.Event)
     serving: set[asyncio.Task[None]] = field(default_factory=set)
 
@@ -58,7 +58,7 @@ class Receiver:
             headers = [(name, value) for name, _, value in (line.partition(": ") for line in head[1:] if line)]
             length = next((int(value) for name, value in headers if name.lower() == "content-length"), 0)
             self.received.append(Received(head[0], headers, await reader.readexactly(length)))
-            self.came.set()
+            self.request_arrived.set()
             if callable(self.answer):
                 await self.answer(writer)
             else:
@@ -85,7 +85,7 @@ async def receiver(answer: Answer = OK) -> AsyncIterator[Receiver]:
         await asyncio.gather(*made.serving, return_exceptions=True)
 
 
-def delivery(
+def delivery_claim(
     url: Value,
     body: str = "{}",
     *,
@@ -100,22 +100,24 @@ def delivery(
 
 
 @asynccontextmanager
-async def webhooks(folder: Path, *, open_to: Sequence[object] = LOOPBACK) -> AsyncIterator[WebhookEngine]:
-    async with WebhookEngine(SecretFiles(folder / "secrets"), networks=open_to, clock=HostClock()) as engine:
+async def webhook_engine(
+    folder: Path, *, allowed_networks: Sequence[object] = LOOPBACK
+) -> AsyncIterator[WebhookEngine]:
+    async with WebhookEngine(SecretFiles(folder / "secrets"), networks=allowed_networks, clock=HostClock()) as engine:
         yield engine
 
 
-async def submitted(engine: WebhookEngine, made: Claim) -> Delivery:
-    binding = made.binding
-    return await engine.submit(LaunchCapability(binding.run_id, binding.attempt, 7, mint=MINT), made)
+async def submit_delivery(engine: WebhookEngine, claimed: Claim) -> Delivery:
+    binding = claimed.binding
+    return await engine.submit(LaunchCapability(binding.run_id, binding.attempt, 7, mint=MINT), claimed)
 
 
-async def sent(engine: WebhookEngine, made: Claim) -> Outcome:
+async def run_delivery(engine: WebhookEngine, claimed: Claim) -> Outcome:
     async with asyncio.timeout(90):
-        return await (await submitted(engine, made)).observe()
+        return await (await submit_delivery(engine, claimed)).observe()
 
 
-def keep_secret(folder: Path, name: str, text: str, namespace: str = "demo") -> None:
+def write_secret(folder: Path, name: str, text: str, namespace: str = "demo") -> None:
     path = folder / "secrets" / namespace / name
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text + "\n")

@@ -15,7 +15,7 @@ from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.protocol import Claim, Endpoint, RemoteTarget, SecretName
 from tests.rigs import commands
 from tests.rigs.processes import free_base_port, wait_for
-from tests.rigs.receiver import LOOPBACK, keep_secret
+from tests.rigs.receiver import LOOPBACK, write_secret
 from tests.rigs.worker import claim
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -46,14 +46,14 @@ remote_engine.web.run_app(remote_engine.application(), host="127.0.0.1", port=in
 """
 
 
-class Service:
+class RemoteService:
     """A remote engine whose jobs run until the test releases them.
 
     A job appends its attempt number to `NAME.effects`, waits for `NAME.go`, then creates `NAME.ended`.
     """
 
     def __init__(self, folder: Path, name: str = "job") -> None:
-        self.place = folder / name
+        self.file_prefix = folder / name
         self.port = free_base_port(1) + 1  # outside the ephemeral range, so it stays free across restarts
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -65,14 +65,14 @@ class Service:
         """Start the service if needed and wait until it accepts connections."""
         if self._process is not None:
             return
-        env = {"ENGINE_TOKEN": TOKEN, "DATABASE": f"{self.place}.db", "PYTHONDONTWRITEBYTECODE": "1"}
+        env = {"ENGINE_TOKEN": TOKEN, "DATABASE": f"{self.file_prefix}.db", "PYTHONDONTWRITEBYTECODE": "1"}
         self._process = subprocess.Popen([sys.executable, "-c", SERVICE, str(self.port)], cwd=EXAMPLES, env=env)
-        commands.opened.callback(self.kill)
-        wait_for("the remote engine", self._answers)
+        commands.cleanup_stack.callback(self.kill)
+        wait_for("the remote engine", self._is_listening)
 
-    def _answers(self) -> bool:
-        with socket.socket() as way:
-            return way.connect_ex(("127.0.0.1", self.port)) == 0
+    def _is_listening(self) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
     def signal(self, number: signal.Signals) -> None:
         assert self._process is not None
@@ -84,23 +84,25 @@ class Service:
             self._process.wait()
             self._process = None
 
-    def begun(self) -> int:
-        effects = Path(f"{self.place}.effects")
+    def launch_count(self) -> int:
+        effects = Path(f"{self.file_prefix}.effects")
         return len(effects.read_text().split()) if effects.exists() else 0
 
     def is_alive(self) -> bool:
-        return self._process is not None and self.begun() > 0 and not Path(f"{self.place}.over").exists()
+        return self._process is not None and self.launch_count() > 0 and not Path(f"{self.file_prefix}.over").exists()
 
     @property
     def job_body(self) -> str:
         """The body that its jobs are submitted with."""
-        return json.dumps({"place": str(self.place)})
+        return json.dumps({"place": str(self.file_prefix)})
 
-    def end(self) -> None:
-        Path(f"{self.place}.go").touch()
+    def finish_job(self) -> None:
+        Path(f"{self.file_prefix}.go").touch()
 
 
-def job(url: str, body: str = "{}", *, attempt: int = 1, timeout_ms: int | None = None, wait_ms: int = 30_000) -> Claim:
+def remote_claim(
+    url: str, body: str = "{}", *, attempt: int = 1, timeout_ms: int | None = None, wait_ms: int = 30_000
+) -> Claim:
     """Return a claim for a remote job whose endpoint requires a secret."""
     endpoint = Endpoint(url, wait_ms, headers={"Authorization": SecretName("engine")})
     target = RemoteTarget("service", body, timeout_ms)
@@ -119,9 +121,9 @@ class LoopClock(commands.HostClock):
 
 
 @asynccontextmanager
-async def remote(folder: Path, pace: PollSettings = QUICK) -> AsyncIterator[RemoteEngine]:
+async def remote_engine(folder: Path, pace: PollSettings = QUICK) -> AsyncIterator[RemoteEngine]:
     """Yield the remote engine of one worker incarnation."""
-    keep_secret(folder, "engine", f"Bearer {TOKEN}")
+    write_secret(folder, "engine", f"Bearer {TOKEN}")
     secrets = SecretFiles(folder / "secrets")
     async with RemoteEngine(secrets, networks=LOOPBACK, clock=LoopClock(), polling=pace) as engine:
         yield engine

@@ -8,45 +8,47 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Prune, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import ALL_EVENTS
-from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, Book, spec
+from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, CheckpointDriver, spec
 
 DAY_MS = 24 * HOUR_MS
 START_MS = 100 * DAY_MS
-KEPT_S = 3_600
+RETENTION_S = 3_600
 
 
-def retained(*more: schedule_spec.ScheduleSpec, **changes: Any) -> Book:
-    book = Book(now_ms=START_MS)
-    book.acquire()
-    assert book.apply(spec(retention_s=KEPT_S, **changes), *more).kind == "done"
-    return book
+def checkpoint_with_retention(*more: schedule_spec.ScheduleSpec, **changes: Any) -> CheckpointDriver:
+    driver = CheckpointDriver(now_ms=START_MS)
+    driver.acquire()
+    assert driver.apply(spec(retention_s=RETENTION_S, **changes), *more).kind == "done"
+    return driver
 
 
-def pruned(book: Book, before_ms: int | None = None, limit: int = 1_000, schedule_id: str = SCHEDULE) -> OpResult:
-    result = book.do(Prune(schedule_id, book.now_ms if before_ms is None else before_ms, limit))
+def prune(
+    driver: CheckpointDriver, before_ms: int | None = None, limit: int = 1_000, schedule_id: str = SCHEDULE
+) -> OpResult:
+    result = driver.do(Prune(schedule_id, driver.now_ms if before_ms is None else before_ms, limit))
     assert result.kind == "done", result
     return result
 
 
-def row(book: Book) -> Schedule:
-    found = queries.schedule_named(book.db, "demo", "tick")
+def schedule_row(driver: CheckpointDriver) -> Schedule:
+    found = queries.schedule_named(driver.db, "demo", "tick")
     assert found is not None
     return found
 
 
-def ran(book: Book, at_ms: int, *, succeeded: bool = True) -> str:
-    run_id = book.admitted(at_ms)
-    book.finish(run_id, succeeded=succeeded)
+def finished_run(driver: CheckpointDriver, at_ms: int, *, succeeded: bool = True) -> str:
+    run_id = driver.admitted(at_ms)
+    driver.finish(run_id, succeeded=succeeded)
     return run_id
 
 
-def kept(book: Book) -> list[str]:
-    return [run_id for (run_id,) in book.db.execute("SELECT run_id FROM runs ORDER BY run_id")]
+def stored_run_ids(driver: CheckpointDriver) -> list[str]:
+    return [run_id for (run_id,) in driver.db.execute("SELECT run_id FROM runs ORDER BY run_id")]
 
 
-def rows_of(book: Book, run_id: str) -> int:
+def count_run_rows(driver: CheckpointDriver, run_id: str) -> int:
     counted = (f"SELECT COUNT(*) FROM {table} WHERE run_id = ?" for table in ("runs", "attempts", ALL_EVENTS))
-    return sum(book.db.execute(each, (run_id,)).fetchone()[0] for each in counted)
+    return sum(driver.db.execute(each, (run_id,)).fetchone()[0] for each in counted)
 
 
 def key_at(ms: int, n: int = 1) -> str:
@@ -54,5 +56,5 @@ def key_at(ms: int, n: int = 1) -> str:
     return f"{stamp[:8]}-{stamp[8:]}-7000-8000-{n:012x}"
 
 
-def trigger(book: Book, key: str, principal: str = "alice") -> OpResult:
-    return book.do(Trigger(book.operation(key, principal=principal), "demo", "tick"))
+def trigger(driver: CheckpointDriver, key: str, principal: str = "alice") -> OpResult:
+    return driver.do(Trigger(driver.operation(key, principal=principal), "demo", "tick"))

@@ -168,7 +168,7 @@ def held(
 
 def rule(name: str = "on-call", *kinds: EventType, **changes: Any) -> ScheduleSpec:
     """Return a notification rule that sends events of `kinds` to the endpoint `ledger`."""
-    told = kinds or ("failed", "recovered", "unknown", "missed", "endpoint_off")
+    event_types = kinds or ("failed", "recovered", "unknown", "missed", "endpoint_off")
     about = {key: changes.pop(key) for key in ("schedules", "body") if key in changes}
     values = {"schedule_id": "0190a0a0-0000-7000-8000-0000000000cc", **changes}
-    return webhook(name, trigger=OnNews(told, **about), **values)
+    return webhook(name, trigger=OnNews(event_types, **about), **values)

@@ -75,7 +75,7 @@ class Voter:
     ) -> Any:
         return await self.runner.submit(Apply(operation(key), pools, specs, endpoints))
 
-    async def driving(self) -> None:
+    async def wait_until_owner(self) -> None:
         """Wait until this voter owns the checkpoint."""
         async with asyncio.timeout(30):
             while not self.runner.is_owner:  # noqa: ASYNC110 -- virtual time: the runner has no hook only for tests
@@ -87,9 +87,14 @@ def operation(key: str) -> Operation:
 
 
 def voter(
-    log: FakeLog | None = None, *, name: str = "node1", voters: int = 1, timing: Timing | None = None, **lengths: float
+    log: FakeLog | None = None,
+    *,
+    name: str = "node1",
+    voters: int = 1,
+    timing: Timing | None = None,
+    **timing_overrides: float,
 ) -> Voter:
-    timing = replace(timing or Timing(), **lengths)
+    timing = replace(timing or Timing(), **timing_overrides)
     clock = VirtualClock(NOON_MS)
     node = FakeNode(log or FakeLog(), clock, name)
     runner = Runner(node=node, memory=node.log.machine, clock=clock, name=name, voters=voters, timing=timing)
@@ -103,13 +108,13 @@ async def running(*voters: Voter) -> AsyncIterator[None]:
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(one.runner.run()) for one in voters]
         voters[0].node.elect()
-        await voters[0].driving()
+        await voters[0].wait_until_owner()
         yield
         for task in tasks:
             task.cancel()
 
 
-class Door(Protocol):
+class HasAdmission(Protocol):
     """The part of a voter that workers use."""
 
     @property
@@ -120,7 +125,7 @@ class Door(Protocol):
 class FakeWorker:
     """One worker incarnation, whose held attempts the test controls."""
 
-    voter: Door
+    voter: HasAdmission
     name: str = "w1"
     incarnation: str = "i1"
     ledger: str = "l1"
@@ -166,7 +171,7 @@ class FakeWorker:
         self.epoch = reply.epoch
         return reply
 
-    async def not_owner(self) -> NotOwner:
+    async def poll_non_owner(self) -> NotOwner:
         reply = await self.voter.admission.poll(self.principal, self.message())
         assert isinstance(reply, NotOwner), reply
         return reply
@@ -186,7 +191,7 @@ class FakeWorker:
 
     async def permit(self, claim: Claim, reservation: str = "x1") -> Answer:
         request = PermitRequest(claim.binding, reservation)
-        return only(await self.voter.admission.permits(self.principal, self.permits(request)))
+        return only_answer(await self.voter.admission.permits(self.principal, self.permits(request)))
 
     def permits(self, *requests: PermitRequest) -> Permits:
         return Permits(VERSION, self.next_number(), list(requests))
@@ -201,14 +206,14 @@ class FakeWorker:
 
     async def report(self, report: Any) -> Answer:
         message = Reports(VERSION, self.next_number(), [report])
-        return only(await self.voter.admission.reports(self.principal, message))
+        return only_answer(await self.voter.admission.reports(self.principal, message))
 
     def finish(self, claim: Claim, *, succeeded: bool = True, tail: str = "") -> Finish:
         return self.finish_of(claim.binding.run_id, claim.binding.attempt, succeeded=succeeded, tail=tail)
 
     def finish_of(self, run_id: str, attempt: int = 1, *, succeeded: bool = True, tail: str = "") -> Finish:
         return Finish(
-            **self._of(run_id, attempt),
+            **self._report_fields(run_id, attempt),
             succeeded=succeeded,
             reason=None if succeeded else "exit",
             exit_code=0 if succeeded else 1,
@@ -216,42 +221,42 @@ class FakeWorker:
             tail=tail,
         )
 
-    def answered(self, claim: Claim, status: int = 200, **said: Any) -> Finish:
+    def http_result(self, claim: Claim, status: int = 200, **fields: Any) -> Finish:
         """Build the report of a delivery's HTTP response."""
-        of, ok = self._of(claim.binding.run_id, claim.binding.attempt), 200 <= status < 300
+        of, ok = self._report_fields(claim.binding.run_id, claim.binding.attempt), 200 <= status < 300
         how = {"succeeded": ok, "reason": None if ok else "http", "http_status": status, "ended_ms": NOON_MS}
-        return Finish(**{**of, **how, **said})
+        return Finish(**{**of, **how, **fields})
 
     def stopped(self, claim: Claim) -> ConfirmStopped:
         return self.stopped_of(claim.binding.run_id, claim.binding.attempt)
 
     def stopped_of(self, run_id: str, attempt: int) -> ConfirmStopped:
-        return ConfirmStopped(**self._of(run_id, attempt), consumed=True, exit_code=None, ended_ms=NOON_MS)
+        return ConfirmStopped(**self._report_fields(run_id, attempt), consumed=True, exit_code=None, ended_ms=NOON_MS)
 
-    def never_began(self, claim: Claim) -> ConfirmStopped:
+    def stopped_before_launch(self, claim: Claim) -> ConfirmStopped:
         """Build the report of a stop recorded before the permit was consumed."""
-        of = self._of(claim.binding.run_id, claim.binding.attempt)
+        of = self._report_fields(claim.binding.run_id, claim.binding.attempt)
         return ConfirmStopped(**of, consumed=False, exit_code=None, ended_ms=NOON_MS)
 
     def cannot_tell(self, claim: Claim) -> CannotTell:
         return self.cannot_tell_of(claim.binding.run_id, claim.binding.attempt)
 
     def cannot_tell_of(self, run_id: str, attempt: int) -> CannotTell:
-        return CannotTell(**self._of(run_id, attempt), evidence="no row")
+        return CannotTell(**self._report_fields(run_id, attempt), evidence="no row")
 
     def handed_over(self, run_id: str) -> HandOver:
         """Build the report of a worker that exits and leaves an attempt running."""
-        return HandOver(**self._of(run_id, 1), by=self.incarnation)
+        return HandOver(**self._report_fields(run_id, 1), by=self.incarnation)
 
     def drop(self, claim: Claim) -> None:
         del self.held[claim.binding.run_id, claim.binding.attempt]
         self.slots += 1
 
-    def _of(self, run_id: str, attempt: int) -> dict[str, Any]:
+    def _report_fields(self, run_id: str, attempt: int) -> dict[str, Any]:
         return {"run_id": run_id, "attempt": attempt, "incarnation": self.incarnation, "ledger": self.ledger}
 
 
-def only(reply: Answers | NotOwner) -> Answer:
+def only_answer(reply: Answers | NotOwner) -> Answer:
     assert isinstance(reply, Answers), reply
     (answer,) = reply.items
     return answer
@@ -261,7 +266,7 @@ def tick(name: str = "tick", every_s: int = 1, **changes: Any) -> schedule_spec.
     return spec(name, schedule_spec.Every(every_s), **changes)
 
 
-async def triggered(one: Voter, key: str = "t1", name: str = "tick") -> str:
+async def trigger_run(one: Voter, key: str = "t1", name: str = "tick") -> str:
     result = await one.runner.submit(Trigger(operation(key), "demo", name))
     run_id = result.detail["run_id"]
     assert isinstance(run_id, str)

@@ -12,11 +12,11 @@ from typing import Any, Self
 
 from tests.rigs.responses import complete
 
-Act = Callable[[socket.socket], None]
+Responder = Callable[[socket.socket], None]
 
 
 @dataclass(frozen=True)
-class Heard:
+class ReceivedRequest:
     line: str
     headers: dict[str, str]
     body: bytes
@@ -25,12 +25,12 @@ class Heard:
 class ScriptedVoter:
     """Serves one connection per act, in order; refuses connections once the script is over."""
 
-    def __init__(self, *acts: Act) -> None:
-        self._acts = acts
+    def __init__(self, *responders: Responder) -> None:
+        self._responders = responders
         self._listening = socket.create_server(("127.0.0.1", 0))
         self._thread = threading.Thread(target=self._serve)
         self.url = f"http://127.0.0.1:{self._listening.getsockname()[1]}"
-        self.heard: list[Heard] = []
+        self.requests: list[ReceivedRequest] = []
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -43,14 +43,14 @@ class ScriptedVoter:
         self._listening.close()
 
     def _serve(self) -> None:
-        for act in self._acts:
+        for responder in self._responders:
             try:
                 connection, _ = self._listening.accept()
             except OSError:
                 return
             with connection:
-                self.heard.append(_read(connection))
-                act(connection)
+                self.requests.append(_read_request(connection))
+                responder(connection)
         self._listening.close()
 
 
@@ -63,29 +63,29 @@ def closed_url() -> str:
     return f"http://127.0.0.1:{port}"
 
 
-def answers(status: int, content: Any, **headers: str) -> Act:
-    return raw(status, json.dumps(content).encode(), **headers)
+def responds_json(status: int, content: Any, **headers: str) -> Responder:
+    return responds_raw(status, json.dumps(content).encode(), **headers)
 
 
 def responds(model, partial, **headers):
     """Succeed with a response of type `model` that has the given fields."""
-    return answers(200, complete(model, partial), **headers)
+    return responds_json(200, complete(model, partial), **headers)
 
 
-def problem(status: int, certainty: str | None, detail: str = "as scripted", **headers: str) -> Act:
-    return answers(
+def problem(status: int, certainty: str | None, detail: str = "as scripted", **headers: str) -> Responder:
+    return responds_json(
         status, {"title": "Scripted", "detail": detail, **({"certainty": certainty} if certainty else {})}, **headers
     )
 
 
-def raw(status: int, body: bytes, **headers: str) -> Act:
+def responds_raw(status: int, body: bytes, **headers: str) -> Responder:
     lines = [f"HTTP/1.1 {status} Scripted", f"Content-Length: {len(body)}"]
     lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
     return sends("\r\n".join(lines).encode() + b"\r\n\r\n" + body)
 
 
-def sends(everything: bytes) -> Act:
-    return lambda connection: connection.sendall(everything)
+def sends(data: bytes) -> Responder:
+    return lambda connection: connection.sendall(data)
 
 
 def hangs_up(_: socket.socket) -> None:
@@ -96,20 +96,20 @@ def resets(connection: socket.socket) -> None:
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
-def _read(connection: socket.socket) -> Heard:
+def _read_request(connection: socket.socket) -> ReceivedRequest:
     with connection.makefile("rb") as file:
         line = file.readline().decode().strip()
         headers = {}
         while each := file.readline().decode().strip():
             name, _, value = each.partition(": ")
             headers[name.lower()] = value
-        return Heard(line, headers, file.read(int(headers.get("content-length", "0"))))
+        return ReceivedRequest(line, headers, file.read(int(headers.get("content-length", "0"))))
 
 
 KEY = "01890a5d-ac96-774b-bcce-b302099a8057"
 
 
-def operator(folder: Path, *urls: str) -> str:
+def write_operator_config(folder: Path, *urls: str) -> str:
     token = folder / "operator.token"
     token.write_text("a-token-that-must-stay-unseen\n")
     token.chmod(0o600)

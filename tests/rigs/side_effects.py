@@ -5,14 +5,14 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-LINE = "echo $FENCEPOST_SCHEDULE $FENCEPOST_SCHEDULED_FOR $FENCEPOST_RUN_ID $FENCEPOST_ATTEMPT >> effects.log"
+RECORD_LAUNCH = "echo $FENCEPOST_SCHEDULE $FENCEPOST_SCHEDULED_FOR $FENCEPOST_RUN_ID $FENCEPOST_ATTEMPT >> effects.log"
 
-UNTIL_LET_GO = "for i in $(seq 1800); do test -e let_go && break; sleep 0.1; done"
-"""Runs until `let_go`, or for three minutes where a test never comes to that."""
+WAIT_FOR_RELEASE = "for i in $(seq 1800); do test -e let_go && break; sleep 0.1; done"
+"""Runs until `release_jobs`, or for three minutes where a test never comes to that."""
 
 
-def let_go(folder: Path) -> None:
-    """Release the commands blocked in `UNTIL_LET_GO`."""
+def release_jobs(folder: Path) -> None:
+    """Release the commands blocked in `WAIT_FOR_RELEASE`."""
     (folder / "let_go").touch()
 
 
@@ -39,7 +39,7 @@ def launches(folder: Path, name: str) -> Counter[tuple[str, str, int]]:
     return seen
 
 
-def living(path: Path) -> list[str]:
+def live_pids(path: Path) -> list[str]:
     """Return which of the pids in a file are alive."""
     alive = []
     for pid in path.read_text().split() if path.exists() else []:
@@ -49,7 +49,7 @@ def living(path: Path) -> list[str]:
     return alive
 
 
-def instants_between(first: str, last: str, every_s: int = 1) -> list[str]:
+def timestamps_between(first: str, last: str, every_s: int = 1) -> list[str]:
     """Return the timestamps from `first` to `last`, inclusive."""
     at, end = (datetime.strptime(t, "%Y-%m-%dT%H:%M:%SZ").replace(tzinfo=UTC) for t in (first, last))
     found = []
@@ -57,3 +57,7 @@ def instants_between(first: str, last: str, every_s: int = 1) -> list[str]:
         found.append(at.strftime("%Y-%m-%dT%H:%M:%SZ"))
         at += timedelta(seconds=every_s)
     return found
+
+
+# For tests/upgrades/record.py, which must also run with the fixtures of earlier releases.
+let_go, UNTIL_LET_GO = release_jobs, WAIT_FOR_RELEASE

@@ -5,7 +5,7 @@ import sqlite3
 from fencepost.cluster.errors import FailStop
 
 
-class Appends:
+class AppendMachine:
     """Appends each command to a list and returns its position and text.
 
     Writes are deferred and the table is reread only after `clear_caches`, so a missing or misordered call by the store
@@ -15,16 +15,16 @@ class Appends:
     command raises if it follows another.
 
     Attributes:
-        told: the position at the last `committed` call; None if there was none since `clear_caches`.
+        committed_position: the position at the last `committed` call; None if there was none since `clear_caches`.
         calls: every command passed to `apply`, in order.
     """
 
     version = 1
 
     def __init__(self) -> None:
-        self.told: int | None = None
+        self.committed_position: int | None = None
         self.calls: list[bytes] = []
-        self._held: list[tuple[int, str]] = []
+        self._buffered: list[tuple[int, str]] = []
         self._last: tuple[int, str] | None = None
         self._flushed = 0
 
@@ -38,7 +38,7 @@ class Appends:
         self.calls.append(command)
         position, before = self._last or _last(db)
         self._last = (position + 1, command.decode())
-        self._held.append(self._last)
+        self._buffered.append(self._last)
         if command.startswith(b"poison"):
             self.flush(db)  # a state machine may flush at any time
             raise FailStop("an unknown kind of command")
@@ -47,21 +47,21 @@ class Appends:
         return list(self._last)
 
     def flush(self, db: sqlite3.Connection) -> None:
-        if self._held:
-            db.executemany("INSERT INTO appended VALUES (?, ?)", self._held)
-            self._flushed = self._held[-1][0]
-            self._held = []
+        if self._buffered:
+            db.executemany("INSERT INTO appended VALUES (?, ?)", self._buffered)
+            self._flushed = self._buffered[-1][0]
+            self._buffered = []
 
     def committed(self) -> None:
-        assert not self._held, "committed before buffered writes were flushed"
-        self.told = self._flushed or None
+        assert not self._buffered, "committed before buffered writes were flushed"
+        self.committed_position = self._flushed or None
 
     def clear_caches(self) -> None:
-        self._held, self._last, self._flushed, self.told = [], None, 0, None
+        self._buffered, self._last, self._flushed, self.committed_position = [], None, 0, None
 
-    def misled(self, committed: int) -> bool:
+    def disagrees_with(self, committed: int) -> bool:
         """Return whether the cached commit position disagrees with the one that readers see."""
-        return self.told != committed and (self.told is not None or self._flushed > 0)
+        return self.committed_position != committed and (self.committed_position is not None or self._flushed > 0)
 
 
 def _last(db: sqlite3.Connection) -> tuple[int, str]:

@@ -32,215 +32,225 @@ from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, AnyReport, Binding, CannotTell, ConfirmStopped, Finish, Forfeit
-from tests.rigs.checkpoint import SCHEDULE, Book, rendered_events, spec
+from tests.rigs.checkpoint import SCHEDULE, CheckpointDriver, rendered_events, spec
 
-Words = dict[str, str]
+Arguments = dict[str, str]
 LIMITS = ("queue_limit", "max_concurrent", "max_runs", "keep")
-PAUSES = {"backoff": "ms", "factor": "milli", "max": "ms"}
+BACKOFF_UNITS = {"backoff": "ms", "factor": "milli", "max": "ms"}
 
 
 class ScenarioRunner:
     """Runs a scenario on one checkpoint, naming runs r1, r2, … in order of appearance."""
 
     def __init__(self) -> None:
-        self.book = Book()
+        self.driver = CheckpointDriver()
         self.runs: list[str] = []
         self.bindings: dict[tuple[str, int], Binding] = {}
-        self.verbs: dict[str, Callable[[Words], str]] = {
-            name.removeprefix("tell_"): getattr(self, name) for name in dir(self) if name.startswith("tell_")
+        self.verbs: dict[str, Callable[[Arguments], str]] = {
+            name.removeprefix("do_"): getattr(self, name) for name in dir(self) if name.startswith("do_")
         }
 
-    def tell(self, line: str) -> str:
-        verb, *said = shlex.split(line)
-        words = dict(each.split("=", 1) for each in said)
-        self.book.now_ms = int(words.pop("now", self.book.now_ms))
-        return self.verbs[verb](words)
+    def execute(self, line: str) -> str:
+        verb, *fields = shlex.split(line)
+        args = dict(each.split("=", 1) for each in fields)
+        self.driver.now_ms = int(args.pop("now", self.driver.now_ms))
+        return self.verbs[verb](args)
 
-    def tell_acquire(self, words: Words) -> str:
-        self.book.acquire(words["voter"])
-        return f"done epoch={self.book.epoch}"
+    def do_acquire(self, args: Arguments) -> str:
+        self.driver.acquire(args["voter"])
+        return f"done epoch={self.driver.epoch}"
 
-    def tell_apply(self, words: Words) -> str:
-        codes = tuple(int(code) for code in words["codes"].split(",")) if "codes" in words else None
-        pauses = {f"{name}_{unit}": int(words[name]) for name, unit in PAUSES.items() if name in words}
-        retry = schedule_spec.Retry(attempts=int(words.get("attempts", 1)), on_exit_codes=codes, **pauses)
-        trigger = schedule_spec.Every(interval_s=int(words.get("every", 1)))
-        chosen = {"pool": words.get("pool", "default"), "overlap": words.get("overlap", "skip")}
-        chosen["on_unknown"] = words.get("on_unknown", "hold")
-        lengths = {"retention": "retention_s", "deadline": "deadline_s"}
-        kept: dict[str, Any] = {lengths[word]: int(words[word]) for word in lengths if word in words}
-        kept |= {word: int(words[word]) for word in LIMITS if word in words}
+    def do_apply(self, args: Arguments) -> str:
+        codes = tuple(int(code) for code in args["codes"].split(",")) if "codes" in args else None
+        backoff = {f"{name}_{unit}": int(args[name]) for name, unit in BACKOFF_UNITS.items() if name in args}
+        retry = schedule_spec.Retry(attempts=int(args.get("attempts", 1)), on_exit_codes=codes, **backoff)
+        trigger = schedule_spec.Every(interval_s=int(args.get("every", 1)))
+        chosen = {"pool": args.get("pool", "default"), "overlap": args.get("overlap", "skip")}
+        chosen["on_unknown"] = args.get("on_unknown", "hold")
+        durations = {"retention": "retention_s", "deadline": "deadline_s"}
+        kept: dict[str, Any] = {durations[word]: int(args[word]) for word in durations if word in args}
+        kept |= {word: int(args[word]) for word in LIMITS if word in args}
         kept["catch_up"] = schedule_spec.CatchUp(
-            policy=words.get("catch_up", "latest"), window_s=int(words.get("window", 3_600))
+            policy=args.get("catch_up", "latest"), window_s=int(args.get("window", 3_600))
         )
-        schedule = spec(words.get("name", "tick"), retry=retry, trigger=trigger, **chosen, **kept)
-        sent = Apply(operation=self._operation(words), pools=(), schedules=(schedule,))
-        result = self.book.do(sent)
-        return self._said(result, *(each["outcome"] for each in result.detail.get("schedules", ())))
+        schedule = spec(args.get("name", "tick"), retry=retry, trigger=trigger, **chosen, **kept)
+        sent = Apply(operation=self._operation(args), pools=(), schedules=(schedule,))
+        result = self.driver.do(sent)
+        return self._format_result(result, *(each["outcome"] for each in result.detail.get("schedules", ())))
 
-    def tell_materialise(self, words: Words) -> str:
-        due = (int(each) for each in words.get("due", "").split(",") if each)
-        missed = tuple(self._missed(each) for each in words.get("missed", "").split(",") if each)
-        planned = {"missed": missed, "caught_up": int(words.get("caught_up", 0))}
-        result = self.book.materialise(*due, name=words.get("name", "tick"), **planned)
-        made = self._made(result)
+    def do_materialise(self, args: Arguments) -> str:
+        due = (int(each) for each in args.get("due", "").split(",") if each)
+        missed = tuple(self._parse_missed(each) for each in args.get("missed", "").split(",") if each)
+        planned = {"missed": missed, "caught_up": int(args.get("caught_up", 0))}
+        result = self.driver.materialise(*due, name=args.get("name", "tick"), **planned)
+        made = self._register_runs(result)
         full = [f"queue_full={n}" for key, n in result.detail.items() if key == "queue_full"]
-        return "\n".join([self._said(result, f"overlap={result.detail.get('overlap', 0)}", *full), *made])
+        return "\n".join([self._format_result(result, f"overlap={result.detail.get('overlap', 0)}", *full), *made])
 
-    def tell_backfill(self, words: Words) -> str:
-        schedule = queries.schedule_named(self.book.db, "demo", "tick")
+    def do_backfill(self, args: Arguments) -> str:
+        schedule = queries.schedule_named(self.driver.db, "demo", "tick")
         assert schedule is not None
-        instants = tuple(int(each) for each in words["due"].split(","))
-        revision = schedule.definition_revision - int(words.get("behind", 0))
-        result = self.book.do(Backfill(self._operation(words), "demo", "tick", revision, instants))
+        instants = tuple(int(each) for each in args["due"].split(","))
+        revision = schedule.definition_revision - int(args.get("behind", 0))
+        result = self.driver.do(Backfill(self._operation(args), "demo", "tick", revision, instants))
         left = [f"left {each['scheduled_for']} {each['why']}" for each in result.detail.get("left", ())]
-        return "\n".join([self._said(result), *self._made(result), *left])
+        return "\n".join([self._format_result(result), *self._register_runs(result), *left])
 
-    def tell_trigger(self, words: Words) -> str:
-        beside = words.get("overlap") == "allow"
-        result = self.book.do(Trigger(self._operation(words), "demo", "tick", beside))
+    def do_trigger(self, args: Arguments) -> str:
+        beside = args.get("overlap") == "allow"
+        result = self.driver.do(Trigger(self._operation(args), "demo", "tick", beside))
         run_id = result.detail.get("run_id")
         if run_id is not None and run_id not in self.runs:
             self.runs.append(run_id)
-        return self._said(result, *([self._run_line(run_id)] if run_id else []))
+        return self._format_result(result, *([self._run_line(run_id)] if run_id else []))
 
-    def tell_delete(self, words: Words) -> str:
-        result = self.book.do(Delete(operation=self._operation(words), namespace="demo", name="tick"))
-        return self._said(result, f"open_runs={result.detail['open_runs']}")
+    def do_delete(self, args: Arguments) -> str:
+        result = self.driver.do(Delete(operation=self._operation(args), namespace="demo", name="tick"))
+        return self._format_result(result, f"open_runs={result.detail['open_runs']}")
 
-    def tell_prune(self, words: Words) -> str:
-        before_ms = int(words.get("before", self.book.now_ms))
-        result = self.book.do(Prune(SCHEDULE, before_ms, int(words.get("limit", 100))))
-        return self._said(result, *(f"{part}={result.detail[part]}" for part in ("runs", "skips", "pruned_before_ms")))
+    def do_prune(self, args: Arguments) -> str:
+        before_ms = int(args.get("before", self.driver.now_ms))
+        result = self.driver.do(Prune(SCHEDULE, before_ms, int(args.get("limit", 100))))
+        return self._format_result(
+            result, *(f"{part}={result.detail[part]}" for part in ("runs", "skips", "pruned_before_ms"))
+        )
 
-    def tell_disable(self, words: Words) -> str:
-        return self._said(self.book.do(SetEnabled(self._operation(words), "demo", "tick", enabled=False)))
+    def do_disable(self, args: Arguments) -> str:
+        return self._format_result(self.driver.do(SetEnabled(self._operation(args), "demo", "tick", enabled=False)))
 
-    def tell_claim(self, words: Words) -> str:
-        run_id, n = self._attempt(words)
-        result = self.book.claim(run_id, n, worker=words["worker"])
+    def do_claim(self, args: Arguments) -> str:
+        run_id, n = self._attempt_key(args)
+        result = self.driver.claim(run_id, n, worker=args["worker"])
         if result.kind == "claimed":
-            self.bindings[run_id, n] = self.book.binding(run_id, n)
-        return self._said(result)
+            self.bindings[run_id, n] = self.driver.binding(run_id, n)
+        return self._format_result(result)
 
-    def tell_admit(self, words: Words) -> str:
-        name, incarnation = words["worker"].split("/")
+    def do_admit(self, args: Arguments) -> str:
+        name, incarnation = args["worker"].split("/")
         changed = {"worker": name, "incarnation": incarnation}
-        binding = msgspec.structs.replace(self.bindings[self._attempt(words)], **changed)
-        return self._said(self.book.do(AdmitOp(worker=name, binding=binding, reservation=words["reservation"])))
+        binding = msgspec.structs.replace(self.bindings[self._attempt_key(args)], **changed)
+        return self._format_result(
+            self.driver.do(AdmitOp(worker=name, binding=binding, reservation=args["reservation"]))
+        )
 
-    def tell_fence(self, words: Words) -> str:
-        run_id, n = self._attempt(words)
-        return self._said(self.book.do(FenceOp(run_id, n, words["why"], words.get("worker"))))
+    def do_fence(self, args: Arguments) -> str:
+        run_id, n = self._attempt_key(args)
+        return self._format_result(self.driver.do(FenceOp(run_id, n, args["why"], args.get("worker"))))
 
-    def tell_accept(self, words: Words) -> str:
-        return self._report(Accept, words, execution_id=words["execution"], started_ms=self.book.now_ms)
+    def do_accept(self, args: Arguments) -> str:
+        return self._report(Accept, args, execution_id=args["execution"], started_ms=self.driver.now_ms)
 
-    def tell_finish(self, words: Words) -> str:
-        exit_code = int(words["exit"])
+    def do_finish(self, args: Arguments) -> str:
+        exit_code = int(args["exit"])
         reason = "exit" if exit_code else None
-        result = {"succeeded": not exit_code, "reason": reason, "exit_code": exit_code, "ended_ms": self.book.now_ms}
-        return self._report(Finish, words, **result)
+        result = {"succeeded": not exit_code, "reason": reason, "exit_code": exit_code, "ended_ms": self.driver.now_ms}
+        return self._report(Finish, args, **result)
 
-    def tell_confirm_stopped(self, words: Words) -> str:
-        ended = {"exit_code": -15, "ended_ms": self.book.now_ms}
-        return self._report(ConfirmStopped, words, consumed=words.get("consumed", "yes") == "yes", **ended)
+    def do_confirm_stopped(self, args: Arguments) -> str:
+        ended = {"exit_code": -15, "ended_ms": self.driver.now_ms}
+        return self._report(ConfirmStopped, args, consumed=args.get("consumed", "yes") == "yes", **ended)
 
-    def tell_forfeit(self, words: Words) -> str:
-        return self._report(Forfeit, words)
+    def do_forfeit(self, args: Arguments) -> str:
+        return self._report(Forfeit, args)
 
-    def tell_cannot_tell(self, words: Words) -> str:
-        return self._report(CannotTell, words)
+    def do_cannot_tell(self, args: Arguments) -> str:
+        return self._report(CannotTell, args)
 
-    def tell_lose(self, words: Words) -> str:
-        run_id, n = self._attempt(words)
-        return self._said(self.book.do(LoseOp(run_id, n, words["why"], words.get("evidence", ""))))
+    def do_lose(self, args: Arguments) -> str:
+        run_id, n = self._attempt_key(args)
+        return self._format_result(self.driver.do(LoseOp(run_id, n, args["why"], args.get("evidence", ""))))
 
-    def tell_cancel(self, words: Words) -> str:
-        return self._said(self.book.do(CancelOp(operation=self._operation(words), run_id=self._run(words))))
+    def do_cancel(self, args: Arguments) -> str:
+        return self._format_result(self.driver.do(CancelOp(operation=self._operation(args), run_id=self._run_id(args))))
 
-    def tell_attest(self, words: Words) -> str:
-        run_id, n = self._attempt(words)
-        said = {part: words.get(part, "") for part in ("attester", "statement", "evidence")}
-        read = self.book.attempt(run_id, n).revision - int(words.get("behind", 0))
-        return self._said(self.book.do(AttestOp(self._operation(words), run_id, n, row_revision=read, **said)))
+    def do_attest(self, args: Arguments) -> str:
+        run_id, n = self._attempt_key(args)
+        fields = {part: args.get(part, "") for part in ("attester", "statement", "evidence")}
+        read = self.driver.attempt(run_id, n).revision - int(args.get("behind", 0))
+        return self._format_result(
+            self.driver.do(AttestOp(self._operation(args), run_id, n, row_revision=read, **fields))
+        )
 
-    def tell_attest_all(self, words: Words) -> str:
-        worker, incarnation = words["worker"].split("/")
-        said = {part: words.get(part, "") for part in ("attester", "statement", "evidence")}
-        named = [each.split(".") for each in words["rows"].split(",")]
-        keys = [(self._run({"run": name}), int(n)) for name, n in named]
-        rows = tuple(AttestedRow(run_id, n, self.book.attempt(run_id, n).revision) for run_id, n in keys)
-        statement = AttestIncarnationOp(self._operation(words), worker, incarnation, **said, attempts=rows)
-        result = self.book.do(statement)
+    def do_attest_all(self, args: Arguments) -> str:
+        worker, incarnation = args["worker"].split("/")
+        fields = {part: args.get(part, "") for part in ("attester", "statement", "evidence")}
+        named = [each.split(".") for each in args["rows"].split(",")]
+        keys = [(self._run_id({"run": name}), int(n)) for name, n in named]
+        rows = tuple(AttestedRow(run_id, n, self.driver.attempt(run_id, n).revision) for run_id, n in keys)
+        statement = AttestIncarnationOp(self._operation(args), worker, incarnation, **fields, attempts=rows)
+        result = self.driver.do(statement)
         listed = result.detail.get("attested", result.detail.get("attempts", ()))
         lines = [
             " ".join([f"r{self.runs.index(row['run_id']) + 1}.{row['attempt']}", row.get("run_state", "")]).rstrip()
             for row in listed
         ]
-        return "\n".join([self._said(result), *lines])
+        return "\n".join([self._format_result(result), *lines])
 
-    def tell_freeze(self, words: Words) -> str:
-        return self._said(self.book.do(SetFrozen(self._operation(words), words.get("off") is None)))
+    def do_freeze(self, args: Arguments) -> str:
+        return self._format_result(self.driver.do(SetFrozen(self._operation(args), args.get("off") is None)))
 
-    def tell_restore(self, words: Words) -> str:
-        runs = self.book.restore(int(words["generation"]))
+    def do_restore(self, args: Arguments) -> str:
+        runs = self.driver.restore(int(args["generation"]))
         return " ".join(f"{state}={n}" for state, n in runs.items()) or "nothing was open"
 
-    def tell_rerun(self, words: Words) -> str:
-        return self._said(self.book.do(Rerun(self._operation(words), self._run(words), force="force" in words)))
-
-    def tell_redeliver(self, words: Words) -> str:
-        redeliver = Redeliver(self._operation(words), self._run(words), int(words["until"]))
-        return self._said(self.book.do(redeliver))
-
-    def tell_invite(self, words: Words) -> str:
-        """Add a credential, or rotate it if it exists."""
-        operation, named = self._operation(words), (words["name"], _digest(words["invitation"]))
-        known = credentials.by_name(self.book.db, words["name"]) is not None
-        add = AddCredential(operation, named[0], "worker", None, None, named[1])
-        return self._said(self.book.do(RotateCredential(operation, *named, ("worker",)) if known else add))
-
-    def tell_join(self, words: Words) -> str:
-        values = (_digest(words["invitation"]), _digest(words["value"]))
-        return self._said(self.book.do(JoinCredential(self._operation(words), *values, words.get("host", "h1"))))
-
-    def tell_revoke(self, words: Words) -> str:
-        return self._said(
-            self.book.do(RevokeCredential(self._operation(words), words["name"], "older" in words, ("worker",)))
+    def do_rerun(self, args: Arguments) -> str:
+        return self._format_result(
+            self.driver.do(Rerun(self._operation(args), self._run_id(args), force="force" in args))
         )
 
-    def tell_let_in(self, _: Words) -> str:
-        known = principals_by_digest(credentials.list_all(self.book.db), self.book.now_ms)
+    def do_redeliver(self, args: Arguments) -> str:
+        redeliver = Redeliver(self._operation(args), self._run_id(args), int(args["until"]))
+        return self._format_result(self.driver.do(redeliver))
+
+    def do_invite(self, args: Arguments) -> str:
+        """Add a credential, or rotate it if it exists."""
+        operation, named = self._operation(args), (args["name"], _digest(args["invitation"]))
+        known = credentials.by_name(self.driver.db, args["name"]) is not None
+        add = AddCredential(operation, named[0], "worker", None, None, named[1])
+        return self._format_result(self.driver.do(RotateCredential(operation, *named, ("worker",)) if known else add))
+
+    def do_join(self, args: Arguments) -> str:
+        values = (_digest(args["invitation"]), _digest(args["value"]))
+        return self._format_result(
+            self.driver.do(JoinCredential(self._operation(args), *values, args.get("host", "h1")))
+        )
+
+    def do_revoke(self, args: Arguments) -> str:
+        return self._format_result(
+            self.driver.do(RevokeCredential(self._operation(args), args["name"], "older" in args, ("worker",)))
+        )
+
+    def do_let_in(self, _: Arguments) -> str:
+        known = principals_by_digest(credentials.list_all(self.driver.db), self.driver.now_ms)
         values = {_digest(value): value for value in ("v1", "v2", "v3")}
         return " ".join(sorted(values[each.hex()] for each in known if each.hex() in values)) or "nobody"
 
-    def tell_close(self, words: Words) -> str:
-        return self._said(self.book.do(CloseOp(run_id=self._run(words))))
+    def do_close(self, args: Arguments) -> str:
+        return self._format_result(self.driver.do(CloseOp(run_id=self._run_id(args))))
 
-    def tell_stale_owner_admits(self, words: Words) -> str:
+    def do_stale_owner_admits(self, args: Arguments) -> str:
         """The old owner's proposal, in flight when another voter acquired."""
-        name, _ = words["worker"].split("/")
-        admit = AdmitOp(worker=name, binding=self.bindings[self._attempt(words)], reservation=words["reservation"])
-        result = self.book.send(admit, epoch=self.book.epoch - 1)
+        name, _ = args["worker"].split("/")
+        admit = AdmitOp(worker=name, binding=self.bindings[self._attempt_key(args)], reservation=args["reservation"])
+        result = self.driver.send(admit, epoch=self.driver.epoch - 1)
         return f"{result.verdict} epoch={result.epoch}"
 
-    def tell_show(self, words: Words) -> str:
-        run_id = self._run(words)
+    def do_show(self, args: Arguments) -> str:
+        run_id = self._run_id(args)
         lines = [self._run_line(run_id)]
-        for attempt in queries.attempts(self.book.db, run_id):
+        for attempt in queries.attempts(self.driver.db, run_id):
             marks = [mark for mark in ("unresolved", "won", "fenced") if getattr(attempt, mark)]
             reason = [] if attempt.reason is None else [attempt.reason]
             lines.append(" ".join([f"  {attempt.n} {attempt.state.value}", *reason, *marks]))
             lines += [f"    {line}" for line in evidence_lines(attempt).splitlines()]
         return "\n".join(lines)
 
-    def tell_counts(self, _: Words) -> str:
-        return " ".join(f"{state}={n}" for state, n in queries.counts_by_state(self.book.db).items() if n)
+    def do_counts(self, _: Arguments) -> str:
+        return " ".join(f"{state}={n}" for state, n in queries.counts_by_state(self.driver.db).items() if n)
 
-    def tell_events(self, words: Words) -> str:
+    def do_events(self, args: Arguments) -> str:
         lines = []
-        for event in reversed(rendered_events(self.book.db, run_id=self._run(words), limit=100)):
+        for event in reversed(rendered_events(self.driver.db, run_id=self._run_id(args), limit=100)):
             attempt = "run" if event.attempt is None else str(event.attempt)
             why = "" if event.why is None else f" ({event.why})"
             became = "" if event.run_state is None else f", run {event.run_state}"
@@ -249,18 +259,18 @@ class ScenarioRunner:
             lines += [] if event.evidence is None else [f"  on {event.evidence}"]
         return "\n".join(lines)
 
-    def _report(self, kind: type[AnyReport], words: Words, **said: Any) -> str:
-        run_id, n = self._attempt(words)
-        name, incarnation = words["worker"].split("/")
-        of = {"run_id": run_id, "attempt": n, "incarnation": incarnation, "ledger": words.get("ledger", f"{name}-disk")}
-        report = kind(**of, evidence=words.get("evidence", ""), **said)
-        return self._said(self.book.do(ReportOp(name, report)))
+    def _report(self, kind: type[AnyReport], args: Arguments, **fields: Any) -> str:
+        run_id, n = self._attempt_key(args)
+        name, incarnation = args["worker"].split("/")
+        of = {"run_id": run_id, "attempt": n, "incarnation": incarnation, "ledger": args.get("ledger", f"{name}-disk")}
+        report = kind(**of, evidence=args.get("evidence", ""), **fields)
+        return self._format_result(self.driver.do(ReportOp(name, report)))
 
-    def _operation(self, words: Words) -> Operation:
-        return self.book.operation(words.get("key"), principal=words.get("by", "alice"), digest=words.get("body", "d"))
+    def _operation(self, args: Arguments) -> Operation:
+        return self.driver.operation(args.get("key"), principal=args.get("by", "alice"), digest=args.get("body", "d"))
 
     @staticmethod
-    def _missed(word: str) -> schedule_spec.Missed:
+    def _parse_missed(word: str) -> schedule_spec.Missed:
         """Read `first-last*count:reason`."""
         instants, _, rest = word.partition("*")
         count, _, reason = rest.partition(":")
@@ -268,25 +278,25 @@ class ScenarioRunner:
         known: Any = reason
         return schedule_spec.Missed(int(first), int(last), int(count), known)
 
-    def _made(self, result: OpResult) -> list[str]:
+    def _register_runs(self, result: OpResult) -> list[str]:
         self.runs += result.detail.get("runs", ())
         return [self._run_line(run_id) for run_id in result.detail.get("runs", ())]
 
-    def _run(self, words: Words) -> str:
-        return self.runs[int(words["run"].removeprefix("r")) - 1]
+    def _run_id(self, args: Arguments) -> str:
+        return self.runs[int(args["run"].removeprefix("r")) - 1]
 
-    def _attempt(self, words: Words) -> tuple[str, int]:
-        return self._run(words), int(words.get("attempt", 1))
+    def _attempt_key(self, args: Arguments) -> tuple[str, int]:
+        return self._run_id(args), int(args.get("attempt", 1))
 
     def _run_line(self, run_id: str) -> str:
-        run = self.book.run(run_id)
+        run = self.driver.run(run_id)
         name = f"r{self.runs.index(run_id) + 1}"
         reason = [] if run.reason is None else [run.reason]
         marks = {"slot": run.holds_slot, "beside": run.beside, f"caught up by {run.caught_up}": run.caught_up}
         return " ".join([name, run.state.value, *reason, *(mark for mark, holds in marks.items() if holds)])
 
     @staticmethod
-    def _said(result: OpResult, *more: str) -> str:
+    def _format_result(result: OpResult, *more: str) -> str:
         token = [] if result.token is None else [f"token={result.token & 0xFFFFFFFFFF}"]
         reason = [] if result.reason is None else [result.reason]
         state = [f"state={result.detail['state']}"] if "state" in result.detail and not more else []
@@ -294,17 +304,17 @@ class ScenarioRunner:
         return " ".join([result.kind, *reason, *token, *state, *more, *again])
 
 
-STORIES = sorted((Path(__file__).parents[1] / "runner" / "checkpoint" / "stories").glob("*.txt"))
+SCENARIO_FILES = sorted((Path(__file__).parents[1] / "runner" / "checkpoint" / "stories").glob("*.txt"))
 
 
-def told(text: str) -> str:
+def run_scenario(text: str) -> str:
     """Run a scenario and return its text with the actual results filled in."""
-    telling, blocks = ScenarioRunner(), []
+    runner, blocks = ScenarioRunner(), []
     for block in text.strip().split("\n\n"):
-        asked = block.split("\n----")[0]
-        words = [line for line in asked.splitlines() if not line.startswith("#")]
-        answers = [telling.tell(line) for line in words]
-        blocks.append("\n".join([asked, "----", *answers]) if words else asked)
+        script = block.split("\n----")[0]
+        args = [line for line in script.splitlines() if not line.startswith("#")]
+        answers = [runner.execute(line) for line in args]
+        blocks.append("\n".join([script, "----", *answers]) if args else script)
     return "\n\n".join(blocks) + "\n"
 
 

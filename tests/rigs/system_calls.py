@@ -18,7 +18,7 @@ TRACED = "fdatasync,fsync,pwrite64,sendto,sendmsg,recvfrom,recvmsg"
 STRACE = ["strace", "-f", "-ttt", "-yy", "-xx", "-s", "1048576", "-e", f"trace={TRACED}"]
 WAL = "raft.db-wal"
 SYNCS = ("fdatasync", "fsync")
-TELLING_BYTES = 20  # minimum length for identifying a command in WAL pages
+MIN_NEEDLE_BYTES = 20  # minimum length for identifying a command in WAL pages
 
 _LINE = re.compile(r"^(\d+)\s+[\d.]+ (.*)$")
 _RESUMED = re.compile(r"^<\.\.\. \w+ resumed>(.*)$")
@@ -34,13 +34,13 @@ class Call:
     began: int
     ended: int
     name: str
-    what: str
+    target: str
     content: bytes
     result: int
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class TracedFrame:
     """A Raft frame that was sent (`out`) or received.
 
     Attributes:
@@ -59,7 +59,7 @@ class Findings:
     """Ordering violations, and the number of checks of each kind."""
 
     problems: list[str] = field(default_factory=list)
-    looked_at: Counter[str] = field(default_factory=Counter)
+    checked: Counter[str] = field(default_factory=Counter)
 
 
 def read_calls(lines: Iterable[str]) -> list[Call]:
@@ -96,11 +96,11 @@ class Disk:
     """The WAL writes and syncs in a trace."""
 
     def __init__(self, calls: list[Call]) -> None:
-        wal = [call for call in calls if call.what.endswith(WAL) and call.result >= 0]
+        wal = [call for call in calls if call.target.endswith(WAL) and call.result >= 0]
         self._writes = [call for call in wal if call.name == "pwrite64"]
         self._syncs = [call for call in wal if call.name in SYNCS]
 
-    def covers(self, after: int, before: int, needle: bytes = b"") -> bool:
+    def synced_between(self, after: int, before: int, needle: bytes = b"") -> bool:
         """Return whether `needle` was written to the WAL and synced between two trace positions."""
         first = next(
             (w.ended for w in self._writes if w.began > after and w.ended < before and needle in w.content), None
@@ -112,24 +112,24 @@ class Stream:
     """Reassembles WebSocket messages in one direction of a connection."""
 
     def __init__(self) -> None:
-        self._left = b""
+        self._buffer = b""
         self._began = 0
 
-    def take(self, call: Call) -> Iterator[tuple[int, bytes]]:
+    def feed(self, call: Call) -> Iterator[tuple[int, bytes]]:
         """Yield (start position, message) for each message that `call` completes, skipping other traffic."""
         content = call.content[: call.result]
         if content.startswith((b"GET ", b"HTTP/1.1 101")):
             _, _, content = content.partition(b"\r\n\r\n")
-        if not self._left:
+        if not self._buffer:
             self._began = call.began
-        self._left += content
-        while (cut := _message(self._left)) is not None:
+        self._buffer += content
+        while (cut := _message(self._buffer)) is not None:
             size, message = cut
             if size == 0:
-                self._left = b""
+                self._buffer = b""
                 return
             yield self._began, message
-            self._left, self._began = self._left[size:], call.began
+            self._buffer, self._began = self._buffer[size:], call.began
 
 
 def _message(stream: bytes) -> tuple[int, bytes] | None:
@@ -138,88 +138,91 @@ def _message(stream: bytes) -> tuple[int, bytes] | None:
         return None
     if stream[0] & 0x70 or stream[0] & 0x0F not in {0, 1, 2, 8, 9, 10}:
         return 0, b""
-    length, place = stream[1] & 0x7F, 2
+    length, offset = stream[1] & 0x7F, 2
     for marker, form in ((126, ">H"), (127, ">Q")):
         if length == marker:
-            if len(stream) < place + struct.calcsize(form):
+            if len(stream) < offset + struct.calcsize(form):
                 return None
-            (length,) = struct.unpack_from(form, stream, place)
-            place += struct.calcsize(form)
+            (length,) = struct.unpack_from(form, stream, offset)
+            offset += struct.calcsize(form)
             break
     mask = b""
     if stream[1] & 0x80:
-        mask, place = stream[place : place + 4], place + 4
-    if len(stream) < place + length:
+        mask, offset = stream[offset : offset + 4], offset + 4
+    if len(stream) < offset + length:
         return None
-    content = stream[place : place + length]
+    content = stream[offset : offset + length]
     if mask:
         content = bytes(byte ^ mask[at % 4] for at, byte in enumerate(content))
-    return place + length, content
+    return offset + length, content
 
 
-def frames_of(calls: list[Call]) -> list[Told]:
+def frames_of(calls: list[Call]) -> list[TracedFrame]:
     """Return the Raft frames in the trace, in completion order."""
     streams: dict[tuple[str, bool], Stream] = {}
-    told, burst = [], 0
+    frames, burst = [], 0
     for call in calls:
         out = call.name.startswith("send")
         burst += not out
-        if not call.what.startswith("TCP:") or call.result <= 0:
+        if not call.target.startswith("TCP:") or call.result <= 0:
             continue
-        for began, message in streams.setdefault((call.what, out), Stream()).take(call):
+        for began, message in streams.setdefault((call.target, out), Stream()).feed(call):
             try:
                 frame = decode_frame(message)
             except Malformed:
                 continue  # a hello, a ping, or no Raft link at all
-            told.append(Told(began if out else call.ended, burst, out, frame))
-    return told
+            frames.append(TracedFrame(began if out else call.ended, burst, out, frame))
+    return frames
 
 
-def judge(calls: list[Call], management_port: int) -> Findings:
+def check_ordering(calls: list[Call], management_port: int) -> Findings:
     """Check one voter's calls against the durability ordering rules."""
-    disk, told, found = Disk(calls), frames_of(calls), Findings()
-    _judge_following(disk, told, found)
-    _judge_terms(disk, told, found)
-    _judge_leading(disk, told, found)
-    _judge_answers(disk, calls, told, management_port, found)
+    disk, frames, found = Disk(calls), frames_of(calls), Findings()
+    _check_follower(disk, frames, found)
+    _check_terms(disk, frames, found)
+    _check_leader(disk, frames, found)
+    _check_responses(disk, calls, frames, management_port, found)
     return found
 
 
-def _note(found: Findings, what: str, holds: object, problem: str) -> None:
-    found.looked_at[what] += 1
-    if not holds:
-        found.problems.append(f"{what}: {problem}")
+def _record_check(found: Findings, rule: str, passed: object, problem: str) -> None:
+    found.checked[rule] += 1
+    if not passed:
+        found.problems.append(f"{rule}: {problem}")
 
 
-def _judge_following(disk: Disk, told: list[Told], found: Findings) -> None:
+def _check_follower(disk: Disk, frames: list[TracedFrame], found: Findings) -> None:
     """Check that a follower syncs entries before acknowledging them."""
-    heard: dict[tuple[int, int], tuple[int, bytes]] = {}
+    received: dict[tuple[int, int], tuple[int, bytes]] = {}
     acknowledged: set[tuple[int, int]] = set()
-    for each in told:
+    for each in frames:
         message = each.frame.message
         if isinstance(message, Append) and not each.out:
             for index, (term, command) in enumerate(message.entries, start=message.prev_index + 1):
-                heard.setdefault((index, term), (each.position, command))
+                received.setdefault((index, term), (each.position, command))
         elif isinstance(message, Matched) and each.out:
-            for key, (came, command) in heard.items():
+            for key, (received_at, command) in received.items():
                 if key[0] <= message.index and key not in acknowledged:
                     acknowledged.add(key)
-                    needle = command if TELLING_BYTES <= len(command) < 1000 else b""
-                    synced = disk.covers(came, each.position, needle)
-                    _note(
-                        found, "acknowledgement", synced, f"of {key[0]} at line {each.position}, heard at line {came}"
+                    needle = command if MIN_NEEDLE_BYTES <= len(command) < 1000 else b""
+                    synced = disk.synced_between(received_at, each.position, needle)
+                    _record_check(
+                        found,
+                        "acknowledgement",
+                        synced,
+                        f"of {key[0]} at line {each.position}, heard at line {received_at}",
                     )
 
 
-def _judge_terms(disk: Disk, told: list[Told], found: Findings) -> None:
+def _check_terms(disk: Disk, frames: list[TracedFrame], found: Findings) -> None:
     """Check that a term is synced before it is used, and a vote before it is granted.
 
     Frames of the old term from the same tick are sent together with the first frames of the new one.
     """
     asked: dict[int, int] = {}
-    last: Told | None = None
+    last: TracedFrame | None = None
     before = 0  # where the last frame of an earlier burst left
-    for each in told:
+    for each in frames:
         term, message = each.frame.term, each.frame.message
         if isinstance(message, RequestVote) and not each.out:
             asked.setdefault(term, each.position)
@@ -228,46 +231,55 @@ def _judge_terms(disk: Disk, told: list[Told], found: Findings) -> None:
         if last is not None and each.burst != last.burst:
             before = last.position
         if last is not None and term > last.frame.term:
-            synced = disk.covers(before, each.position)
-            _note(found, "term", synced, f"{term} at line {each.position}, still {last.frame.term} at {before}")
+            synced = disk.synced_between(before, each.position)
+            _record_check(found, "term", synced, f"{term} at line {each.position}, still {last.frame.term} at {before}")
         if isinstance(message, Vote):
-            synced = disk.covers(asked.get(term, each.position), each.position)
-            _note(found, "vote", synced, f"in term {term} at line {each.position}, asked at line {asked.get(term)}")
+            synced = disk.synced_between(asked.get(term, each.position), each.position)
+            _record_check(
+                found, "vote", synced, f"in term {term} at line {each.position}, asked at line {asked.get(term)}"
+            )
         if last is None or term >= last.frame.term:
             last = each
 
 
-def _judge_leading(disk: Disk, told: list[Told], found: Findings) -> None:
+def _check_leader(disk: Disk, frames: list[TracedFrame], found: Findings) -> None:
     """Check that a leader syncs an entry of its term before announcing it as committed."""
     sent: dict[int, bytes] = {}
-    for each in told:
+    for each in frames:
         message = each.frame.message
         if not isinstance(message, Append) or not each.out:
             continue
         for index in [index for index in sent if index <= message.commit_index]:
-            synced = disk.covers(0, each.position, sent.pop(index))
-            _note(found, "commit", synced, f"of {index} at line {each.position}, which this leader has not synced")
+            synced = disk.synced_between(0, each.position, sent.pop(index))
+            _record_check(
+                found, "commit", synced, f"of {index} at line {each.position}, which this leader has not synced"
+            )
         for index, (term, command) in enumerate(message.entries, start=message.prev_index + 1):
-            if term == each.frame.term and TELLING_BYTES <= len(command) < 1000:
+            if term == each.frame.term and MIN_NEEDLE_BYTES <= len(command) < 1000:
                 sent[index] = command
 
 
-def _judge_answers(disk: Disk, calls: list[Call], told: list[Told], port: int, found: Findings) -> None:
+def _check_responses(disk: Disk, calls: list[Call], frames: list[TracedFrame], port: int, found: Findings) -> None:
     """Check that a mutation's response follows both the local sync and a follower's acknowledgement."""
     asked: dict[str, int] = {}
     for call in calls:
-        if f":{port}->" not in call.what:
+        if f":{port}->" not in call.target:
             continue
         if call.name.startswith("recv") and call.content.startswith(b"POST /v1/"):
-            asked[call.what] = call.ended
-        elif call.name.startswith("send") and call.content.startswith(b"HTTP/1.1 200") and call.what in asked:
-            came = asked.pop(call.what)
-            _note(found, "answer", disk.covers(came, call.began), f"at line {call.began}, asked at line {came}")
-            backed = any(
-                isinstance(each.frame.message, Matched) and not each.out and came < each.position < call.began
-                for each in told
+            asked[call.target] = call.ended
+        elif call.name.startswith("send") and call.content.startswith(b"HTTP/1.1 200") and call.target in asked:
+            received_at = asked.pop(call.target)
+            _record_check(
+                found,
+                "answer",
+                disk.synced_between(received_at, call.began),
+                f"at line {call.began}, asked at line {received_at}",
             )
-            _note(found, "answer backed", backed, f"at line {call.began}: no follower acknowledged it")
+            backed = any(
+                isinstance(each.frame.message, Matched) and not each.out and received_at < each.position < call.began
+                for each in frames
+            )
+            _record_check(found, "answer backed", backed, f"at line {call.began}: no follower acknowledged it")
 
 
 def skip_unless_ci(why: str) -> None:

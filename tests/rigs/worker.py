@@ -48,7 +48,7 @@ from fencepost.worker.timing import Timing
 from fencepost.worker.worker import Worker
 from tests.rigs.clock import VirtualClock, VirtualLoop
 
-BEGAN_MS = 1_800_000_000_000
+START_MS = 1_800_000_000_000
 OPEN = frozenset({"Claimed", "Admitted", "Accepted"})
 TERMINAL = frozenset({"Succeeded", "Failed", "Cancelled", "NotLaunched"})
 
@@ -57,7 +57,7 @@ class Killed(BaseException):
     """A simulated SIGKILL."""
 
 
-class Fuse:
+class CrashInjector:
     """Counts crash points, and raises `Killed` at point `at` and at every later one."""
 
     def __init__(self, at: int | None = None) -> None:
@@ -65,25 +65,25 @@ class Fuse:
         self.passed: list[str] = []
         self.dead = False
 
-    def pass_by(self, place: str) -> None:
+    def crash_point(self, label: str) -> None:
         if self.dead:
-            raise Killed(place)
-        self.passed.append(place)
+            raise Killed(label)
+        self.passed.append(label)
         if self.at is not None and len(self.passed) > self.at:
             self.dead = True
-            raise Killed(place)
+            raise Killed(label)
 
 
-class FusedLedger(Ledger):
+class CrashingLedger(Ledger):
     """The real ledger, with a crash point before and after each commit."""
 
-    fuse: Fuse
+    crashes: CrashInjector
 
     def _write(self, rows: Mapping[Key, LedgerRow], lineage: Lineage | None = None) -> None:
         what = ", ".join([*(row.state.value for row in rows.values()), *(["a lineage"] if lineage else [])])
-        self.fuse.pass_by(f"before commit of {what}")
+        self.crashes.crash_point(f"before commit of {what}")
         super()._write(rows, lineage)
-        self.fuse.pass_by(f"after commit of {what}")
+        self.crashes.crash_point(f"after commit of {what}")
 
 
 @dataclass
@@ -94,7 +94,7 @@ class Attempt:
     reservation: str | None = None
     token: int | None = None
     unresolved: bool = False
-    heard: list[AnyReport] = field(default_factory=list)
+    reports: list[AnyReport] = field(default_factory=list)
 
     @property
     def key(self) -> Key:
@@ -121,7 +121,7 @@ class Owner:
 
     def poll(self, poll: Poll) -> PollReply:
         if poll.incarnation != self.incarnation:
-            self._replace(poll)
+            self._replace_incarnation(poll)
         assert poll.number > self.number, "numbers grow"
         self.number = poll.number
         if not poll.since:
@@ -137,7 +137,7 @@ class Owner:
             self.attempts[key] = Attempt(claim(key, incarnation=poll.incarnation, ledger=poll.ledger, target=target))
         return self.alter(self._reply())
 
-    def differs(self) -> bool:
+    def has_updates(self) -> bool:
         reply = self._reply()
         return (
             bool(reply.stops)
@@ -164,7 +164,7 @@ class Owner:
         attempt = self.attempts[(binding.run_id, binding.attempt)]
         if attempt.token is not None:
             return Answer("permit_exists")
-        self._to(attempt, "NotLaunched")
+        self._set_state(attempt, "NotLaunched")
         return Answer("fenced")
 
     def report(self, report: AnyReport) -> Answer:
@@ -177,7 +177,7 @@ class Owner:
         attempt = self.attempts.get((report.run_id, report.attempt))
         if attempt is None:
             return Answer("no_such_run")
-        attempt.heard.append(report)
+        attempt.reports.append(report)
         if attempt.state == "Claimed":
             return Answer("denied", reason="claimed")
         if attempt.state in TERMINAL:
@@ -187,15 +187,15 @@ class Owner:
             case Accept():
                 attempt.state = "Accepted" if attempt.state == "Admitted" else attempt.state
             case Finish(succeeded=succeeded, reason=reason):
-                self._to(attempt, "Succeeded" if succeeded else "Failed", reason)
+                self._set_state(attempt, "Succeeded" if succeeded else "Failed", reason)
             case Forfeit():
-                self._to(attempt, *(("Cancelled",) if cancelling else ("Failed", "not_consumed")))
+                self._set_state(attempt, *(("Cancelled",) if cancelling else ("Failed", "not_consumed")))
             case ConfirmStopped():
                 if not cancelling:
                     return Answer("denied", reason=attempt.state.lower())
-                self._to(attempt, "Cancelled")
+                self._set_state(attempt, "Cancelled")
             case Quiet() if cancelling:
-                self._to(attempt, "Cancelled")
+                self._set_state(attempt, "Cancelled")
             case CannotTell() | Quiet():
                 attempt.unresolved = cancelling
                 attempt.state = attempt.state if cancelling else "Unknown"
@@ -206,7 +206,7 @@ class Owner:
         if attempt is None:
             self.ready = [each for each in self.ready if each != key]
         elif attempt.state == "Claimed":
-            self._to(attempt, "NotLaunched", again=False)
+            self._set_state(attempt, "NotLaunched", retry=False)
         elif attempt.state not in TERMINAL:
             attempt.unresolved = attempt.state == "Unknown"
             attempt.state = "Cancelling"
@@ -217,20 +217,20 @@ class Owner:
             each.state in TERMINAL or each.state == "Unknown" or each.unresolved for each in self.attempts.values()
         )
 
-    def _replace(self, poll: Poll) -> None:
+    def _replace_incarnation(self, poll: Poll) -> None:
         seen = {(each.run_id, each.attempt) for each in poll.held if each.observable}
         self.incarnation, self.number, self.retired = poll.incarnation, 0, False
         for attempt in list(self.attempts.values()):
             if attempt.state == "Claimed":
-                self._to(attempt, "NotLaunched")
+                self._set_state(attempt, "NotLaunched")
             elif attempt.state in {"Admitted", "Accepted"} and attempt.key not in seen:
                 attempt.state = "Unknown"
             elif attempt.state == "Cancelling" and attempt.key not in seen:
                 attempt.unresolved = True
 
-    def _to(self, attempt: Attempt, state: str, reason: str | None = None, *, again: bool = True) -> None:
+    def _set_state(self, attempt: Attempt, state: str, reason: str | None = None, *, retry: bool = True) -> None:
         attempt.state, attempt.reason, attempt.unresolved = state, reason, False
-        if again and (state == "NotLaunched" or reason == "not_consumed"):
+        if retry and (state == "NotLaunched" or reason == "not_consumed"):
             self.ready.append((attempt.key[0], attempt.key[1] + 1))
 
     def _reply(self) -> PollReply:
@@ -279,7 +279,7 @@ def claim(
 
 
 @dataclass
-class Work:
+class FakeWork:
     world: "World"
     key: Key
     receipt: Receipt | None
@@ -308,8 +308,8 @@ class Work:
                 async with asyncio.timeout(left_s):
                     await self.stopped.wait()
                     await asyncio.sleep(world.stop_takes_s)
-        if world.survives is not None:
-            raise OutcomeUnknown(world.survives, alive="alive" in world.survives)
+        if world.unknown_reason is not None:
+            raise OutcomeUnknown(world.unknown_reason, alive="alive" in world.unknown_reason)
         killed = self.stopped.is_set()
         world.alive.discard(self.key)
         return Outcome(
@@ -318,18 +318,18 @@ class Work:
 
 
 @dataclass
-class Sending:
+class FakeWebhookEngine:
     """The fake webhook engine. Deliveries do not survive the worker."""
 
     world: "World"
 
-    async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> FakeWork:
         return await self.world.submit(capability, claim)
 
-    def reattach(self, trace: WorkRef) -> None:
+    def reattach(self, ref: WorkRef) -> None:
         pass
 
-    def late_outcome(self, trace: WorkRef) -> None:
+    def late_outcome(self, ref: WorkRef) -> None:
         pass
 
     def check_liveness(self, _: WorkRef) -> Liveness:
@@ -337,11 +337,11 @@ class Sending:
 
 
 class World:
-    """The worker's environment. Each call to `life` runs one incarnation."""
+    """The worker's environment. Each call to `run_incarnation` runs one incarnation."""
 
     def __init__(self, loop: VirtualLoop, data_dir: Path, *, seed: int = 1) -> None:
         self.loop = loop
-        self.clock = VirtualClock(BEGAN_MS, loop)
+        self.clock = VirtualClock(START_MS, loop)
         self.data_dir = data_dir
         self.owner = Owner()
         self.random = Random(seed)
@@ -355,39 +355,39 @@ class World:
         self.addressable = False
         self.reattached: Counter[Key] = Counter()
         self.stopping: set[Key] = set()
-        self.refuses: str | None = None
-        self.survives: str | None = None
+        self.refusal_reason: str | None = None
+        self.unknown_reason: str | None = None
         self.ended_late: dict[Key, Outcome] = {}
-        self.emptied: set[str] = set()
+        self.empty_cgroups: set[str] = set()
         self.submit_takes_s = 0.0
-        self.room = True
+        self.disk_has_space = True
         self.written: dict[tuple[str, int, str], bytes] = {}
-        self.fuse = Fuse()
+        self.crashes = CrashInjector()
         self.lose_reply: Callable[[object], bool] = lambda _: False
         self.down: Callable[[], bool] = lambda: False
         self.sent: list[object] = []
 
     # the engine
 
-    async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> FakeWork:
         key = (claim.binding.run_id, claim.binding.attempt)
-        self.fuse.pass_by("before submit")
+        self.crashes.crash_point("before submit")
         started_ms = self.clock.wall_ms()
         capability.spend(*key)
         await asyncio.sleep(self.submit_takes_s)
-        self.fuse.pass_by("inside submit")
-        if self.refuses is not None:
-            raise Refused(self.refuses, retry_after_ms=1_000)
+        self.crashes.crash_point("inside submit")
+        if self.refusal_reason is not None:
+            raise Refused(self.refusal_reason, retry_after_ms=1_000)
         self.submitted[key] += 1
         assert self.submitted[key] == 1, f"{key} was submitted twice"
         self.alive.add(key)
         self.ends_after_s[key] = self.lasts_s.get(key[0], self.work_s)
         self.ends_at_s[key] = self.loop.time() + self.ends_after_s[key]
-        self.fuse.pass_by("after submit")
-        return Work(self, key, Receipt(execution_id=f"x/{key[0]}", started_ms=started_ms))
+        self.crashes.crash_point("after submit")
+        return FakeWork(self, key, Receipt(execution_id=f"x/{key[0]}", started_ms=started_ms))
 
     def has_disk_space(self) -> bool:
-        return self.room
+        return self.disk_has_space
 
     def read_output(
         self, run_id: str, attempt: int, stream: str, offset: int, most: int, *, back: bool = False
@@ -399,22 +399,22 @@ class World:
     def delete_files(self, run_id: str, attempt: int) -> None:
         pass
 
-    def reattach(self, trace: WorkRef) -> Work | None:
-        if not self.addressable or trace.execution_id is None:
+    def reattach(self, ref: WorkRef) -> FakeWork | None:
+        if not self.addressable or ref.execution_id is None:
             return None
-        key = (trace.run_id, trace.attempt)
+        key = (ref.run_id, ref.attempt)
         self.reattached[key] += 1
-        self.fuse.pass_by("reattach")
-        return Work(self, key, Receipt(execution_id=trace.execution_id, started_ms=1))
+        self.crashes.crash_point("reattach")
+        return FakeWork(self, key, Receipt(execution_id=ref.execution_id, started_ms=1))
 
-    def late_outcome(self, trace: WorkRef) -> Outcome | None:
-        return self.ended_late.get((trace.run_id, trace.attempt))
+    def late_outcome(self, ref: WorkRef) -> Outcome | None:
+        return self.ended_late.get((ref.run_id, ref.attempt))
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
-        return cgroup in self.emptied
+        return cgroup in self.empty_cgroups
 
-    def check_liveness(self, trace: WorkRef) -> Liveness:
-        alive = (trace.run_id, trace.attempt) in self.alive
+    def check_liveness(self, ref: WorkRef) -> Liveness:
+        alive = (ref.run_id, ref.attempt) in self.alive
         return Liveness("alive" if alive else "nothing alive", alive)
 
     # the admission port
@@ -423,7 +423,7 @@ class World:
         await self._send(message)
         reply = self.owner.poll(message)
         end_s = self.loop.time() + message.wait_s
-        while not self.owner.differs() and self.loop.time() < end_s:
+        while not self.owner.has_updates() and self.loop.time() < end_s:
             await asyncio.sleep(0.1)
             if self.owner.incarnation == message.incarnation and self.owner.number == message.number:
                 self.owner.number -= 1
@@ -458,22 +458,22 @@ class World:
         return [Answer("recorded")] * len(message.items)
 
     async def _send(self, message: object) -> None:
-        self.fuse.pass_by(f"before sending {type(message).__name__}")
+        self.crashes.crash_point(f"before sending {type(message).__name__}")
         self.sent.append(message)
         if self.down():
             raise Unreachable("nobody owns")
         await asyncio.sleep(0.01)
 
     def _reply(self, message: object) -> None:
-        self.fuse.pass_by(f"before hearing of {type(message).__name__}")
+        self.crashes.crash_point(f"before hearing of {type(message).__name__}")
         if self.lose_reply(message):
             raise ReplyLost("lost on the way")
 
     # incarnations
 
     def open(self) -> Ledger:
-        ledger = FusedLedger.open(self.data_dir, worker="w1", clock=self.clock, randomness=self.random)
-        ledger.fuse = self.fuse
+        ledger = CrashingLedger.open(self.data_dir, worker="w1", clock=self.clock, randomness=self.random)
+        ledger.crashes = self.crashes
         return ledger
 
     @contextmanager
@@ -491,7 +491,7 @@ class World:
             yield Worker(
                 places=Places(slots) if isinstance(slots, int) else slots,
                 ledger=ledger,
-                engine=Engines(self, {"webhook": Sending(self)}),
+                engine=Engines(self, {"webhook": FakeWebhookEngine(self)}),
                 admission=self,
                 clock=self.clock,
                 randomness=self.random,
@@ -503,7 +503,7 @@ class World:
         finally:
             ledger.close()
 
-    async def life(
+    async def run_incarnation(
         self,
         until: Callable[[], bool] | None = None,
         *,
@@ -516,7 +516,7 @@ class World:
             try:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(worker.run())
-                    await self.holds(until if until is not None else lambda: self.owner.settled)
+                    await self.wait_until(until if until is not None else lambda: self.owner.settled)
                     worker.drain()
             except BaseExceptionGroup as faults:
                 _, rest = faults.split(Killed)
@@ -525,14 +525,14 @@ class World:
                 return False
         return True
 
-    async def holds(self, condition: Callable[[], bool], within_s: float = 600.0) -> None:
+    async def wait_until(self, condition: Callable[[], bool], within_s: float = 600.0) -> None:
         """Wait, in virtual time, until a condition holds."""
         end_s = self.loop.time() + within_s
         while not condition():
             assert self.loop.time() < end_s, "timed out waiting for the condition"
             await asyncio.sleep(0.05)
 
-    def rows_unanswered(self) -> int:
+    def count_unanswered_rows(self) -> int:
         ledger = self.open()
         try:
             return len(ledger.unanswered())
@@ -540,7 +540,7 @@ class World:
             ledger.close()
 
 
-def check(world: World) -> None:
+def check_invariants(world: World) -> None:
     """Assert the invariants that must hold after any crash."""
     for key, attempt in world.owner.attempts.items():
         assert world.submitted[key] <= 1
@@ -551,4 +551,4 @@ def check(world: World) -> None:
         if attempt.state == "Cancelled":
             assert key not in world.alive
         assert attempt.state in TERMINAL or attempt.state == "Unknown" or attempt.unresolved, attempt.state
-    assert world.rows_unanswered() == 0
+    assert world.count_unanswered_rows() == 0

@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.credentials import CredentialSync
 from fencepost.runner.workers.registry import IncarnationRefused
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 SECRET, VALUE, NEWER = b"an-invitation-of-w1", b"a-value-of-worker-w1", b"a-newer-value-of-w1"
 OWN = Principal("olga", "operator")
@@ -121,7 +121,7 @@ def test_a_revoked_worker_gets_no_more_work_and_keeps_none_from_others() -> None
             await joined(one)
             await one.apply(tick("a", 3_600), tick("b", 3_600))
             worker, other = FakeWorker(one), FakeWorker(one, name="w2", ledger="l2")
-            await triggered(one, "ta", "a")
+            await trigger_run(one, "ta", "a")
             claim = await worker.launched()
             held = asyncio.create_task(worker.poll(5.0))
             await asyncio.sleep(0.1)
@@ -129,7 +129,7 @@ def test_a_revoked_worker_gets_no_more_work_and_keeps_none_from_others() -> None
             await do(one, RevokeCredential, "w1", False, ("worker",))
             assert (await held).claims == []
             assert one.clock.mono_s() - began_s < 1, "its poll is not held any longer"
-            second = await triggered(one, "tb", "b")
+            second = await trigger_run(one, "tb", "b")
             assert (await other.claim()).binding.run_id == second
             while one.states().count("Unknown") == 0:
                 await other.poll(1.0)
@@ -169,7 +169,7 @@ def test_the_end_of_an_older_value_takes_nothing_from_a_worker_that_goes_on() ->
         async with following(one):
             await joined(one)
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker = FakeWorker(one)
             claim = await worker.launched()
             for _ in range(10):  # the owner is older than the longest silence that it bears
@@ -181,7 +181,7 @@ def test_the_end_of_an_older_value_takes_nothing_from_a_worker_that_goes_on() ->
             assert one.attempts() == before
             assert (await worker.report(worker.finish(claim))).kind == "recorded"
             worker.drop(claim)
-            await triggered(one, "t2")
+            await trigger_run(one, "t2")
             assert (await worker.claim()).binding.run_id != claim.binding.run_id
 
     simulate(story)

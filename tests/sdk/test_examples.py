@@ -11,7 +11,7 @@ from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 
 from fencepost.worker.protocol import Claim
-from tests.rigs.receiver import delivery, keep_secret, sent, webhooks
+from tests.rigs.receiver import delivery_claim, run_delivery, webhook_engine, write_secret
 
 EXAMPLES = Path(__file__).parents[2] / "sdk" / "python" / "examples"
 SECRET = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="
@@ -28,7 +28,7 @@ def loaded(name: str) -> ModuleType:
 
 def deliveries(url: str) -> list[Claim]:
     """Two instants, the first one sent twice."""
-    made = [delivery(url, '{"n": 1}', attempt=attempt, sign_with=("key",)) for attempt in (1, 2, 1)]
+    made = [delivery_claim(url, '{"n": 1}', attempt=attempt, sign_with=("key",)) for attempt in (1, 2, 1)]
     return [replace(each, idempotency_key=key * 64) for each, key in zip(made, "aab", strict=True)]
 
 
@@ -36,10 +36,10 @@ async def test_aiohttp_and_sqlite(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     database = str(tmp_path / "receiver.db")
     monkeypatch.setenv("WEBHOOK_SECRETS", SECRET)
     monkeypatch.setenv("DATABASE", database)
-    keep_secret(tmp_path, "key", SECRET)
-    async with TestServer(loaded("aiohttp_sqlite").application()) as server, webhooks(tmp_path) as engine:
+    write_secret(tmp_path, "key", SECRET)
+    async with TestServer(loaded("aiohttp_sqlite").application()) as server, webhook_engine(tmp_path) as engine:
         url = str(server.make_url("/hook"))
-        assert [(await sent(engine, each)).http_status for each in deliveries(url)] == [204, 204, 204]
-        assert (await sent(engine, delivery(url))).http_status == 401, "it is not signed"
+        assert [(await run_delivery(engine, each)).http_status for each in deliveries(url)] == [204, 204, 204]
+        assert (await run_delivery(engine, delivery_claim(url))).http_status == 401, "it is not signed"
     with closing(sqlite3.connect(database)) as db:
         assert db.execute("SELECT body FROM booking").fetchall() == [('{"n": 1}',)] * 2

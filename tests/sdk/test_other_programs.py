@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.peers.postgres import MISSING, Postgres, find_bin_directory
-from tests.rigs.receiver import delivery, keep_secret, sent, webhooks
+from tests.rigs.receiver import delivery_claim, run_delivery, webhook_engine, write_secret
 from tests.sdk.page import blocks
 from tests.sdk.test_examples import EXAMPLES, SECRET, deliveries
 
@@ -48,15 +48,15 @@ async def test_the_javascript_of_the_page(tmp_path: Path) -> None:
     assert shutil.which("node"), "no Node.js here: apt-get install nodejs npm"
     (tmp_path / "node_modules").symlink_to(HOST / "node_modules")
     (tmp_path / "receiver.mjs").write_text(blocks("js")[0])
-    keep_secret(tmp_path, "key", SECRET)
+    write_secret(tmp_path, "key", SECRET)
     with listening(["node", "receiver.mjs"], tmp_path, WEBHOOK_SECRET=SECRET) as port:
-        async with webhooks(tmp_path) as engine:
-            made = delivery(f"http://127.0.0.1:{port}/", "ž, and no JSON", sign_with=("key",))
+        async with webhook_engine(tmp_path) as engine:
+            made = delivery_claim(f"http://127.0.0.1:{port}/", "ž, and no JSON", sign_with=("key",))
             async with asyncio.timeout(20):
-                while (outcome := await sent(engine, made)).reason == "no_answer":  # noqa: ASYNC110 - nothing tells when it listens
+                while (outcome := await run_delivery(engine, made)).reason == "no_answer":  # noqa: ASYNC110 - nothing tells when it listens
                     await asyncio.sleep(0.05)
             assert outcome.http_status == 204
-            assert (await sent(engine, delivery(f"http://127.0.0.1:{port}/"))).http_status == 401
+            assert (await run_delivery(engine, delivery_claim(f"http://127.0.0.1:{port}/"))).http_status == 401
 
 
 @pytest.fixture
@@ -76,15 +76,15 @@ def database() -> Iterator[str]:
 async def test_fastapi_and_postgresql(tmp_path: Path, database: str) -> None:
     import psycopg  # noqa: PLC0415 - only `make test-host` has it
 
-    keep_secret(tmp_path, "key", SECRET)
+    write_secret(tmp_path, "key", SECRET)
     argv = [sys.executable, "-m", "uvicorn", "--app-dir", str(EXAMPLES), "--fd", "{fd}", "fastapi_postgresql:app"]
     path = os.pathsep.join([str(HOST), str(SDK)])
     with listening(argv, tmp_path, WEBHOOK_SECRETS=SECRET, DATABASE=database, PYTHONPATH=path) as port:
-        async with webhooks(tmp_path) as engine:
+        async with webhook_engine(tmp_path) as engine:
             url = f"http://127.0.0.1:{port}/hook"
             together = [replace(each, idempotency_key="c" * 64) for each in deliveries(url) * 5]
-            outcomes = await asyncio.gather(*(sent(engine, each) for each in [*deliveries(url), *together]))
+            outcomes = await asyncio.gather(*(run_delivery(engine, each) for each in [*deliveries(url), *together]))
             assert {each.http_status for each in outcomes} == {204}
-            assert (await sent(engine, delivery(url))).http_status == 401
+            assert (await run_delivery(engine, delivery_claim(url))).http_status == 401
     with psycopg.connect(database) as db:
         assert db.execute("SELECT COUNT(*) FROM booking").fetchone() == (3,), "a, b and c, however often each came"

@@ -75,7 +75,7 @@ def bookings(path: Path) -> int:
         return int(db.execute("SELECT COUNT(*) FROM booking").fetchone()[0])
 
 
-def book(path: Path, *, dies: bool = False) -> bool:
+def driver(path: Path, *, dies: bool = False) -> bool:
     with closing(sqlite3.connect(path, timeout=60)) as db, db:
         first = once(db, KEY)
         if first:
@@ -87,9 +87,9 @@ def book(path: Path, *, dies: bool = False) -> bool:
 
 def test_the_work_is_done_once_and_a_rollback_forgets_the_key_with_it(database: Path) -> None:
     with pytest.raises(ConnectionError):
-        book(database, dies=True)
+        driver(database, dies=True)
     assert bookings(database) == 0
-    assert [book(database), book(database), book(database)] == [True, False, False]
+    assert [driver(database), driver(database), driver(database)] == [True, False, False]
     assert bookings(database) == 1
 
 
@@ -99,7 +99,7 @@ def test_of_requests_at_the_same_time_one_does_the_work(database: Path) -> None:
 
     def request() -> None:
         together.wait()
-        firsts.append(book(database))
+        firsts.append(driver(database))
 
     threads = [threading.Thread(target=request) for _ in range(8)]
     for each in threads:

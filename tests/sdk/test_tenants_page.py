@@ -13,19 +13,19 @@ from msgspec.structs import replace
 from standardwebhooks import WebhookVerificationError
 
 from fencepost.runner.ids import idempotency_key
-from tests.rigs.receiver import delivery, keep_secret, receiver, sent, webhooks
+from tests.rigs.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
 from tests.sdk.page import blocks
 
 SECRET = f"whsec_{b64encode(b'k' * 32).decode()}"
 
 
 async def test_the_python_and_the_sql_of_the_page(tmp_path: Path) -> None:
-    keep_secret(tmp_path, "key", SECRET)
+    write_secret(tmp_path, "key", SECRET)
     with_package, with_library = blocks("python")
-    async with receiver() as at, webhooks(tmp_path) as engine:
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
         for _ in range(2):
-            made = delivery(at.url, "no JSON", sign_with=("key",))
-            await sent(engine, replace(made, idempotency_key="a" * 64))
+            made = delivery_claim(at.url, "no JSON", sign_with=("key",))
+            await run_delivery(engine, replace(made, idempotency_key="a" * 64))
     (sql,) = blocks("sql")
     with closing(sqlite3.connect(":memory:")) as db:
         db.executescript(sql)
@@ -44,12 +44,12 @@ async def test_the_python_and_the_sql_of_the_page(tmp_path: Path) -> None:
 
 
 async def test_the_shell_lines_of_the_page(tmp_path: Path) -> None:
-    keep_secret(tmp_path, "key", SECRET)
+    write_secret(tmp_path, "key", SECRET)
     instant_of, signature_of = blocks("sh")
-    async with receiver() as at, webhooks(tmp_path) as engine:
-        made = delivery(at.url, "no JSON", sign_with=("key",))
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
+        made = delivery_claim(at.url, "no JSON", sign_with=("key",))
         key = idempotency_key(made.binding.schedule_id, made.scheduled_for)
-        await sent(engine, replace(made, idempotency_key=key))
+        await run_delivery(engine, replace(made, idempotency_key=key))
     (request,) = at.received
     (tmp_path / "body").write_bytes(request.body)
     headers = {name.lower().removeprefix("x-").replace("-", "_"): value for name, value in request.headers}

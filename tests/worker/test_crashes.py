@@ -9,7 +9,7 @@ import pytest
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.protocol import AnyReport
 from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import OPEN, Attempt, Fuse, World, check
+from tests.rigs.worker import OPEN, Attempt, CrashInjector, World, check_invariants
 
 RUN: Key = ("r1", 1)
 
@@ -17,9 +17,9 @@ RUN: Key = ("r1", 1)
 def places(loop: VirtualLoop, world: World, before: Callable[[World], None]) -> list[str]:
     """Return the places that an undisturbed life passes."""
     before(world)
-    assert loop.run_until_complete(world.life())
-    check(world)
-    return world.fuse.passed
+    assert loop.run_until_complete(world.run_incarnation())
+    check_invariants(world)
+    return world.crashes.passed
 
 
 def plain(world: World) -> None:
@@ -28,7 +28,7 @@ def plain(world: World) -> None:
 
 def refused(world: World) -> None:
     world.owner.ready = [RUN]
-    world.refuses = "no such program"
+    world.refusal_reason = "no such program"
 
 
 def cancelled(world: World) -> None:
@@ -66,14 +66,14 @@ def test_killed_at_every_place(story: str, folder: Path) -> None:
     for at in range(count):
         world = World(loop, folder / f"cut{at}")
         STORIES[story](world)
-        world.fuse = Fuse(at)
-        if loop.run_until_complete(world.life()):
+        world.crashes = CrashInjector(at)
+        if loop.run_until_complete(world.run_incarnation()):
             continue  # it ended before the fuse burnt
         before = {key: each.state for key, each in world.owner.attempts.items()}
         launched = world.submitted.copy()
-        world.fuse = Fuse()
-        assert loop.run_until_complete(world.life()), "the second life is not killed"
-        check(world)
+        world.crashes = CrashInjector()
+        assert loop.run_until_complete(world.run_incarnation()), "the second life is not killed"
+        check_invariants(world)
         for key, state in before.items():
             if state in OPEN and launched[key]:
                 assert world.submitted[key] == 1, "launched once, in the life that consumed it"
@@ -95,7 +95,7 @@ def test_any_number_of_lives_with_lost_replies_and_cancels(seed: int, folder: Pa
     world.submit_takes_s = random.choice([0.0, 0.2])
     world.lose_reply = lambda _: random.random() < 0.25
     for _ in range(5):
-        world.fuse = Fuse(random.randrange(2, 60))
+        world.crashes = CrashInjector(random.randrange(2, 60))
         victim = (f"r{random.randrange(4)}", random.randrange(1, 3))
         due_s = loop.time() + random.random() * 3
 
@@ -104,9 +104,9 @@ def test_any_number_of_lives_with_lost_replies_and_cancels(seed: int, folder: Pa
                 world.owner.cancel(victim)
             return world.owner.settled
 
-        loop.run_until_complete(world.life(cancel_when_due, slots=random.choice([1, 4])))
-    world.fuse = Fuse()
+        loop.run_until_complete(world.run_incarnation(cancel_when_due, slots=random.choice([1, 4])))
+    world.crashes = CrashInjector()
     world.lose_reply = lambda _: False
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     loop.close()
-    check(world)
+    check_invariants(world)

@@ -3,14 +3,14 @@
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.protocol import Accept, Finish, HandOver, Poll, Quiet
 from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import Fuse, World, check
+from tests.rigs.worker import CrashInjector, World, check_invariants
 
 COMMAND: Key = ("r1", 1)
 DELIVERY: Key = ("r2", 1)
 
 
 def heard(world: World, key: Key) -> list[type]:
-    return [type(report) for report in world.owner.attempts[key].heard]
+    return [type(report) for report in world.owner.attempts[key].reports]
 
 
 def both_begun(world: World) -> bool:
@@ -21,7 +21,7 @@ def test_a_worker_that_hands_its_commands_over_waits_for_its_deliveries(loop: Vi
     world.addressable, world.work_s, world.lasts_s = True, 5.0, {"r1": 1e6}
     world.owner.ready, world.owner.webhooks = [COMMAND, DELIVERY], frozenset({"r2"})
 
-    assert loop.run_until_complete(world.life(lambda: both_begun(world), hands_over=True))
+    assert loop.run_until_complete(world.run_incarnation(lambda: both_begun(world), hands_over=True))
     assert heard(world, DELIVERY) == [Accept, Finish]
     assert heard(world, COMMAND) == [Accept, HandOver]
     assert loop.time() < 10.0
@@ -35,18 +35,18 @@ def test_a_delivery_that_is_cut_off_with_its_worker_is_reported_and_never_observ
 
     def killed() -> bool:
         if both_begun(world):
-            world.fuse.at = len(world.fuse.passed)
+            world.crashes.at = len(world.crashes.passed)
         return False
 
-    assert not loop.run_until_complete(world.life(killed)), "it was killed"
-    world.fuse = Fuse()
+    assert not loop.run_until_complete(world.run_incarnation(killed)), "it was killed"
+    world.crashes = CrashInjector()
     world.sent.clear()
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     first = next(message for message in world.sent if isinstance(message, Poll))
     assert {each.run_id: each.observable for each in first.held} == {"r1": True, "r2": False}
     assert world.reattached == {COMMAND: 1}
     assert heard(world, COMMAND) == [Accept, Finish]
     assert heard(world, DELIVERY) == [Accept, Quiet]
-    (*_, said) = world.owner.attempts[DELIVERY].heard
+    (*_, said) = world.owner.attempts[DELIVERY].reports
     assert "whether the endpoint got it is not known" in said.evidence
-    check(world)
+    check_invariants(world)

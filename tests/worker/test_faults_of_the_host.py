@@ -13,8 +13,8 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import OutcomeUnknown, Refused, SubmissionUnknown
 from fencepost.worker.protocol import Claim
 from tests.rigs.clock import VirtualLoop
-from tests.rigs.commands import ended, engine, handles, opened
-from tests.rigs.worker import Work, World
+from tests.rigs.commands import cleanup_stack, count_open_fds, engine, run_to_completion
+from tests.rigs.worker import FakeWork, World
 
 BY_CONTRACT = (Refused, SubmissionUnknown, OutcomeUnknown)
 HOST_CALLS = ("open", "os.", "subprocess.", "socket.", "_thread.", "pty.", "fcntl.", "shutil.")
@@ -74,14 +74,14 @@ async def test_each_call_to_the_host_may_fail_once_and_the_engine_says_so_by_its
         with HOST.refusing(refused) if refused is not None else HOST.watched() as found:
             for run_id in ("r1", "r2"):
                 try:
-                    await ended(one, run_id, "true")
+                    await run_to_completion(one, run_id, "true")
                 except BY_CONTRACT:
                     pass
                 except Exception as fault:  # noqa: BLE001 - whatever else it is
                     broken.append(f"{refused}: {fault!r}")
         sites.update(found or {})
-        assert (await ended(one, "r3", "true")).succeeded, f"the engine goes on after {refused}"
-        opened.close()
+        assert (await run_to_completion(one, "r3", "true")).succeeded, f"the engine goes on after {refused}"
+        cleanup_stack.close()
         return broken
 
     sites: dict[Site, None] = {}
@@ -89,10 +89,10 @@ async def test_each_call_to_the_host_may_fail_once_and_the_engine_says_so_by_its
     sites.clear()  # what is only called once
     assert await commands(folder / "watched") == []
     assert len(sites) >= 2, "it hardly asks the host for anything: this shows nothing"
-    before = handles()
+    before = count_open_fds()
     broken = [fault for n, site in enumerate(list(sites)) for fault in await commands(folder / f"call{n}", site)]
     assert broken == []
-    assert handles() <= before, "what was opened for them stays open"
+    assert count_open_fds() <= before, "what was opened for them stays open"
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM, errno.EAGAIN, errno.ENOSPC, errno.EIO])
@@ -101,12 +101,12 @@ def test_a_fault_of_one_attempt_costs_that_attempt_alone(loop: VirtualLoop, worl
     world.work_s = 5.0
     plain = world.submit
 
-    async def submit(capability: LaunchCapability, claim: Claim) -> Work:
+    async def submit(capability: LaunchCapability, claim: Claim) -> FakeWork:
         if claim.binding.run_id == "r2":
             raise OSError(code, "refused by the host")
         return await plain(capability, claim)
 
     world.submit = submit  # type: ignore[method-assign]
-    assert loop.run_until_complete(asyncio.wait_for(world.life(), None))
+    assert loop.run_until_complete(asyncio.wait_for(world.run_incarnation(), None))
     assert world.owner.attempts["r1", 1].state == "Succeeded"
     assert world.owner.attempts["r2", 1].state == "Unknown", "it may have been started"

@@ -20,8 +20,8 @@ def test_nobody_says_that_nothing_is_left_of_it(loop: VirtualLoop, world: World)
     loop.run_until_complete(ledger.steps([(RUN, step) for step in steps]))
     ledger.close()
     world.owner.attempts[RUN] = Attempt(launched, "Accepted", token=7)
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     attempt = world.owner.attempts[RUN]
     assert attempt.state == "Unknown"
-    assert [type(each) for each in attempt.heard] == [Accept, CannotTell]
-    assert "unsupported kind of job" in attempt.heard[-1].evidence
+    assert [type(each) for each in attempt.reports] == [Accept, CannotTell]
+    assert "unsupported kind of job" in attempt.reports[-1].evidence

@@ -11,7 +11,7 @@ from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, HandOver, Poll, Quiet
 from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import Fuse, World, check
+from tests.rigs.worker import CrashInjector, World, check_invariants
 
 RUN: Key = ("r1", 1)
 
@@ -23,7 +23,7 @@ def remote(world: World, work_s: float = 60.0) -> None:
 
 
 def heard(world: World) -> list[type]:
-    return [type(report) for report in world.owner.attempts[RUN].heard]
+    return [type(report) for report in world.owner.attempts[RUN].reports]
 
 
 def crash_when_accepted(loop: VirtualLoop, world: World) -> str:
@@ -31,11 +31,11 @@ def crash_when_accepted(loop: VirtualLoop, world: World) -> str:
 
     def accepted() -> bool:
         if RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted":
-            world.fuse.at = len(world.fuse.passed)
+            world.crashes.at = len(world.crashes.passed)
         return False
 
-    assert not loop.run_until_complete(world.life(accepted)), "it was killed"
-    world.fuse = Fuse()
+    assert not loop.run_until_complete(world.run_incarnation(accepted)), "it was killed"
+    world.crashes = CrashInjector()
     return world.owner.incarnation
 
 
@@ -43,34 +43,34 @@ def test_the_next_life_observes_the_work_and_reports_its_real_result(loop: Virtu
     remote(world)
     first = crash_when_accepted(loop, world)
     world.sent.clear()
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.incarnation != first
     assert world.owner.attempts[RUN].state == "Succeeded"
     assert (world.submitted[RUN], world.reattached[RUN], world.alive) == (1, 1, set())
     assert heard(world) == [Accept, Finish]
     polls = [message for message in world.sent if isinstance(message, Poll)]
     assert [(row.run_id, row.phase, row.observable) for row in polls[0].held] == [("r1", "accepted", True)]
-    assert world.owner.attempts[RUN].heard[-1].incarnation == first, "the life that reserved it"
-    check(world)
+    assert world.owner.attempts[RUN].reports[-1].incarnation == first, "the life that reserved it"
+    check_invariants(world)
 
 
 def test_work_that_ended_while_nobody_looked_is_reported_too(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=5.0)
     crash_when_accepted(loop, world)
-    loop.run_until_complete(world.holds(lambda: loop.time() > world.ends_at_s[RUN] + 60))
-    assert loop.run_until_complete(world.life())
+    loop.run_until_complete(world.wait_until(lambda: loop.time() > world.ends_at_s[RUN] + 60))
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Succeeded"
-    check(world)
+    check_invariants(world)
 
 
 def test_the_next_life_stops_it_when_it_is_cancelled(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=1e6)
     crash_when_accepted(loop, world)
     world.owner.cancel(RUN)
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Cancelled"
     assert heard(world) == [Accept, ConfirmStopped]
-    check(world)
+    check_invariants(world)
 
 
 def test_a_stop_that_an_earlier_life_noted_is_said_to_the_engine_again(loop: VirtualLoop, world: World) -> None:
@@ -81,29 +81,29 @@ def test_a_stop_that_an_earlier_life_noted_is_said_to_the_engine_again(loop: Vir
 
     def stopping() -> bool:
         if RUN in world.stopping:
-            world.fuse.at = len(world.fuse.passed)
+            world.crashes.at = len(world.crashes.passed)
         return False
 
-    assert not loop.run_until_complete(world.life(stopping)), "killed while the work was being stopped"
+    assert not loop.run_until_complete(world.run_incarnation(stopping)), "killed while the work was being stopped"
     world.stopping.clear()  # the engine heard nothing of it
-    world.stop_takes_s, world.fuse = 0.5, Fuse()
-    assert loop.run_until_complete(world.life())
+    world.stop_takes_s, world.crashes = 0.5, CrashInjector()
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Cancelled"
     assert world.reattached[RUN] == 2
-    check(world)
+    check_invariants(world)
 
 
 def test_any_number_of_lives_may_die_observing_it(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=300.0)
     crash_when_accepted(loop, world)
     for _ in range(3):
-        world.fuse = Fuse(at=12)
-        assert not loop.run_until_complete(world.life(lambda: False))
-    world.fuse = Fuse()
-    assert loop.run_until_complete(world.life())
+        world.crashes = CrashInjector(at=12)
+        assert not loop.run_until_complete(world.run_incarnation(lambda: False))
+    world.crashes = CrashInjector()
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Succeeded"
     assert (world.submitted[RUN], world.reattached[RUN]) == (1, 5 - 1)
-    check(world)
+    check_invariants(world)
 
 
 def test_what_is_observed_on_takes_a_slot(loop: VirtualLoop, world: World) -> None:
@@ -111,33 +111,33 @@ def test_what_is_observed_on_takes_a_slot(loop: VirtualLoop, world: World) -> No
     crash_when_accepted(loop, world)
     world.owner.ready.append(("r2", 1))
     world.sent.clear()
-    assert loop.run_until_complete(world.life(slots=1))
+    assert loop.run_until_complete(world.run_incarnation(slots=1))
     polls = [message for message in world.sent if isinstance(message, Poll)]
     assert polls[0].slots == 0
     assert {key: world.submitted[key] for key in (RUN, ("r2", 1))} == {RUN: 1, ("r2", 1): 1}
-    check(world)
+    check_invariants(world)
 
 
 def test_work_that_is_not_there_any_more_is_unknown(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=1e3)
     crash_when_accepted(loop, world)
     world.ends_at_s[RUN] = 0.0
-    world.survives = "the engine knows no such execution"
-    assert loop.run_until_complete(world.life())
+    world.unknown_reason = "the engine knows no such execution"
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Unknown"
     assert heard(world)[-1] is CannotTell
-    assert "no such execution" in world.owner.attempts[RUN].heard[-1].evidence
+    assert "no such execution" in world.owner.attempts[RUN].reports[-1].evidence
 
 
 def test_a_stopping_worker_leaves_it_running_and_the_next_life_takes_it_up(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=1e4)
     crash_when_accepted(loop, world)
-    assert loop.run_until_complete(world.life(lambda: bool(world.reattached)))  # drained while it ran
+    assert loop.run_until_complete(world.run_incarnation(lambda: bool(world.reattached)))  # drained while it ran
     assert RUN in world.alive
     world.ends_at_s[RUN] = loop.time() + 5.0
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Succeeded"
-    check(world)
+    check_invariants(world)
 
 
 def test_a_worker_that_hands_over_ends_at_once_and_says_so_of_all_that_runs(loop: VirtualLoop, world: World) -> None:
@@ -150,18 +150,21 @@ def test_a_worker_that_hands_over_ends_at_once_and_says_so_of_all_that_runs(loop
         ended_s[:] = [loop.time()]
         return {key for key, attempt in world.owner.attempts.items() if attempt.state == "Accepted"} == both
 
-    assert loop.run_until_complete(world.life(accepted, hands_over=True))
+    assert loop.run_until_complete(world.run_incarnation(accepted, hands_over=True))
     assert loop.time() - ended_s[0] < 2.0, "it does not wait for the work"
     life = world.owner.incarnation
     handed = {
-        (said.run_id, said.by) for key in both for said in world.owner.attempts[key].heard if isinstance(said, HandOver)
+        (said.run_id, said.by)
+        for key in both
+        for said in world.owner.attempts[key].reports
+        if isinstance(said, HandOver)
     }
     assert handed == {(run_id, life) for run_id, _ in both}
     assert world.alive == both
     world.ends_at_s = dict.fromkeys(both, loop.time() + 5.0)
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert {world.owner.attempts[key].state for key in both} == {"Succeeded"}
-    check(world)
+    check_invariants(world)
 
 
 HERE = Host("m1 02:fc", "boot 1")
@@ -173,11 +176,11 @@ def killed_with_work(loop: VirtualLoop, world: World, host: Host = HERE) -> None
 
     def accepted() -> bool:
         if RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted":
-            world.fuse.at = len(world.fuse.passed)
+            world.crashes.at = len(world.crashes.passed)
         return False
 
-    assert not loop.run_until_complete(world.life(accepted, host=host))
-    world.fuse = Fuse()
+    assert not loop.run_until_complete(world.run_incarnation(accepted, host=host))
+    world.crashes = CrashInjector()
 
 
 @pytest.mark.parametrize(
@@ -194,7 +197,7 @@ def test_only_a_new_boot_of_the_same_machine_proves_that_nothing_is_alive(
     loop: VirtualLoop, world: World, next_host: Host | None, *, proved: bool
 ) -> None:
     killed_with_work(loop, world)
-    assert loop.run_until_complete(world.life(host=next_host))
+    assert loop.run_until_complete(world.run_incarnation(host=next_host))
     assert heard(world)[-1] is (Quiet if proved else CannotTell)
     assert world.owner.attempts[RUN].state == "Unknown"
 
@@ -215,8 +218,8 @@ def test_the_empty_cgroup_of_an_earlier_life_proves_that_nothing_is_alive(
     loop: VirtualLoop, world: World, emptied: str, next_host: Host | None, *, proved: bool
 ) -> None:
     killed_with_work(loop, world, IN_ITS_OWN)
-    world.emptied = {emptied}
-    assert loop.run_until_complete(world.life(host=next_host))
+    world.empty_cgroups = {emptied}
+    assert loop.run_until_complete(world.run_incarnation(host=next_host))
     assert heard(world)[-1] is (Quiet if proved else CannotTell)
 
 
@@ -225,10 +228,10 @@ def test_what_an_earlier_life_left_is_proved_gone_once_it_is(loop: VirtualLoop, 
 
     def proved() -> bool:
         if heard(world)[-1] is CannotTell:
-            world.emptied = {"unit/1"}
+            world.empty_cgroups = {"unit/1"}
         return heard(world)[-1] is Quiet
 
-    assert loop.run_until_complete(world.life(proved, host=Host("m1 02:fc", "boot 1", "unit/2")))
+    assert loop.run_until_complete(world.run_incarnation(proved, host=Host("m1 02:fc", "boot 1", "unit/2")))
 
 
 def test_a_proof_confirms_the_stop_of_what_is_cancelled_later(loop: VirtualLoop, world: World) -> None:
@@ -240,16 +243,16 @@ def test_a_proof_confirms_the_stop_of_what_is_cancelled_later(loop: VirtualLoop,
             world.owner.cancel(RUN)
         return world.owner.attempts[RUN].state == "Cancelled"
 
-    assert loop.run_until_complete(world.life(cancelled, host=Host("m1 02:fc", "boot 2")))
-    check(world)
+    assert loop.run_until_complete(world.run_incarnation(cancelled, host=Host("m1 02:fc", "boot 2")))
+    check_invariants(world)
 
 
 def test_a_new_boot_proves_it_of_what_was_lost_before_too(loop: VirtualLoop, world: World) -> None:
     killed_with_work(loop, world)
-    assert loop.run_until_complete(world.life(host=HERE))
+    assert loop.run_until_complete(world.run_incarnation(host=HERE))
     assert heard(world)[-1] is CannotTell
     proved = lambda: heard(world)[-1] is Quiet  # noqa: E731 - a condition
-    assert loop.run_until_complete(world.life(proved, host=Host("m1 02:fc", "boot 2")))
+    assert loop.run_until_complete(world.run_incarnation(proved, host=Host("m1 02:fc", "boot 2")))
 
 
 def test_a_disk_that_was_carried_to_another_machine_proves_nothing_there_either(
@@ -257,10 +260,10 @@ def test_a_disk_that_was_carried_to_another_machine_proves_nothing_there_either(
 ) -> None:
     """It crashes there before it has judged what came along, and that machine is started again."""
     killed_with_work(loop, world)
-    world.fuse = Fuse(at=0)
-    assert not loop.run_until_complete(world.life(host=Host("m2 03:aa", "boot 7")))
-    world.fuse = Fuse()
-    assert loop.run_until_complete(world.life(host=Host("m2 03:aa", "boot 8")))
+    world.crashes = CrashInjector(at=0)
+    assert not loop.run_until_complete(world.run_incarnation(host=Host("m2 03:aa", "boot 7")))
+    world.crashes = CrashInjector()
+    assert loop.run_until_complete(world.run_incarnation(host=Host("m2 03:aa", "boot 8")))
     assert heard(world)[-1] is CannotTell
 
 
@@ -268,32 +271,32 @@ def test_a_disk_that_was_carried_to_another_machine_proves_nothing_there_either(
 def test_from_the_receipt_on_every_crash_ends_in_the_real_result(folder: Path, *, cancelled: bool) -> None:
     loop = VirtualLoop()
 
-    def story(name: str, fuse: Fuse) -> tuple[World, bool]:
+    def story(name: str, crashes: CrashInjector) -> tuple[World, bool]:
         world = World(loop, folder / name)
         remote(world, work_s=8.0)
-        world.fuse = fuse
+        world.crashes = crashes
 
         def settled() -> bool:
             if cancelled and RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted":
                 world.owner.cancel(RUN)
             return world.owner.settled
 
-        ended = loop.run_until_complete(world.life(settled))
+        ended = loop.run_until_complete(world.run_incarnation(settled))
         if not ended:
-            world.fuse = Fuse()
-            assert loop.run_until_complete(world.life(settled))
-        check(world)
+            world.crashes = CrashInjector()
+            assert loop.run_until_complete(world.run_incarnation(settled))
+        check_invariants(world)
         return world, ended
 
-    whole, _ = story("whole", Fuse())
+    whole, _ = story("whole", CrashInjector())
     assert whole.owner.attempts[RUN].state == ("Cancelled" if cancelled else "Succeeded")
-    at = whole.fuse.passed.index("after commit of accepted")
+    at = whole.crashes.passed.index("after commit of accepted")
     ended = False
     while not ended:
-        world, ended = story(f"cut{at}", Fuse(at))
+        world, ended = story(f"cut{at}", CrashInjector(at))
         assert world.owner.attempts[RUN].state == ("Cancelled" if cancelled else "Succeeded")
         at += 1
-    before, _ = story("before", Fuse(whole.fuse.passed.index("before commit of accepted")))
+    before, _ = story("before", CrashInjector(whole.crashes.passed.index("before commit of accepted")))
     assert before.owner.attempts[RUN].state == "Unknown"
     assert not before.reattached
     loop.close()

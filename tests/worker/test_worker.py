@@ -32,18 +32,18 @@ from fencepost.worker.protocol import (
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing
 from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import Attempt, Work, World, check, claim
+from tests.rigs.worker import Attempt, FakeWork, World, check_invariants, claim
 
 RUN: Key = ("r1", 1)
 
 
 def heard(world: World, key: Key = RUN) -> list[type]:
-    return [type(report) for report in world.owner.attempts[key].heard]
+    return [type(report) for report in world.owner.attempts[key].reports]
 
 
 def test_a_run_succeeds(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Succeeded"
     assert heard(world) == [Accept, Finish]
 
@@ -52,7 +52,7 @@ def test_a_run_succeeds(loop: VirtualLoop, world: World) -> None:
 def test_where_the_engines_answer_is_lost_the_host_says_whether_the_work_lives(
     loop: VirtualLoop, world: World, alive: bool
 ) -> None:
-    async def submit(capability: LaunchCapability, _: Claim) -> Work:
+    async def submit(capability: LaunchCapability, _: Claim) -> FakeWork:
         capability.spend(*RUN)
         if alive:
             world.alive.add(RUN)
@@ -60,8 +60,8 @@ def test_where_the_engines_answer_is_lost_the_host_says_whether_the_work_lives(
 
     world.submit = submit  # type: ignore[method-assign]
     world.owner.ready = [RUN]
-    assert loop.run_until_complete(world.life())
-    (said,) = world.owner.attempts[RUN].heard
+    assert loop.run_until_complete(world.run_incarnation())
+    (said,) = world.owner.attempts[RUN].reports
     assert isinstance(said, CannotTell)
     assert (said.alive, "the connection broke" in said.evidence) == (alive, True)
 
@@ -72,9 +72,9 @@ def test_a_short_run_is_reported_in_one_word(
 ) -> None:
     world.owner.ready = [RUN]
     world.submit_takes_s, world.work_s = submit_takes_s, work_s
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Succeeded"
-    (said,) = world.owner.attempts[RUN].heard
+    (said,) = world.owner.attempts[RUN].reports
     assert isinstance(said, Finish)
     assert said.accepted is not None
     assert said.accepted.execution_id == "x/r1"
@@ -84,9 +84,9 @@ def test_longer_work_is_reported_as_accepted_while_it_runs(loop: VirtualLoop, wo
     world.owner.ready = [RUN]
     world.work_s = 100.0
     assert loop.run_until_complete(
-        world.life(lambda: RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted")
+        world.run_incarnation(lambda: RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted")
     )
-    (said,) = world.owner.attempts[RUN].heard
+    (said,) = world.owner.attempts[RUN].reports
     assert isinstance(said, Accept)
 
 
@@ -95,17 +95,17 @@ def test_an_acceptance_that_was_lost_is_reported_once_the_engine_says_that_it_ha
 ) -> None:
     submit = world.submit
 
-    async def losing(capability: LaunchCapability, claim: Claim) -> Work:
+    async def losing(capability: LaunchCapability, claim: Claim) -> FakeWork:
         work = await submit(capability, claim)
-        return Work(world, work.key, None, late=work.receipt)
+        return FakeWork(world, work.key, None, late=work.receipt)
 
     world.submit = losing  # type: ignore[method-assign]
     world.owner.ready = [RUN]
     world.work_s = 100.0
     assert loop.run_until_complete(
-        world.life(lambda: RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted")
+        world.run_incarnation(lambda: RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted")
     )
-    (said, *_) = world.owner.attempts[RUN].heard
+    (said, *_) = world.owner.attempts[RUN].reports
     assert isinstance(said, Accept)
     assert said.execution_id == "x/r1"
 
@@ -113,9 +113,9 @@ def test_an_acceptance_that_was_lost_is_reported_once_the_engine_says_that_it_ha
 def test_runs_that_come_together_share_their_commits(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [(f"r{n}", 1) for n in range(100)]
     world.work_s = 0.0
-    assert loop.run_until_complete(world.life(slots=100))
+    assert loop.run_until_complete(world.run_incarnation(slots=100))
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
-    commits = [place for place in world.fuse.passed if place.startswith("after commit")]
+    commits = [place for place in world.crashes.passed if place.startswith("after commit")]
     assert len(commits) == 6, "of the lineage, the reservations, the consumptions, the receipts, the ends, the answers"
 
 
@@ -124,7 +124,7 @@ def test_a_poll_says_which_pools_this_process_serves(loop: VirtualLoop, world: W
         with world.worker(pools=pools) as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: any(isinstance(message, Poll) for message in world.sent))
+                await world.wait_until(lambda: any(isinstance(message, Poll) for message in world.sent))
                 worker.drain()
         (first, *_) = [message for message in world.sent if isinstance(message, Poll)]
         world.sent.clear()
@@ -140,7 +140,7 @@ def test_the_permit_reply_is_lost_and_the_same_reservation_learns_of_the_same_pe
     world.owner.ready = [RUN]
     lost = iter([True, True, False])
     world.lose_reply = lambda message: isinstance(message, Permits) and next(lost)
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     asks = [message.items[0].reservation for message in world.sent if isinstance(message, Permits)]
     assert len(asks) == 3
     assert len(set(asks)) == 1
@@ -155,7 +155,7 @@ def test_a_grant_after_its_limit_is_forfeited_even_if_the_host_slept(loop: Virtu
         world.clock.suspended_s += 60.5 if attempt.key == RUN else 0.0
 
     world.owner.before_permit = sleep
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert (world.owner.attempts[RUN].state, world.owner.attempts[RUN].reason) == ("Failed", "not_consumed")
     assert heard(world) == [Forfeit]
     assert world.submitted[RUN] == 0
@@ -175,7 +175,7 @@ def test_a_worker_that_stood_still_between_its_note_and_the_start_starts_nothing
         return capability
 
     monkeypatch.setattr(Ledger, "consume", slowly)
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.submitted[RUN] == 0
     assert (world.owner.attempts[RUN].state, world.owner.attempts[RUN].reason) == ("Failed", "not_started")
 
@@ -184,7 +184,7 @@ def test_without_an_answer_for_the_limit_the_attempt_is_fenced(loop: VirtualLoop
     world.owner.ready = [RUN]
     begun_s = loop.time()
     world.lose_reply = lambda message: isinstance(message, Permits) and loop.time() < begun_s + 70
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].reason == "not_consumed", "the permit existed, and was given back"
     assert world.submitted[RUN] == 0
 
@@ -199,7 +199,7 @@ def test_a_permit_that_may_come_later_is_asked_for_again(loop: VirtualLoop, worl
             world.owner.denial = None
         return world.owner.settled
 
-    assert loop.run_until_complete(world.life(thawed))
+    assert loop.run_until_complete(world.run_incarnation(thawed))
     assert world.owner.attempts[RUN].state == "Succeeded"
 
 
@@ -212,7 +212,7 @@ def test_a_denied_permit_is_fenced_by_the_quorum(loop: VirtualLoop, world: World
             world.owner.denial = None
         return world.owner.settled
 
-    assert loop.run_until_complete(world.life(told))
+    assert loop.run_until_complete(world.run_incarnation(told))
     assert world.owner.attempts[RUN].state == "NotLaunched"
     assert world.submitted[RUN] == 0
     assert world.owner.attempts[("r1", 2)].state == "Succeeded"
@@ -221,13 +221,13 @@ def test_a_denied_permit_is_fenced_by_the_quorum(loop: VirtualLoop, world: World
 def test_a_host_without_room_is_no_fault_of_the_work(loop: VirtualLoop, world: World) -> None:
     """Another tenant may have taken all there is."""
 
-    async def submit(capability: LaunchCapability, _: Claim) -> Work:
+    async def submit(capability: LaunchCapability, _: Claim) -> FakeWork:
         capability.spend(*RUN)
         raise TemporarilyRefused("Resource temporarily unavailable")
 
     world.submit = submit  # type: ignore[method-assign]
     world.owner.ready = [RUN]
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     attempt = world.owner.attempts[RUN]
     assert (attempt.state, attempt.reason) == ("Failed", "not_started")
 
@@ -240,7 +240,7 @@ def test_a_target_that_does_not_fit_its_digest_never_reaches_an_engine(loop: Vir
 
     world.owner.alter = altered
     world.owner.ready = [RUN]
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     attempt = world.owner.attempts[RUN]
     assert (attempt.state, attempt.reason) == ("Failed", "not_started")
     assert world.submitted[RUN] == 0
@@ -248,29 +248,29 @@ def test_a_target_that_does_not_fit_its_digest_never_reaches_an_engine(loop: Vir
 
 def test_a_refusal_of_the_engine_is_a_definite_failure(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
-    world.refuses = "nosuch: No such file or directory"
-    assert loop.run_until_complete(world.life())
+    world.refusal_reason = "nosuch: No such file or directory"
+    assert loop.run_until_complete(world.run_incarnation())
     attempt = world.owner.attempts[RUN]
     assert (attempt.state, attempt.reason) == ("Failed", "refused")
-    (finish,) = attempt.heard
+    (finish,) = attempt.reports
     assert isinstance(finish, Finish)
     assert (finish.tail, finish.retry_after_ms) == ("nosuch: No such file or directory", 1_000)
 
 
 def test_an_end_that_cannot_be_proved_is_unknown_and_is_not_tried_again(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
-    world.survives = "not ended by SIGKILL: alive: process(es) 42"
-    assert loop.run_until_complete(world.life())
+    world.unknown_reason = "not ended by SIGKILL: alive: process(es) 42"
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Unknown"
     assert heard(world) == [Accept, CannotTell]
-    assert world.owner.attempts[RUN].heard[-1].evidence == f"outcome_unknown: {world.survives}"
+    assert world.owner.attempts[RUN].reports[-1].evidence == f"outcome_unknown: {world.unknown_reason}"
     assert list(world.owner.attempts) == [RUN]
 
 
 def test_what_comes_to_light_of_lost_work_is_reported(loop: VirtualLoop, world: World) -> None:
     """The last of its processes dies; later its keeper proves how it had ended."""
     world.owner.ready = [RUN]
-    world.survives = "not ended by SIGKILL: alive: process(es) 42"
+    world.unknown_reason = "not ended by SIGKILL: alive: process(es) 42"
 
     def goes_on(report: AnyReport) -> None:
         if isinstance(report, CannotTell) and report.alive:
@@ -279,10 +279,12 @@ def test_what_comes_to_light_of_lost_work_is_reported(loop: VirtualLoop, world: 
             world.ended_late[RUN] = Outcome(succeeded=False, reason="exit", exit_code=7, ended_ms=5)
 
     world.owner.after_report = goes_on
-    assert loop.run_until_complete(world.life(lambda: RUN in world.owner.attempts and heard(world)[-1:] == [Finish]))
+    assert loop.run_until_complete(
+        world.run_incarnation(lambda: RUN in world.owner.attempts and heard(world)[-1:] == [Finish])
+    )
     assert heard(world) == [Accept, CannotTell, CannotTell, Finish]
     assert world.owner.attempts[RUN].state == "Failed"
-    check(world)
+    check_invariants(world)
 
 
 def test_work_that_is_lost_from_sight_is_not_listed_as_seen_until_the_next_poll_is_due(
@@ -290,27 +292,27 @@ def test_work_that_is_lost_from_sight_is_not_listed_as_seen_until_the_next_poll_
 ) -> None:
     """As long as the last poll says that the work goes on, a human may not attest it."""
     world.owner.ready = [RUN]
-    world.survives = "it is out of sight"
+    world.unknown_reason = "it is out of sight"
 
     def unseen() -> bool:
         last = [message for message in world.sent if isinstance(message, Poll)][-1:]
         return bool(last) and any(not each.observable for each in last[0].held)
 
-    assert loop.run_until_complete(world.life(unseen))
+    assert loop.run_until_complete(world.run_incarnation(unseen))
     assert loop.time() - world.ends_at_s[RUN] < 1.0, "not after the whole wait of a poll"
 
 
 def test_a_stop_that_cannot_be_proved_stays_unresolved(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.work_s = 100.0
-    world.survives = "not ended by SIGKILL: alive: process(es) 42"
+    world.unknown_reason = "not ended by SIGKILL: alive: process(es) 42"
 
     def cancel(_: AnyReport) -> None:
         if world.owner.attempts[RUN].state == "Accepted":
             world.owner.cancel(RUN)
 
     world.owner.after_report = cancel
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     attempt = world.owner.attempts[RUN]
     assert (attempt.state, attempt.unresolved) == ("Cancelling", True)
     assert heard(world) == [Accept, CannotTell]
@@ -322,12 +324,14 @@ def test_cancel_while_it_runs(loop: VirtualLoop, world: World) -> None:
 
     async def story() -> None:
         async def cancel() -> None:
-            await world.holds(lambda: RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted")
+            await world.wait_until(
+                lambda: RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted"
+            )
             world.owner.cancel(RUN)
 
         async with asyncio.TaskGroup() as group:
             group.create_task(cancel())
-            group.create_task(world.life())
+            group.create_task(world.run_incarnation())
 
     begun_s = loop.time()
     loop.run_until_complete(story())
@@ -347,10 +351,10 @@ def test_cancel_between_permit_and_launch_never_launches(loop: VirtualLoop, worl
         return False
 
     world.lose_reply = lost
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Cancelled"
     assert world.submitted[RUN] == 0
-    assert any(isinstance(said, ConfirmStopped) and not said.consumed for said in world.owner.attempts[RUN].heard)
+    assert any(isinstance(said, ConfirmStopped) and not said.consumed for said in world.owner.attempts[RUN].reports)
 
 
 def test_a_stop_before_the_permit_is_heard_of_frees_the_slot_at_once(loop: VirtualLoop, world: World) -> None:
@@ -361,9 +365,9 @@ def test_a_stop_before_the_permit_is_heard_of_frees_the_slot_at_once(loop: Virtu
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: world.owner.tokens == 1)
+                await world.wait_until(lambda: world.owner.tokens == 1)
                 world.owner.cancel(RUN)
-                await world.holds(lambda: not worker.live, within_s=10.0)
+                await world.wait_until(lambda: not worker.live, within_s=10.0)
                 worker.drain()
 
     loop.run_until_complete(story())
@@ -377,12 +381,12 @@ def test_a_stop_during_submission_waits_and_then_stops_it(loop: VirtualLoop, wor
 
     async def story() -> None:
         async def cancel() -> None:
-            await world.holds(lambda: "before submit" in world.fuse.passed)
+            await world.wait_until(lambda: "before submit" in world.crashes.passed)
             world.owner.cancel(RUN)
 
         async with asyncio.TaskGroup() as group:
             group.create_task(cancel())
-            group.create_task(world.life())
+            group.create_task(world.run_incarnation())
 
     begun_s = loop.time()
     loop.run_until_complete(story())
@@ -400,7 +404,9 @@ def test_a_claim_listed_again_is_not_started_again(loop: VirtualLoop, world: Wor
         return replace(reply, claims=[each.claim for each in world.owner.attempts.values()])
 
     world.owner.alter = again
-    assert loop.run_until_complete(world.life(lambda: sum(isinstance(message, Poll) for message in world.sent) > 5))
+    assert loop.run_until_complete(
+        world.run_incarnation(lambda: sum(isinstance(message, Poll) for message in world.sent) > 5)
+    )
     assert world.owner.settled
     assert sum(isinstance(message, Permits) for message in world.sent) == 1
     assert world.submitted[RUN] == 1
@@ -414,7 +420,7 @@ def test_completion_that_was_recorded_first_wins(loop: VirtualLoop, world: World
             world.owner.cancel(RUN)  # committed just before the finish arrives
 
     world.owner.before_report = cancel
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Succeeded"
 
 
@@ -423,22 +429,22 @@ def test_a_stop_without_a_row_proves_nothing(loop: VirtualLoop, world: World) ->
     world.work_s = 100.0
 
     async def story() -> None:
-        await world.life(lambda: RUN in world.alive)  # drains, and leaves it running
+        await world.run_incarnation(lambda: RUN in world.alive)  # drains, and leaves it running
         (world.data_dir / "ledger.db").unlink()  # the disk is lost
         world.owner.attempts[RUN].state = "Cancelling"
-        await world.life()
+        await world.run_incarnation()
 
     loop.run_until_complete(story())
     attempt = world.owner.attempts[RUN]
     assert (attempt.state, attempt.unresolved) == ("Cancelling", True)
-    assert isinstance(attempt.heard[-1], CannotTell)
-    assert "no row" in attempt.heard[-1].evidence
+    assert isinstance(attempt.reports[-1], CannotTell)
+    assert "no row" in attempt.reports[-1].evidence
 
 
 def test_reports_wait_on_disk_while_no_owner_answers(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.down = lambda: RUN in world.submitted and loop.time() < 300
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert loop.time() > 300
     assert world.owner.attempts[RUN].state == "Succeeded"
     assert world.submitted[RUN] == 1
@@ -449,10 +455,10 @@ def test_after_answers_without_a_claim_it_polls_again_at_once_but_not_in_a_circl
     loop: VirtualLoop, world: World
 ) -> None:
     """An owner may answer at once for reasons of its own; a claim that comes then must not wait for a deaf worker."""
-    world.owner.differs = lambda: True
+    world.owner.has_updates = lambda: True
     polls_s: list[float] = []
     world.owner.alter = lambda reply: polls_s.append(loop.time()) or reply
-    loop.run_until_complete(world.life(lambda: len(polls_s) > 20))
+    loop.run_until_complete(world.run_incarnation(lambda: len(polls_s) > 20))
     pauses_s = [later - earlier for earlier, later in pairwise(polls_s)]
     assert max(pauses_s[:3]) < 0.05
     assert min(pauses_s[4:20]) > 0.2
@@ -466,7 +472,7 @@ def test_room_that_answers_make_is_offered_at_once(
     world.owner.ready = [(f"r{n}", 1) for n in range(8)]
     world.work_s = 0.0
     begun_s = loop.time()
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
     assert loop.time() - begun_s < 2.0, "no poll without room was waited out"
 
@@ -481,7 +487,7 @@ def test_slots_bound_what_runs_and_a_freed_slot_is_offered_at_once(loop: Virtual
         most = max(most, len(world.alive))
         return world.owner.settled
 
-    assert loop.run_until_complete(world.life(watched, slots=2))
+    assert loop.run_until_complete(world.run_incarnation(watched, slots=2))
     assert most == 2
     assert loop.time() - begun_s < 3 * (world.work_s + 1.0), "no poll without room was waited out"
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
@@ -491,16 +497,16 @@ def test_a_full_disk_costs_new_claims_and_not_running_work(loop: VirtualLoop, wo
     world.owner.ready, world.work_s = [RUN, ("r2", 1)], 20.0
 
     def first_succeeded() -> bool:
-        world.room = not world.submitted[RUN] or world.owner.attempts[RUN].state == "Succeeded"
-        return world.room and bool(world.submitted[RUN])
+        world.disk_has_space = not world.submitted[RUN] or world.owner.attempts[RUN].state == "Succeeded"
+        return world.disk_has_space and bool(world.submitted[RUN])
 
-    assert loop.run_until_complete(world.life(first_succeeded, slots=1))
+    assert loop.run_until_complete(world.run_incarnation(first_succeeded, slots=1))
     assert world.submitted == {RUN: 1}
-    world.room = False
-    assert loop.run_until_complete(world.life(lambda: len(world.sent) > 20))
+    world.disk_has_space = False
+    assert loop.run_until_complete(world.run_incarnation(lambda: len(world.sent) > 20))
     assert ("r2", 1) not in world.submitted
-    world.room = True
-    assert loop.run_until_complete(world.life())
+    world.disk_has_space = True
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts["r2", 1].state == "Succeeded"
 
 
@@ -518,7 +524,7 @@ def told(world: World) -> Iterator[tuple[Poll, set[str]]]:
 def test_a_poll_after_a_permit_request_lists_its_reservation(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [(f"r{n}", 1) for n in range(5)]
     world.work_s = 12.0
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     asked = {
         item.binding.run_id: message.number
         for message in world.sent
@@ -553,10 +559,10 @@ def test_drain_fences_what_was_not_consumed_and_leaves_long_work_running(loop: V
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: RUN in world.alive)
+                await world.wait_until(lambda: RUN in world.alive)
                 world.owner.denial = "not_due"
                 world.owner.ready = [("r2", 1)]
-                await world.holds(lambda: ("r2", 1) in world.owner.attempts and len(worker.live) == 2)
+                await world.wait_until(lambda: ("r2", 1) in world.owner.attempts and len(worker.live) == 2)
                 begun_s = loop.time()
                 worker.drain()
             assert 30.0 <= loop.time() - begun_s < 36.0
@@ -565,7 +571,7 @@ def test_drain_fences_what_was_not_consumed_and_leaves_long_work_running(loop: V
     assert RUN in world.alive
     assert world.owner.attempts[("r2", 1)].state == "NotLaunched"
     assert world.owner.attempts[RUN].state == "Accepted"
-    loop.run_until_complete(world.life(lambda: world.owner.attempts[RUN].state != "Accepted"))
+    loop.run_until_complete(world.run_incarnation(lambda: world.owner.attempts[RUN].state != "Accepted"))
     assert world.owner.attempts[RUN].state == "Unknown"
 
 
@@ -579,11 +585,11 @@ def test_a_stopping_worker_says_at_once_that_it_has_no_room(loop: VirtualLoop, w
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: bool(world.sent) and (RUN in world.alive or not busy))
+                await world.wait_until(lambda: bool(world.sent) and (RUN in world.alive or not busy))
                 await asyncio.sleep(1.5)
                 begun_s, before = loop.time(), len(world.sent)
                 worker.drain()
-                await world.holds(lambda: len(world.sent) > before)
+                await world.wait_until(lambda: len(world.sent) > before)
                 assert loop.time() - begun_s < 0.1
                 assert (world.sent[before].slots, world.sent[before].leaves) == (0, True)
                 world.owner.ready = [("r2", 1)]
@@ -602,7 +608,7 @@ def test_the_last_poll_of_a_worker_that_ends_lists_no_work_under_way(loop: Virtu
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: RUN in world.alive)
+                await world.wait_until(lambda: RUN in world.alive)
                 worker.drain()
 
     loop.run_until_complete(story())
@@ -619,7 +625,7 @@ def test_a_claim_that_crosses_the_stop_is_given_back_at_once(loop: VirtualLoop, 
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: bool(world.sent))
+                await world.wait_until(lambda: bool(world.sent))
                 late = claim(RUN, incarnation=worker.incarnation, ledger=world.sent[0].ledger)
                 world.owner.attempts[RUN] = Attempt(late)
                 worker.drain()
@@ -639,7 +645,7 @@ def test_a_retired_life_ends_after_its_work_and_launches_nothing_more(loop: Virt
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: RUN in world.alive)
+                await world.wait_until(lambda: RUN in world.alive)
                 world.owner.retired = True
                 world.owner.ready = [("r2", 1)]
 
@@ -659,10 +665,10 @@ def test_a_claim_for_another_is_not_touched(loop: VirtualLoop, world: World, fie
         return replace(reply, claims=claims)
 
     world.owner.alter = mistaken
-    loop.run_until_complete(world.life(lambda: sum(isinstance(message, Poll) for message in world.sent) > 5))
+    loop.run_until_complete(world.run_incarnation(lambda: sum(isinstance(message, Poll) for message in world.sent) > 5))
     assert RUN in world.owner.attempts
     assert not any(isinstance(message, Permits) for message in world.sent)
-    assert world.rows_unanswered() == 0
+    assert world.count_unanswered_rows() == 0
 
 
 def test_the_words_of_a_replaced_owner_are_not_heard(loop: VirtualLoop, world: World) -> None:
@@ -676,7 +682,7 @@ def test_the_words_of_a_replaced_owner_are_not_heard(loop: VirtualLoop, world: W
         return reply if polled > 1 else replace(reply, claims=[])
 
     world.owner.alter = older_and_older
-    loop.run_until_complete(world.life(lambda: polled > 10))
+    loop.run_until_complete(world.run_incarnation(lambda: polled > 10))
     assert not any(isinstance(message, Permits) for message in world.sent)
     assert {message.epoch for message in world.sent if isinstance(message, Poll)} == {0, 8}
 
@@ -702,7 +708,7 @@ def test_cancelling_the_worker_leaves_work_and_row_alone(loop: VirtualLoop, worl
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 task = group.create_task(worker.run())
-                await world.holds(lambda: RUN in world.alive)
+                await world.wait_until(lambda: RUN in world.alive)
                 task.cancel()
             with suppress(asyncio.CancelledError):
                 await task
@@ -732,7 +738,7 @@ def test_a_worker_keeps_to_its_places_whatever_it_is_given(loop: VirtualLoop, wo
             most[kind] = max(most[kind], count)
         return world.owner.settled
 
-    assert loop.run_until_complete(world.life(watched, slots=Places(3, {"command": 1})))
+    assert loop.run_until_complete(world.run_incarnation(watched, slots=Places(3, {"command": 1})))
     assert most == {"c": 1, "w": 3}
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
     assert loop.time() - begun_s < 4 * (world.work_s + 1.0), "no poll without a place was waited out"
@@ -742,5 +748,5 @@ def test_an_owner_that_answers_long_lists_too_late_gets_shorter_ones(loop: Virtu
     """Else the same thousand words would be said again and again, and no permit would come before it is void."""
     world.owner.ready = [(f"r{n:03}", 1) for n in range(200)]
     world.lose_reply = lambda message: isinstance(message, Permits | Reports) and len(message.items) > 20
-    assert loop.run_until_complete(world.life(slots=200))
+    assert loop.run_until_complete(world.run_incarnation(slots=200))
     assert {attempt.state for attempt in world.owner.attempts.values()} == {"Succeeded"}

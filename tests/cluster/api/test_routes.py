@@ -20,7 +20,7 @@ from fencepost.cluster.http.load_limits import Limits, RequestLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import PeerStatus, Status
 from tests.rigs.in_memory import InMemory
-from tests.rigs.raw_http import RawAnswer, request_bytes, send_raw
+from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
 
 T = TypeVar("T")
 
@@ -127,7 +127,7 @@ async def client(port: int) -> AsyncIterator[RelayClient]:
     await made.close()
 
 
-async def _get(port: int, path: str, token: bytes = TOKEN) -> RawAnswer:
+async def _get(port: int, path: str, token: bytes = TOKEN) -> RawResponse:
     return await send_raw(port, request_bytes("GET", path, b"Authorization: Bearer " + token))
 
 

@@ -114,7 +114,7 @@ async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go
             return reader, writer, writer.get_extra_info("peercert")["serialNumber"]
 
         reader, writer, first = await dialled()
-        contexts.load_certificate(issuer.certified("node1"), b"")
+        contexts.load_certificate(issuer.issue_pem("node1"), b"")
         assert (await dialled())[2] != first
         writer.write(request)
         async with asyncio.timeout(10):

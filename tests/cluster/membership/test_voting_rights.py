@@ -22,7 +22,7 @@ from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk, read_identity, replacement_identity
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.rigs.raft import CLUSTER, identity
-from tests.rigs.state_machine import Appends
+from tests.rigs.state_machine import AppendMachine
 
 ONE, TWO, THREE, NEW, NEWER = (f"{rank:032x}" for rank in (1, 2, 3, 11, 12))
 BEFORE = {"node1": ONE, "node2": TWO, "node3": THREE}
@@ -202,19 +202,19 @@ def test_the_log_keeps_its_configuring_entries_at_hand_through_everything(tmp_pa
 def test_the_checkpoint_remembers_every_disk_that_was_named(tmp_path: Path) -> None:
     create_disk(tmp_path / "disk", identity())
     path = tmp_path / "disk" / "checkpoint.db"
-    store = CheckpointStore(path, identity(), Appends())
+    store = CheckpointStore(path, identity(), AppendMachine())
     assert store.configuration == genesis_configuration(identity())
     assert store.apply(Entry(configure("node3", NEW), 2, 1)) == ["node3", NEW]
     store.apply(Entry(configure("node3", NEWER, BEFORE | {"node3": NEW}), 3, 1))
     live = store.configuration
     store.commit()
     store.close()
-    store = CheckpointStore(path, identity(), Appends())
+    store = CheckpointStore(path, identity(), AppendMachine())
     assert store.configuration == live
     assert store.configuration.disks["node3"] == (VoterDisk(1, THREE), VoterDisk(2, NEW), VoterDisk(3, NEWER))
     store.close()
     joiner = replacement_identity(cluster_id=CLUSTER, name="node3", disk_id=NEWER, members=BEFORE)
-    copied = CheckpointStore(path, joiner, Appends())
+    copied = CheckpointStore(path, joiner, AppendMachine())
     assert copied.configuration == live, "a snapshot tells a disk without a genesis everything"
     copied.close()
 

@@ -11,7 +11,7 @@ from fencepost.cluster.storage import raft_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.rigs.raft import ManualClock, identity
-from tests.rigs.state_machine import Appends, appended
+from tests.rigs.state_machine import AppendMachine, appended
 
 
 class Bench:
@@ -24,7 +24,7 @@ class Bench:
         for index in range(2, 22):
             self.log.append(b"\x00%d" % index + b"x" * (99 - len(str(index))), index, 1)
         self.log.sync()
-        self.checkpoint = CheckpointStore(home / "checkpoint.db", identity(), Appends())
+        self.checkpoint = CheckpointStore(home / "checkpoint.db", identity(), AppendMachine())
         self.applying = ApplyScheduler(self.log, self.checkpoint, self.clock.mono_s)
 
     def tick(self, committed: int, *, follows: bool = True) -> int:
@@ -40,67 +40,69 @@ class Bench:
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Bench:
+def harness(tmp_path: Path) -> Bench:
     return Bench(tmp_path)
 
 
-def test_who_follows_nobody_applies_what_is_committed_at_once_and_nothing_beyond(bench: Bench) -> None:
-    assert bench.tick(7, follows=False) == 6
-    assert not bench.applying.must_apply_now(follows=False)
-    assert bench.tick(7, follows=False) == 0
+def test_who_follows_nobody_applies_what_is_committed_at_once_and_nothing_beyond(harness: Bench) -> None:
+    assert harness.tick(7, follows=False) == 6
+    assert not harness.applying.must_apply_now(follows=False)
+    assert harness.tick(7, follows=False) == 0
 
 
-def test_what_is_committed_and_not_on_this_disk_waits(bench: Bench) -> None:
-    bench.log.append(b"\x00late", 22, 1)
-    assert bench.tick(22, follows=False) == 20
-    bench.log.sync()
-    assert bench.tick(22, follows=False) == 1
+def test_what_is_committed_and_not_on_this_disk_waits(harness: Bench) -> None:
+    harness.log.append(b"\x00late", 22, 1)
+    assert harness.tick(22, follows=False) == 20
+    harness.log.sync()
+    assert harness.tick(22, follows=False) == 1
 
 
-def test_a_tick_is_bounded_in_entries_and_in_bytes(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tick_is_bounded_in_entries_and_in_bytes(harness: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applying, "MAX_ENTRIES_PER_TICK", 5)
-    assert bench.tick(21, follows=False) == 5
+    assert harness.tick(21, follows=False) == 5
     monkeypatch.setattr(applying, "MAX_BYTES_PER_TICK", 250)
-    assert bench.tick(21, follows=False) == 3
+    assert harness.tick(21, follows=False) == 3
     monkeypatch.setattr(applying, "MAX_BYTES_PER_TICK", 1)
-    assert bench.tick(21, follows=False) == 1, "at least one, or it never goes on"
+    assert harness.tick(21, follows=False) == 1, "at least one, or it never goes on"
 
 
 def test_a_follower_lets_entries_lie_for_two_seconds_and_then_applies_all_of_them(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    harness: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(applying, "MAX_ENTRIES_PER_TICK", 3)
-    assert bench.tick(4) == 0
-    bench.pass_s(1.99)
-    assert bench.tick(6) == 0
-    bench.pass_s(0.01)
-    assert [bench.tick(committed) for committed in (6, 9, 9)] == [3, 3, 2], "also what came while it was at it"
-    bench.pass_s(9.0)
-    assert bench.tick(10) == 0, "each set has its own time"
-    bench.pass_s(2.0)
-    assert bench.tick(10) == 1
+    assert harness.tick(4) == 0
+    harness.pass_s(1.99)
+    assert harness.tick(6) == 0
+    harness.pass_s(0.01)
+    assert [harness.tick(committed) for committed in (6, 9, 9)] == [3, 3, 2], "also what came while it was at it"
+    harness.pass_s(9.0)
+    assert harness.tick(10) == 0, "each set has its own time"
+    harness.pass_s(2.0)
+    assert harness.tick(10) == 1
 
 
-def test_what_has_just_come_is_acknowledged_before_more_is_applied(bench: Bench) -> None:
-    assert bench.tick(21) == 0, "it may lie"
-    bench.pass_s(9.0)
-    bench.log.append(b"\x00new", 22, 1)
-    assert bench.tick(21) == 0, "the leader waits for an answer"
-    assert bench.tick(21) == 20, "but not the tables for a leader that never rests"
+def test_what_has_just_come_is_acknowledged_before_more_is_applied(harness: Bench) -> None:
+    assert harness.tick(21) == 0, "it may lie"
+    harness.pass_s(9.0)
+    harness.log.append(b"\x00new", 22, 1)
+    assert harness.tick(21) == 0, "the leader waits for an answer"
+    assert harness.tick(21) == 20, "but not the tables for a leader that never rests"
 
 
-def test_two_followers_seldom_apply_at_the_same_time(bench: Bench) -> None:
-    bench.applying = ApplyScheduler(bench.log, bench.checkpoint, bench.clock.mono_s, deferral_factor=0.5)
-    assert bench.tick(4) == 0
-    bench.pass_s(1.0)
-    assert bench.tick(4) == 3
+def test_two_followers_seldom_apply_at_the_same_time(harness: Bench) -> None:
+    harness.applying = ApplyScheduler(harness.log, harness.checkpoint, harness.clock.mono_s, deferral_factor=0.5)
+    assert harness.tick(4) == 0
+    harness.pass_s(1.0)
+    assert harness.tick(4) == 3
 
 
-def test_a_follower_is_never_far_behind(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_follower_is_never_far_behind(harness: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applying, "MAX_DEFERRED_ENTRIES", 5)
-    assert [bench.tick(5), bench.tick(6), bench.tick(7)] == [0, 5, 0]
-    bench.applying = ApplyScheduler(bench.log, bench.checkpoint, bench.clock.mono_s, 300 / applying.MAX_DEFERRED_BYTES)
-    assert [bench.tick(8), bench.tick(9)] == [0, 3], "entries of 100 bytes each"
+    assert [harness.tick(5), harness.tick(6), harness.tick(7)] == [0, 5, 0]
+    harness.applying = ApplyScheduler(
+        harness.log, harness.checkpoint, harness.clock.mono_s, 300 / applying.MAX_DEFERRED_BYTES
+    )
+    assert [harness.tick(8), harness.tick(9)] == [0, 3], "entries of 100 bytes each"
 
 
 def test_what_a_follower_lets_lie_is_less_than_half_a_second_of_work() -> None:
@@ -109,42 +111,42 @@ def test_what_a_follower_lets_lie_is_less_than_half_a_second_of_work() -> None:
     assert applying.MAX_DEFERRED_ENTRIES * 0.21e-3 < 0.45
 
 
-def test_an_entry_that_says_who_counts_does_not_lie_and_a_no_op_does(bench: Bench) -> None:
-    bench.log.append(NO_OP, 22, 1)
-    bench.log.append(CONFIGURE + encode_change(Change("node2", "d" * 32, {})), 23, 1)
-    bench.log.sync()
-    bench.tick(21, follows=False)
-    assert bench.tick(22) == 0
-    assert bench.tick(23) == 2
+def test_an_entry_that_says_who_counts_does_not_lie_and_a_no_op_does(harness: Bench) -> None:
+    harness.log.append(NO_OP, 22, 1)
+    harness.log.append(CONFIGURE + encode_change(Change("node2", "d" * 32, {})), 23, 1)
+    harness.log.sync()
+    harness.tick(21, follows=False)
+    assert harness.tick(22) == 0
+    assert harness.tick(23) == 2
 
 
-def test_who_reads_has_all_that_is_committed_by_then_applied(bench: Bench) -> None:
-    assert bench.tick(4) == 0
-    assert bench.applying.catch_up() == 4
-    assert bench.tick(4) == 3
-    assert bench.tick(5) == 0, "nobody reads any more"
+def test_who_reads_has_all_that_is_committed_by_then_applied(harness: Bench) -> None:
+    assert harness.tick(4) == 0
+    assert harness.applying.catch_up() == 4
+    assert harness.tick(4) == 3
+    assert harness.tick(5) == 0, "nobody reads any more"
 
 
-def try_out(bench: Bench, *indices: int) -> None:
-    with bench.checkpoint.trial() as trial:
+def try_out(harness: Bench, *indices: int) -> None:
+    with harness.checkpoint.trial() as trial:
         for index in indices:
-            assert trial.try_apply(bench.log.entry(index).command) is None
+            assert trial.try_apply(harness.log.entry(index).command) is None
 
 
-def test_a_batch_that_was_tried_is_applied_whole_however_large(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_batch_that_was_tried_is_applied_whole_however_large(harness: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applying, "MAX_ENTRIES_PER_TICK", 2)
-    try_out(bench, 2, 3, 4, 5, 6)
-    assert bench.tick(1, follows=False) == 0
-    assert bench.checkpoint.entries_in_trial == 5
-    assert bench.tick(6, follows=False) == 5
+    try_out(harness, 2, 3, 4, 5, 6)
+    assert harness.tick(1, follows=False) == 0
+    assert harness.checkpoint.entries_in_trial == 5
+    assert harness.tick(6, follows=False) == 5
 
 
-def test_a_part_of_a_batch_that_is_committed_does_not_wait_for_the_rest(bench: Bench) -> None:
+def test_a_part_of_a_batch_that_is_committed_does_not_wait_for_the_rest(harness: Bench) -> None:
     """The rest may need it: a disk that an entry names counts once that entry is applied."""
-    try_out(bench, 2, 3, 4)
-    assert bench.tick(3, follows=False) == 2
-    bench.checkpoint.write()
-    assert len(bench.checkpoint.read(appended)) == 2, "nothing of the entry that is not committed"
-    assert bench.tick(4, follows=False) == 1
-    bench.checkpoint.write()
-    assert len(set(bench.checkpoint.read(appended))) == 3
+    try_out(harness, 2, 3, 4)
+    assert harness.tick(3, follows=False) == 2
+    harness.checkpoint.write()
+    assert len(harness.checkpoint.read(appended)) == 2, "nothing of the entry that is not committed"
+    assert harness.tick(4, follows=False) == 1
+    harness.checkpoint.write()
+    assert len(set(harness.checkpoint.read(appended))) == 3

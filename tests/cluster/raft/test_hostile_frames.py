@@ -34,7 +34,15 @@ from fencepost.cluster.messages import (
 )
 from fencepost.cluster.raft.peers import MAX_TERM_JUMP
 from fencepost.cluster.snapshot.copy import INCOMING
-from tests.rigs.raft import CLUSTER, Bench, FakeLink, follow, lead, settle, stand
+from tests.rigs.raft import (
+    CLUSTER,
+    FakeLink,
+    ReplicaHarness,
+    acknowledge_all,
+    become_candidate,
+    become_follower,
+    become_leader,
+)
 
 MEMORY = Path("/dev/shm")
 KINDS = [*range(12), 20, 21, 30, 31, 99, -1]
@@ -62,49 +70,49 @@ CLAIMS = st.lists(st.tuples(NUMBERS, st.just(bytes(32))), max_size=3)
 FIELD = NUMBERS | ENTRIES | CLAIMS | st.sampled_from(ODD)
 
 
-def leader(bench: Bench) -> None:
-    term = lead(bench)
-    bench.replica.propose(b"work", lambda _: None)
-    bench.replica.tick()
-    settle(bench, term)
-    bench.wait(0.04)
+def leader(harness: ReplicaHarness) -> None:
+    term = become_leader(harness)
+    harness.replica.propose(b"work", lambda _: None)
+    harness.replica.tick()
+    acknowledge_all(harness, term)
+    harness.wait(0.04)
 
 
-def follower(bench: Bench) -> None:
-    follow(bench)
-    bench.hear("node2", 1, Append(2, 2, 1, ((1, b"\x00work"), (1, b"\x00more"))))
-    bench.wait(0.04)
+def follower(harness: ReplicaHarness) -> None:
+    become_follower(harness)
+    harness.receive("node2", 1, Append(2, 2, 1, ((1, b"\x00work"), (1, b"\x00more"))))
+    harness.wait(0.04)
 
 
-def candidate(bench: Bench) -> None:
-    stand(bench)
+def candidate(harness: ReplicaHarness) -> None:
+    become_candidate(harness)
 
 
 ROLES = pytest.mark.parametrize("become", [leader, follower, candidate])
 
 
 @contextmanager
-def voter(become: Callable[[Bench], None]) -> Iterator[Bench]:
+def voter(become: Callable[[ReplicaHarness], None]) -> Iterator[ReplicaHarness]:
     with TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as home:
-        bench = Bench(Path(home))
+        harness = ReplicaHarness(Path(home))
         for peer in ("node2", "node3"):
-            bench.link(peer, "s1")
-        bench.replica.tick()
-        become(bench)
-        yield bench
-        bench.replica.close()
+            harness.link(peer, "s1")
+        harness.replica.tick()
+        become(harness)
+        yield harness
+        harness.replica.close()
 
 
-def state(bench: Bench) -> object:
-    log = bench.log
+def state(harness: ReplicaHarness) -> object:
+    log = harness.log
     entries = [log.entry(index) for index in range(log.first_index, log.last_index + 1)]
-    store = (log.term, log.voted_for, log.commit_index, bench.checkpoint.applied_index, bench.checkpoint.digest)
-    return bench.replica.leadership, bench.replica.leader, entries, store
+    store = (log.term, log.voted_for, log.commit_index, harness.checkpoint.applied_index, harness.checkpoint.digest)
+    return harness.replica.leadership, harness.replica.leader, entries, store
 
 
-def come_in(bench: Bench, raw: bytes, peer: str = "node2") -> None:
-    bench.replica.received(bench.links[peer], raw)
-    bench.replica.tick()
+def come_in(harness: ReplicaHarness, raw: bytes, peer: str = "node2") -> None:
+    harness.replica.received(harness.links[peer], raw)
+    harness.replica.tick()
 
 
 def is_form_right(raw: bytes) -> bool:
@@ -131,25 +139,25 @@ def raw_frames(draw: st.DrawFn) -> bytes:
 @given(raws=st.lists(raw_frames(), min_size=1, max_size=12))
 @pytest.mark.slow
 def test_no_frame_of_a_member_stops_a_voter_or_moves_what_is_committed(
-    become: Callable[[Bench], None], raws: list[bytes]
+    become: Callable[[ReplicaHarness], None], raws: list[bytes]
 ) -> None:
-    with voter(become) as bench:
+    with voter(become) as harness:
         for raw in raws:
-            before, committed, term = state(bench), bench.log.commit_index, bench.log.term
-            entries = [bench.log.entry(index) for index in range(bench.log.first_index, committed + 1)]
-            peer = bench.links["node2"]
+            before, committed, term = state(harness), harness.log.commit_index, harness.log.term
+            entries = [harness.log.entry(index) for index in range(harness.log.first_index, committed + 1)]
+            peer = harness.links["node2"]
             is_open = not peer.closed
             try:
-                come_in(bench, raw)
+                come_in(harness, raw)
             except FailStop as stop:
                 assert "contradicts committed entry" in str(stop) or "two leaders in term" in str(stop)  # noqa: PT017 - it may also go on
                 return
             if not is_form_right(raw) or not is_open:
-                assert state(bench) == before
-            assert [bench.log.entry(index) for index in range(bench.log.first_index, committed + 1)] == entries
-            assert bench.log.commit_index >= committed
-            assert bench.log.term <= term + MAX_TERM_JUMP
-        bench.wait(0.1)
+                assert state(harness) == before
+            assert [harness.log.entry(index) for index in range(harness.log.first_index, committed + 1)] == entries
+            assert harness.log.commit_index >= committed
+            assert harness.log.term <= term + MAX_TERM_JUMP
+        harness.wait(0.1)
 
 
 @ROLES
@@ -175,44 +183,46 @@ def test_no_frame_of_a_member_stops_a_voter_or_moves_what_is_committed(
     ],
 )  # fmt: skip
 def test_what_is_no_frame_of_this_link_changes_nothing_and_is_counted(
-    become: Callable[[Bench], None], raw: bytes
+    become: Callable[[ReplicaHarness], None], raw: bytes
 ) -> None:
-    with voter(become) as bench:
-        before, refused = state(bench), bench.replica.refused_frames
-        come_in(bench, raw)
-        assert (state(bench), bench.replica.refused_frames) == (before, refused + 1)
-        assert not bench.links["node2"].closed
+    with voter(become) as harness:
+        before, refused = state(harness), harness.replica.refused_frames
+        come_in(harness, raw)
+        assert (state(harness), harness.replica.refused_frames) == (before, refused + 1)
+        assert not harness.links["node2"].closed
 
 
 def test_a_stranger_is_shown_out_and_what_it_says_changes_nothing() -> None:
-    with voter(follower) as bench:
-        stranger, before = FakeLink("node9"), state(bench)
-        bench.replica.connected(stranger)
-        bench.replica.received(stranger, stranger.say(9, RequestVote(99, 9, by_leader_transfer=True)))
-        bench.replica.tick()
-        assert state(bench) == before
+    with voter(follower) as harness:
+        stranger, before = FakeLink("node9"), state(harness)
+        harness.replica.connected(stranger)
+        harness.replica.received(stranger, stranger.peer_frame(9, RequestVote(99, 9, by_leader_transfer=True)))
+        harness.replica.tick()
+        assert state(harness) == before
         assert stranger.closed == ["node9 is not a member of this cluster"]
 
 
 def test_an_acknowledgement_of_what_was_never_sent_ends_its_link_and_counts_as_nothing() -> None:
-    with voter(leader) as bench:
-        term, last, heard = bench.log.term, bench.log.last_index, list[object]()
-        bench.replica.propose(b"mine", heard.append)
-        bench.replica.tick()
-        bench.hear("node2", term, Matched(last + 2), tick=False)
-        bench.hear("node2", term, Matched(last + 1))
-        assert bench.links["node2"].closed == [f"node2 acknowledges {last + 2}, the log ends at {last + 1}"]
-        bench.wait(0.1)
+    with voter(leader) as harness:
+        term, last, heard = harness.log.term, harness.log.last_index, list[object]()
+        harness.replica.propose(b"mine", heard.append)
+        harness.replica.tick()
+        harness.receive("node2", term, Matched(last + 2), tick=False)
+        harness.receive("node2", term, Matched(last + 1))
+        assert harness.links["node2"].closed == [f"node2 acknowledges {last + 2}, the log ends at {last + 1}"]
+        harness.wait(0.1)
         assert not heard, "committed by words over a link that has ended"
-        bench.hear("node3", term, Matched(last + 1))
+        harness.receive("node3", term, Matched(last + 1))
         assert [type(outcome) for outcome in heard] == [Applied]
-        again = bench.link("node2", "s2")
-        bench.hear("node2", term, Matched(last + 1))
+        again = harness.link("node2", "s2")
+        harness.receive("node2", term, Matched(last + 1))
         assert not again.closed
 
 
 @ROLES
-def test_a_term_that_no_election_reaches_ends_its_link_and_is_not_adopted(become: Callable[[Bench], None]) -> None:
+def test_a_term_that_no_election_reaches_ends_its_link_and_is_not_adopted(
+    become: Callable[[ReplicaHarness], None],
+) -> None:
     for message in (
         RequestVote(99, 9, by_leader_transfer=True),
         Append(1, 1, 0, ()),
@@ -220,13 +230,15 @@ def test_a_term_that_no_election_reaches_ends_its_link_and_is_not_adopted(become
         VoterStatus(1),
         Vote(),
     ):
-        with voter(become) as bench:
-            before, term = state(bench), bench.log.term
-            bench.hear("node2", term + MAX_TERM_JUMP + 1, message)
-            assert state(bench) == before
-            assert len(bench.links["node2"].closed) == 1
-            bench.hear("node3", term + MAX_TERM_JUMP, RequestVote(99, term + MAX_TERM_JUMP, by_leader_transfer=True))
-            assert bench.log.term == term + MAX_TERM_JUMP
+        with voter(become) as harness:
+            before, term = state(harness), harness.log.term
+            harness.receive("node2", term + MAX_TERM_JUMP + 1, message)
+            assert state(harness) == before
+            assert len(harness.links["node2"].closed) == 1
+            harness.receive(
+                "node3", term + MAX_TERM_JUMP, RequestVote(99, term + MAX_TERM_JUMP, by_leader_transfer=True)
+            )
+            assert harness.log.term == term + MAX_TERM_JUMP
 
 
 CONTENT = bytes(100)
@@ -248,28 +260,28 @@ SOUND = Piece(50, 1, bytes(32), 200, 0, zlib.crc32(CONTENT), CONTENT)
     ids=str,
 )
 def test_a_piece_that_does_not_fit_is_not_kept(changes: dict[str, int]) -> None:
-    with voter(follower) as bench:
-        bench.free_bytes = 1 << 30
-        before = state(bench)
-        bench.hear("node2", 1, msgspec.structs.replace(SOUND, **changes))
-        assert not bench.links["node2"].sent(PieceKept)
-        assert not bench.home.joinpath(INCOMING).exists()
-        bench.hear("node2", 1, SOUND)
-        bench.hear("node2", 1, msgspec.structs.replace(SOUND, **({"offset": 100} | changes)))
-        assert [frame.message for frame in bench.links["node2"].sent(PieceKept)] == [PieceKept(bytes(32), 100)]
-        assert state(bench) == before
+    with voter(follower) as harness:
+        harness.free_bytes = 1 << 30
+        before = state(harness)
+        harness.receive("node2", 1, msgspec.structs.replace(SOUND, **changes))
+        assert not harness.links["node2"].sent(PieceKept)
+        assert not harness.home.joinpath(INCOMING).exists()
+        harness.receive("node2", 1, SOUND)
+        harness.receive("node2", 1, msgspec.structs.replace(SOUND, **({"offset": 100} | changes)))
+        assert [frame.message for frame in harness.links["node2"].sent(PieceKept)] == [PieceKept(bytes(32), 100)]
+        assert state(harness) == before
 
 
 @pytest.mark.parametrize(
     "other", [SOUND, msgspec.structs.replace(SOUND, digest=bytes(31) + b"1", offset=100)], ids=["again", "another copy"]
 )
 def test_a_piece_that_overlaps_or_is_of_another_copy_never_joins_what_is_kept(other: Piece) -> None:
-    with voter(follower) as bench:
-        before = state(bench)
+    with voter(follower) as harness:
+        before = state(harness)
         for piece in (SOUND, other, msgspec.structs.replace(SOUND, offset=100)):
-            bench.hear("node2", 1, piece)
-        assert bench.home.joinpath(INCOMING).stat().st_size == 200
-        bench.executor.run_all()
-        bench.wait(0.1)
-        assert state(bench) == before, "installed, though its digest is not the one that it was announced with"
-        assert not bench.home.joinpath(INCOMING).exists()
+            harness.receive("node2", 1, piece)
+        assert harness.home.joinpath(INCOMING).stat().st_size == 200
+        harness.executor.run_all()
+        harness.wait(0.1)
+        assert state(harness) == before, "installed, though its digest is not the one that it was announced with"
+        assert not harness.home.joinpath(INCOMING).exists()

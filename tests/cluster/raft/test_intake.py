@@ -11,7 +11,7 @@ from fencepost.cluster.storage import raft_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.rigs.raft import identity
-from tests.rigs.state_machine import Appends, appended
+from tests.rigs.state_machine import AppendMachine, appended
 
 
 class Desk:
@@ -21,7 +21,7 @@ class Desk:
         raft_db_schema.create(home / "raft.db", identity())
         self.log = LogStore(home / "raft.db")
         self.log.set_term(1, None)
-        self.machine = Appends()
+        self.machine = AppendMachine()
         self.checkpoint = CheckpointStore(home / "checkpoint.db", identity(), self.machine)
         self.proposals = Proposals()
         self.heard: dict[bytes, Outcome] = {}
@@ -70,11 +70,11 @@ def test_a_command_is_applied_once_and_seen_by_nobody_before_it_is_committed(des
     for early in (desk.checkpoint.commit, lambda: desk.checkpoint.read(appended)):
         with pytest.raises(AssertionError, match="may still be rolled back"):
             early()
-    assert desk.machine.told is None
+    assert desk.machine.committed_position is None
     assert (desk.checkpoint.applied_index, desk.checkpoint.digest) == (1, before)
     desk.apply()
     assert desk.machine.calls == [b"a", b"poison", b"b"], "the trial was its apply"
-    assert (desk.checkpoint.read(appended), desk.machine.told) == (["a", "b"], 2)
+    assert (desk.checkpoint.read(appended), desk.machine.committed_position) == (["a", "b"], 2)
     assert desk.checkpoint.applied_index == 3
     desk.checkpoint.close()
 
@@ -83,7 +83,7 @@ def test_what_a_trial_made_enters_the_digest_as_if_it_were_applied_now(desk: Des
     desk.offer(b"a", b"b")
     desk.append()
     desk.apply()
-    follower = CheckpointStore(tmp_path / "follower.db", identity("node2"), Appends())
+    follower = CheckpointStore(tmp_path / "follower.db", identity("node2"), AppendMachine())
     for entry in desk.log.entries_after(1, 100):
         follower.apply(entry)
     assert follower.digest == desk.checkpoint.digest
@@ -97,9 +97,9 @@ def test_what_is_taken_back_is_nowhere_and_can_be_applied_again(desk: Desk) -> N
     desk.append()
     desk.checkpoint.roll_back_trial()
     desk.checkpoint.commit()
-    assert (desk.checkpoint.read(appended), desk.machine.told) == (["a"], None)
+    assert (desk.checkpoint.read(appended), desk.machine.committed_position) == (["a"], None)
     desk.apply()
-    assert (desk.checkpoint.read(appended), desk.machine.told) == (["a", "b", "rival"], 3)
+    assert (desk.checkpoint.read(appended), desk.machine.committed_position) == (["a", "b", "rival"], 3)
     assert [outcome.result for outcome in desk.heard.values() if isinstance(outcome, Applied)] == [
         *([1, "a"], [2, "b"], [3, "rival"])
     ]

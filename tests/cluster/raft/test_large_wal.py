@@ -13,7 +13,7 @@ from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage import contents, wal
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from fencepost.cluster.storage.sqlite import open_reader
-from tests.rigs.raft import Bench
+from tests.rigs.raft import ReplicaHarness
 from tests.rigs.state_machine import appended
 
 STEP = 100_000
@@ -24,17 +24,17 @@ BULK = [REGULAR + b"%d" % n + b"x" * 20_000 for n in range(20)]
 def follower(tmp_path, monkeypatch):
     monkeypatch.setattr(wal, "STEP_BYTES", STEP)
     monkeypatch.setattr(contents, "SLICE_BYTES", 1)
-    bench = Bench(tmp_path / "voter", bounds=Bounds(wal_bytes=STEP // 2))
-    with closing(bench.replica):
-        bench.link("node2")
-        yield bench
+    harness = ReplicaHarness(tmp_path / "voter", bounds=Bounds(wal_bytes=STEP // 2))
+    with closing(harness.replica):
+        harness.link("node2")
+        yield harness
 
 
 def save(follower, *commands):
     """Replicate and apply the commands, and commit them to the checkpoint's WAL."""
     log = follower.log
     entries = tuple((1, command) for command in commands)
-    follower.hear("node2", 1, Append(log.last_index + len(entries), log.last_index, log.last_term, entries))
+    follower.receive("node2", 1, Append(log.last_index + len(entries), log.last_index, log.last_term, entries))
     while follower.checkpoint.applied_index < log.last_index:
         follower.catch_up()
     follower.checkpoint.commit()
@@ -65,7 +65,7 @@ def test_a_crash_between_steps_loses_nothing(follower, tmp_path, later):
     run_maintenance(follower)
     save(follower, *later)
     shutil.copytree(follower.home, tmp_path / "crashed", ignore=shutil.ignore_patterns("*-shm"))
-    restarted = Bench(tmp_path / "crashed")
+    restarted = ReplicaHarness(tmp_path / "crashed")
     with closing(restarted.replica):
         assert (restarted.replica.not_ready_reason, restarted.checkpoint.is_unverified) == (None, False)
         assert restarted.log.entries == follower.log.entries

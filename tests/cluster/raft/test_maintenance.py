@@ -8,17 +8,17 @@ import pytest
 from fencepost.cluster.messages import Append, Piece, PieceKept
 from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, staggered_save_delay_s
 from fencepost.cluster.snapshot.copy import make_copy
-from tests.rigs.raft import Bench
+from tests.rigs.raft import ReplicaHarness
 from tests.rigs.state_machine import appended
 
 
 @pytest.fixture
 def snapshot(tmp_path):
     """A snapshot of the commands "a" and "b", committed in term 2."""
-    source = Bench(tmp_path / "source")
+    source = ReplicaHarness(tmp_path / "source")
     with closing(source.replica):
         source.link("node2")
-        source.hear("node2", 2, Append(3, 1, 0, ((2, b"\x00a"), (2, b"\x00b"))))
+        source.receive("node2", 2, Append(3, 1, 0, ((2, b"\x00a"), (2, b"\x00b"))))
         source.catch_up()
         source.wait(MAX_UNSAVED_S + 0.2)
         return make_copy(source.home / "checkpoint.db", tmp_path / "snapshot")
@@ -26,10 +26,10 @@ def snapshot(tmp_path):
 
 @pytest.fixture
 def follower(tmp_path):
-    bench = Bench(tmp_path / "follower")
-    with closing(bench.replica):
-        bench.link("node2")
-        yield bench
+    harness = ReplicaHarness(tmp_path / "follower")
+    with closing(harness.replica):
+        harness.link("node2")
+        yield harness
 
 
 def first_piece(snapshot, size=None):
@@ -38,18 +38,18 @@ def first_piece(snapshot, size=None):
 
 
 def test_a_partial_snapshot_does_not_commit_stale_log_entries(follower, snapshot):
-    follower.hear("node2", 1, Append(1, 1, 0, ((1, b"\x00stale"),)))
-    follower.hear("node2", 2, Append(1, 1, 0, ()))
-    follower.hear("node2", 2, first_piece(snapshot, 100))
+    follower.receive("node2", 1, Append(1, 1, 0, ((1, b"\x00stale"),)))
+    follower.receive("node2", 2, Append(1, 1, 0, ()))
+    follower.receive("node2", 2, first_piece(snapshot, 100))
     assert follower.links["node2"].sent(PieceKept)
-    follower.hear("node2", 2, Append(1, 1, 0, ()))
+    follower.receive("node2", 2, Append(1, 1, 0, ()))
     follower.catch_up()
     assert (follower.log.commit_index, follower.replica.read(appended)) == (1, [])
 
 
 def test_a_snapshot_is_not_installed_while_a_backup_copies_the_checkpoint(follower, snapshot):
-    follower.hear("node2", 2, Append(1, 1, 0, ()))
-    follower.hear("node2", 2, first_piece(snapshot))
+    follower.receive("node2", 2, Append(1, 1, 0, ()))
+    follower.receive("node2", 2, first_piece(snapshot))
     follower.executor.run_all()
     backup = follower.replica._maintenance.start_backup_copy()
     follower.replica.tick()
@@ -82,7 +82,7 @@ def test_a_slow_save_does_not_shift_the_next_one(follower, monkeypatch):
     monkeypatch.setattr(follower.checkpoint, "commit", commit_slowly)
     for index in range(1, 22):
         advance(200)
-        follower.hear("node2", 1, Append(index + 1, index, min(index - 1, 1), ((1, b"\x00a"),)), tick=False)
+        follower.receive("node2", 1, Append(index + 1, index, min(index - 1, 1), ((1, b"\x00a"),)), tick=False)
         follower.checkpoint.unsaved_bytes = 1
         follower.replica.tick()
     assert saves_ms == [200, 2_300, 4_200]  # the first ticks after 150 ms past an even second

@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.cluster.messages import Append, Conflict
 from fencepost.cluster.raft.progress import Progress
-from tests.rigs.raft import Bench, elect
+from tests.rigs.raft import ReplicaHarness, elect
 
 
 def acknowledged(progress: Progress, *indices: int) -> list[tuple[int, int]]:
@@ -65,13 +65,13 @@ def test_a_contradiction_goes_back_and_never_forward_nor_below_what_is_matched(
 
 
 def test_a_conflict_is_answered_with_the_entries_that_are_missing_in_the_same_tick(tmp_path: Path) -> None:
-    bench = Bench(tmp_path)
+    harness = ReplicaHarness(tmp_path)
     for peer in ("node2", "node3"):
-        bench.link(peer)
-    bench.replica.tick()
-    term = elect(bench)
-    sent = bench.links["node3"].sent(Append)
-    bench.hear("node3", term, Conflict(2))
-    answer = bench.links["node3"].sent(Append)[len(sent) :]
+        harness.link(peer)
+    harness.replica.tick()
+    term = elect(harness)
+    sent = harness.links["node3"].sent(Append)
+    harness.receive("node3", term, Conflict(2))
+    answer = harness.links["node3"].sent(Append)[len(sent) :]
     batches = [frame.message for frame in answer if isinstance(frame.message, Append)]
     assert [(batch.prev_index, len(batch.entries)) for batch in batches] == [(1, 1)]

@@ -3,76 +3,76 @@
 from pathlib import Path
 
 from fencepost.cluster.messages import Append, Conflict, Matched, Vote
-from tests.rigs.raft import Bench, stand
+from tests.rigs.raft import ReplicaHarness, become_candidate
 
 
-def leading(home: Path) -> tuple[Bench, int, int]:
+def leading(home: Path) -> tuple[ReplicaHarness, int, int]:
     """Make node1 of five the leader; of entry 6, its last, node2 alone has told that it holds it."""
-    bench = Bench(home, voters=5)
+    harness = ReplicaHarness(home, voters=5)
     for peer in ("node2", "node3", "node4", "node5"):
-        bench.link(peer, f"s-{peer}")
-    bench.replica.tick()
-    term = stand(bench)
+        harness.link(peer, f"s-{peer}")
+    harness.replica.tick()
+    term = become_candidate(harness)
     for peer in ("node2", "node3"):
-        bench.hear(peer, term, Vote())
+        harness.receive(peer, term, Vote())
     for peer in ("node2", "node3"):
-        bench.hear(peer, term, Matched(2))
+        harness.receive(peer, term, Matched(2))
     for each in (b"a", b"b", b"c", b"d"):
-        bench.replica.propose(each, lambda _: None)
-    bench.replica.tick()
-    assert bench.log.last_index == 6
-    bench.hear("node2", term, Matched(6))
-    bench.hear("node3", term, Matched(3))
-    assert bench.log.commit_index == 3
-    return bench, term, 6
+        harness.replica.propose(each, lambda _: None)
+    harness.replica.tick()
+    assert harness.log.last_index == 6
+    harness.receive("node2", term, Matched(6))
+    harness.receive("node3", term, Matched(3))
+    assert harness.log.commit_index == 3
+    return harness, term, 6
 
 
 def test_what_a_peer_acknowledged_over_an_earlier_link_commits_nothing_over_the_next(tmp_path: Path) -> None:
-    bench, term, last = leading(tmp_path)
-    bench.link("node2", "s-again")
-    bench.hear("node3", term, Matched(last))
-    assert bench.log.commit_index == 3, "two of five hold it for certain"
-    bench.hear("node2", term, Matched(last))
-    assert bench.log.commit_index == last
+    harness, term, last = leading(tmp_path)
+    harness.link("node2", "s-again")
+    harness.receive("node3", term, Matched(last))
+    assert harness.log.commit_index == 3, "two of five hold it for certain"
+    harness.receive("node2", term, Matched(last))
+    assert harness.log.commit_index == last
 
 
 def test_a_peer_that_went_back_is_sent_all_again_and_counts_once_it_has_what_it_had(tmp_path: Path) -> None:
-    bench, term, last = leading(tmp_path)
-    bench.link("node2", "s-again")
-    bench.replica.tick()
-    assert bench.links["node2"].sent(Append)[-1].message == Append(3, last, term, ()), "where it was, first"
-    bench.hear("node2", term, Conflict(3))
-    (batch,) = [frame.message for frame in bench.links["node2"].sent(Append) if frame.message.entries]
+    harness, term, last = leading(tmp_path)
+    harness.link("node2", "s-again")
+    harness.replica.tick()
+    assert harness.links["node2"].sent(Append)[-1].message == Append(3, last, term, ()), "where it was, first"
+    harness.receive("node2", term, Conflict(3))
+    (batch,) = [frame.message for frame in harness.links["node2"].sent(Append) if frame.message.entries]
     assert isinstance(batch, Append)
     assert (batch.prev_index, len(batch.entries)) == (2, 4)
-    bench.hear("node3", term, Matched(last))
-    bench.hear("node2", term, Matched(5))
-    assert bench.log.commit_index == 3, "not even what it matches again: it may not know how much it lost"
-    bench.hear("node2", term, Matched(last))
-    assert bench.log.commit_index == last
+    harness.receive("node3", term, Matched(last))
+    harness.receive("node2", term, Matched(5))
+    assert harness.log.commit_index == 3, "not even what it matches again: it may not know how much it lost"
+    harness.receive("node2", term, Matched(last))
+    assert harness.log.commit_index == last
 
 
 def test_such_a_peer_is_heard_so_that_who_holds_what_it_lost_stays_leader(tmp_path: Path) -> None:
-    bench, term, last = leading(tmp_path)
-    bench.link("node2", "s-again")
+    harness, term, last = leading(tmp_path)
+    harness.link("node2", "s-again")
     for _ in range(40):
-        bench.wait(0.1)
-        bench.hear("node2", term, Matched(2))
-        bench.hear("node3", term, Matched(3))
-    assert bench.replica.leadership.role == "leader"
-    assert (bench.log.last_index, bench.log.commit_index) == (last, 3)
+        harness.wait(0.1)
+        harness.receive("node2", term, Matched(2))
+        harness.receive("node3", term, Matched(3))
+    assert harness.replica.leadership.role == "leader"
+    assert (harness.log.last_index, harness.log.commit_index) == (last, 3)
 
 
 def test_a_new_leadership_remembers_nothing_of_an_earlier_one(tmp_path: Path) -> None:
-    bench, _, last = leading(tmp_path)
-    bench.replica.resign()
-    bench.replica.tick()
-    bench.link("node2", "s-again")
-    bench.wait(0.6)  # who resigned lets the others go first
-    term = stand(bench)
+    harness, _, last = leading(tmp_path)
+    harness.replica.resign()
+    harness.replica.tick()
+    harness.link("node2", "s-again")
+    harness.wait(0.6)  # who resigned lets the others go first
+    term = become_candidate(harness)
     for peer in ("node2", "node3"):
-        bench.hear(peer, term, Vote())
-    assert bench.replica.leadership.role == "leader"
-    bench.hear("node2", term, Matched(last + 1))
-    bench.hear("node3", term, Matched(last + 1))
-    assert bench.log.commit_index == last + 1
+        harness.receive(peer, term, Vote())
+    assert harness.replica.leadership.role == "leader"
+    harness.receive("node2", term, Matched(last + 1))
+    harness.receive("node3", term, Matched(last + 1))
+    assert harness.log.commit_index == last + 1

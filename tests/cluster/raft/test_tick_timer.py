@@ -5,7 +5,7 @@ import pytest
 
 from fencepost.cluster.messages import Alive, Conflict, Matched, Message, PreVote, VoterStatus
 from fencepost.cluster.raft.tick_timer import TickTimer
-from tests.rigs.raft import TIMING, Bench, elect, settle
+from tests.rigs.raft import TIMING, ReplicaHarness, acknowledge_all, elect
 
 NEVER = float("inf")
 
@@ -28,16 +28,16 @@ def test_a_rest_ends_with_the_first_instant_to_come(instants: tuple[float, ...],
 
 
 @pytest.fixture
-def leader(tmp_path: Path) -> Bench:
+def leader(tmp_path: Path) -> ReplicaHarness:
     """A leader of term 1 whose peers hold all of its log, as it knows."""
-    bench = Bench(tmp_path)
+    harness = ReplicaHarness(tmp_path)
     for peer in ("node2", "node3"):
-        bench.link(peer)
-    bench.replica.tick()
-    settle(bench, elect(bench))
-    bench.hear("node3", 1, Matched(bench.log.last_index))
-    bench.wait(0.2)
-    return bench
+        harness.link(peer)
+    harness.replica.tick()
+    acknowledge_all(harness, elect(harness))
+    harness.receive("node3", 1, Matched(harness.log.last_index))
+    harness.wait(0.2)
+    return harness
 
 
 @pytest.mark.parametrize(
@@ -53,26 +53,26 @@ def leader(tmp_path: Path) -> Bench:
     ],
 )
 def test_a_leader_need_not_tick_for_an_answer_that_tells_it_nothing_new(
-    leader: Bench, term: int, message: Message, *, presses: bool
+    leader: ReplicaHarness, term: int, message: Message, *, presses: bool
 ) -> None:
     assert leader.log.last_index == 2
     assert leader.replica.due_mono_s > leader.clock.mono
-    leader.hear("node2", term, message, tick=False)
+    leader.receive("node2", term, message, tick=False)
     assert (leader.replica.due_mono_s < leader.clock.mono) is presses
 
 
-def test_an_answer_to_a_new_link_is_news(leader: Bench) -> None:
+def test_an_answer_to_a_new_link_is_news(leader: ReplicaHarness) -> None:
     leader.link("node2", "s2")
     leader.replica.tick()
-    leader.hear("node2", 1, Matched(2), tick=False)
+    leader.receive("node2", 1, Matched(2), tick=False)
     assert leader.replica.due_mono_s < leader.clock.mono
 
 
-def test_an_answer_that_waited_counts_as_heard_in_time(leader: Bench) -> None:
+def test_an_answer_that_waited_counts_as_heard_in_time(leader: ReplicaHarness) -> None:
     """Nothing else keeps a leader in office that has nothing to do."""
     while leader.clock.mono < 110.0:
         leader.clock.mono = max(leader.clock.mono, leader.replica.due_mono_s)
-        leader.hear("node2", 1, Matched(2), tick=False)
+        leader.receive("node2", 1, Matched(2), tick=False)
         leader.replica.tick()
     assert leader.replica.leadership.role == "leader"
 
@@ -80,16 +80,18 @@ def test_an_answer_that_waited_counts_as_heard_in_time(leader: Bench) -> None:
 @pytest.mark.parametrize(
     "ask",
     [
-        lambda bench: bench.replica.propose(b"work", lambda _: None),
-        lambda bench: bench.replica.barrier(lambda _: None),
-        lambda bench: bench.replica.resign(),
-        lambda bench: bench.replica.transfer_leadership(),
-        lambda bench: bench.replica.on_connection_refused("node3"),
-        lambda bench: bench.replica.disconnected(bench.links["node3"]),
-        lambda bench: bench.link("node3", "s2"),
+        lambda harness: harness.replica.propose(b"work", lambda _: None),
+        lambda harness: harness.replica.barrier(lambda _: None),
+        lambda harness: harness.replica.resign(),
+        lambda harness: harness.replica.transfer_leadership(),
+        lambda harness: harness.replica.on_connection_refused("node3"),
+        lambda harness: harness.replica.disconnected(harness.links["node3"]),
+        lambda harness: harness.link("node3", "s2"),
     ],
 )
-def test_whatever_else_comes_from_outside_is_due_at_once(leader: Bench, ask: Callable[[Bench], object]) -> None:
+def test_whatever_else_comes_from_outside_is_due_at_once(
+    leader: ReplicaHarness, ask: Callable[[ReplicaHarness], object]
+) -> None:
     ask(leader)
     assert leader.replica.due_mono_s < leader.clock.mono
     leader.replica.tick()

@@ -13,8 +13,8 @@ from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds, first_
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.raft import Bench, identity, lead
-from tests.rigs.state_machine import Appends, appended
+from tests.rigs.raft import ReplicaHarness, become_leader, identity
+from tests.rigs.state_machine import AppendMachine, appended
 
 
 def log_of(first: int, last: int, size: int = 10) -> list[Entry]:
@@ -43,198 +43,200 @@ SMALL = Bounds(every_entries=20, keep_entries=5)
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Bench:
-    bench = Bench(tmp_path, bounds=SMALL)
-    bench.link("node2", "s2")
-    bench.replica.tick()
-    return bench
+def harness(tmp_path: Path) -> ReplicaHarness:
+    harness = ReplicaHarness(tmp_path, bounds=SMALL)
+    harness.link("node2", "s2")
+    harness.replica.tick()
+    return harness
 
 
-def feed(bench: Bench, count: int, size: int = 1) -> None:
+def feed(harness: ReplicaHarness, count: int, size: int = 1) -> None:
     """Let the leader node2 append, commit and apply `count` more entries."""
-    log = bench.log
+    log = harness.log
     entries = tuple((1, b"\x00" + b"x" * size + b"%d" % (log.last_index + n)) for n in range(count))
     last = log.last_index + count
-    bench.hear("node2", 1, Append(last, log.last_index, log.last_term, entries))
-    bench.catch_up()
-    bench.wait(0.2)
+    harness.receive("node2", 1, Append(last, log.last_index, log.last_term, entries))
+    harness.catch_up()
+    harness.wait(0.2)
 
 
-def test_the_log_is_compacted_only_when_the_checkpoint_is_on_disk_for_certain(bench: Bench) -> None:
-    feed(bench, 50)
-    assert bench.checkpoint.applied_index == 51
-    assert (bench.executor.waiting, bench.log.first_index) == (1, 1), "applied and committed is not yet on disk"
-    bench.executor.run_all()
-    bench.replica.tick()
-    assert (bench.checkpoint.durable_index, bench.log.first_index) == (51, 46)
-    assert wal.size(bench.home / "checkpoint.db") == 0
+def test_the_log_is_compacted_only_when_the_checkpoint_is_on_disk_for_certain(harness: ReplicaHarness) -> None:
+    feed(harness, 50)
+    assert harness.checkpoint.applied_index == 51
+    assert (harness.executor.waiting, harness.log.first_index) == (1, 1), "applied and committed is not yet on disk"
+    harness.executor.run_all()
+    harness.replica.tick()
+    assert (harness.checkpoint.durable_index, harness.log.first_index) == (51, 46)
+    assert wal.size(harness.home / "checkpoint.db") == 0
 
 
-def test_a_restart_goes_on_from_the_start_of_the_log(bench: Bench) -> None:
-    feed(bench, 50)
-    bench.executor.run_all()
-    feed(bench, 10)
-    bench.replica.close()
-    bench.open()
-    assert [entry.index for entry in bench.log.entries] == list(range(46, 62))
-    assert (bench.log.last_index, bench.checkpoint.applied_index, bench.log.commit_index) == (61, 61, 61)
-    bench.link("node2", "s3")
-    feed(bench, 10)
-    assert bench.checkpoint.applied_index == 71
-    bench.replica.close()
+def test_a_restart_goes_on_from_the_start_of_the_log(harness: ReplicaHarness) -> None:
+    feed(harness, 50)
+    harness.executor.run_all()
+    feed(harness, 10)
+    harness.replica.close()
+    harness.open()
+    assert [entry.index for entry in harness.log.entries] == list(range(46, 62))
+    assert (harness.log.last_index, harness.checkpoint.applied_index, harness.log.commit_index) == (61, 61, 61)
+    harness.link("node2", "s3")
+    feed(harness, 10)
+    assert harness.checkpoint.applied_index == 71
+    harness.replica.close()
 
 
 def test_wals_of_a_busy_voter_stay_bounded(tmp_path: Path) -> None:
-    bench = Bench(tmp_path, bounds=Bounds(wal_bytes=200_000, every_entries=1 << 40))
-    bench.link("node2", "s2")
+    harness = ReplicaHarness(tmp_path, bounds=Bounds(wal_bytes=200_000, every_entries=1 << 40))
+    harness.link("node2", "s2")
     most = 0
     for _ in range(40):
-        feed(bench, 20, size=2000)
-        bench.executor.run_all()
+        feed(harness, 20, size=2000)
+        harness.executor.run_all()
         most = max(most, wal.size(tmp_path / "raft.db"), wal.size(tmp_path / "checkpoint.db"))
     assert 200_000 < most < 700_000
-    bench.replica.close()
+    harness.replica.close()
 
 
 def test_a_leader_that_always_has_a_batch_under_way_is_compacted_too(tmp_path: Path) -> None:
-    bench = Bench(tmp_path, bounds=SMALL)
+    harness = ReplicaHarness(tmp_path, bounds=SMALL)
     for peer in ("node2", "node3"):
-        bench.link(peer, f"s-{peer}")
-    bench.replica.tick()
-    term, heard, idle = lead(bench), list[Outcome](), 0
+        harness.link(peer, f"s-{peer}")
+    harness.replica.tick()
+    term, heard, idle = become_leader(harness), list[Outcome](), 0
     for _ in range(80):
-        bench.clock.mono += 0.02
-        bench.replica.propose(b"work", heard.append)
-        bench.hear("node2", term, Matched(bench.log.last_index))
-        bench.executor.run_all()
-        idle += not bench.checkpoint.entries_in_trial
+        harness.clock.mono += 0.02
+        harness.replica.propose(b"work", heard.append)
+        harness.receive("node2", term, Matched(harness.log.last_index))
+        harness.executor.run_all()
+        idle += not harness.checkpoint.entries_in_trial
     assert (len(heard) > 70, idle < 10) == (True, True)
-    assert bench.log.first_index > 40
-    bench.replica.close()
+    assert harness.log.first_index > 40
+    harness.replica.close()
 
 
-def test_c78_a_long_reader_keeps_the_log_until_it_ends(bench: Bench) -> None:
+def test_c78_a_long_reader_keeps_the_log_until_it_ends(harness: ReplicaHarness) -> None:
     """The WAL cannot be copied past the reader, so nothing that the file lacks is dropped."""
-    reader = sqlite3.connect(bench.home / "checkpoint.db", isolation_level=None)
+    reader = sqlite3.connect(harness.home / "checkpoint.db", isolation_level=None)
     reader.execute("BEGIN")
     reader.execute("SELECT * FROM appended").fetchall()
     for _ in range(10):
-        feed(bench, 50)
-        bench.executor.run_all()
-    assert (bench.log.first_index, bench.checkpoint.durable_index) == (1, 1)
-    assert restarted(bench) == bench.checkpoint.digest
+        feed(harness, 50)
+        harness.executor.run_all()
+    assert (harness.log.first_index, harness.checkpoint.durable_index) == (1, 1)
+    assert restarted(harness) == harness.checkpoint.digest
     reader.close()
-    feed(bench, 50)
-    bench.executor.run_all()
-    bench.wait(0.2)
-    assert bench.log.first_index == bench.log.last_index - SMALL.keep_entries
-    assert wal.size(bench.home / "checkpoint.db") == 0
-    bench.replica.close()
+    feed(harness, 50)
+    harness.executor.run_all()
+    harness.wait(0.2)
+    assert harness.log.first_index == harness.log.last_index - SMALL.keep_entries
+    assert wal.size(harness.home / "checkpoint.db") == 0
+    harness.replica.close()
 
 
 @pytest.mark.host
 def test_c78_fifty_thousand_commands_behind_a_long_reader_survive_and_take_no_room_once_it_ends(tmp_path: Path) -> None:
-    bench = Bench(tmp_path / "voter")
-    bench.link("node2", "s2")
-    bench.replica.tick()
-    feed(bench, 1)
-    reader = sqlite3.connect(bench.home / "checkpoint.db", isolation_level=None)
+    harness = ReplicaHarness(tmp_path / "voter")
+    harness.link("node2", "s2")
+    harness.replica.tick()
+    feed(harness, 1)
+    reader = sqlite3.connect(harness.home / "checkpoint.db", isolation_level=None)
     reader.execute("BEGIN")
     reader.execute("SELECT * FROM appended").fetchall()
     for _ in range(100):
-        feed(bench, 500)
-        bench.executor.run_all()
-    assert bench.log.first_index == 1
-    assert restarted(bench) == bench.checkpoint.digest
+        feed(harness, 500)
+        harness.executor.run_all()
+    assert harness.log.first_index == 1
+    assert restarted(harness) == harness.checkpoint.digest
     reader.close()
     for _ in range(3):
-        feed(bench, 1)
-        bench.executor.run_all()
-    assert bench.log.last_index - bench.log.first_index < DEFAULT_BOUNDS.keep_entries + 10
-    assert wal.size(bench.home / "checkpoint.db") + wal.size(bench.home / "raft.db") < DEFAULT_BOUNDS.wal_bytes
-    bench.replica.close()
+        feed(harness, 1)
+        harness.executor.run_all()
+    assert harness.log.last_index - harness.log.first_index < DEFAULT_BOUNDS.keep_entries + 10
+    assert wal.size(harness.home / "checkpoint.db") + wal.size(harness.home / "raft.db") < DEFAULT_BOUNDS.wal_bytes
+    harness.replica.close()
 
 
-def restarted(bench: Bench) -> bytes:
+def restarted(harness: ReplicaHarness) -> bytes:
     """Start on a copy of the folder as kill -9 leaves it, apply what its log holds, and return the running digest."""
-    copy = bench.home.parent / "crashed"
-    shutil.copytree(bench.home, copy, ignore=shutil.ignore_patterns("*-shm"))
+    copy = harness.home.parent / "crashed"
+    shutil.copytree(harness.home, copy, ignore=shutil.ignore_patterns("*-shm"))
     log = LogStore(copy / "raft.db")
-    checkpoint = CheckpointStore(copy / "checkpoint.db", bench.identity, Appends(), log.first_index)
-    for entry in log.entries_after(checkpoint.applied_index, bench.log.last_index):
+    checkpoint = CheckpointStore(copy / "checkpoint.db", harness.identity, AppendMachine(), log.first_index)
+    for entry in log.entries_after(checkpoint.applied_index, harness.log.last_index):
         checkpoint.apply(entry)
     log.close()
     checkpoint.close()
     return checkpoint.digest
 
 
-def test_a_disk_that_fails_while_a_wal_is_copied_stops_the_voter(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_disk_that_fails_while_a_wal_is_copied_stops_the_voter(
+    harness: ReplicaHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def fail(_: Path) -> None:
         raise sqlite3.OperationalError("disk I/O error")
 
     monkeypatch.setattr(wal, "backfill", fail)
-    feed(bench, 50)
-    bench.executor.run_all()
+    feed(harness, 50)
+    harness.executor.run_all()
     with pytest.raises(FailStop, match="disk I/O"):
-        bench.replica.tick()
+        harness.replica.tick()
 
 
-def test_a_checkpoint_that_the_log_cannot_make_again_is_unfit_and_nothing_is_made(bench: Bench) -> None:
-    feed(bench, 10)
-    assert bench.checkpoint.finish_wal()
-    older = (bench.home / "checkpoint.db").read_bytes()
-    feed(bench, 50)
-    bench.executor.run_all()
-    feed(bench, 1)
-    bench.replica.close()
-    path = bench.home / "checkpoint.db"
+def test_a_checkpoint_that_the_log_cannot_make_again_is_unfit_and_nothing_is_made(harness: ReplicaHarness) -> None:
+    feed(harness, 10)
+    assert harness.checkpoint.finish_wal()
+    older = (harness.home / "checkpoint.db").read_bytes()
+    feed(harness, 50)
+    harness.executor.run_all()
+    feed(harness, 1)
+    harness.replica.close()
+    path = harness.home / "checkpoint.db"
     path.unlink()
     for content, what in ((None, "missing"), (b"", "empty"), (older, "stops at entry 11")):
         if content is not None:
             path.write_bytes(content)
         with pytest.raises(Unfit, match=what) as unfit:
-            CheckpointStore(path, bench.identity, Appends(), 56)
+            CheckpointStore(path, harness.identity, AppendMachine(), 56)
         assert "\n" not in str(unfit.value)
         assert path.exists() == (content is not None)
 
 
-def test_only_what_is_committed_and_synced_is_compacted(bench: Bench) -> None:
-    feed(bench, 10)
-    bench.log.append(b"\x00tail", 12, 1)
+def test_only_what_is_committed_and_synced_is_compacted(harness: ReplicaHarness) -> None:
+    feed(harness, 10)
+    harness.log.append(b"\x00tail", 12, 1)
     for index in (12, 13):
         with pytest.raises(FailStop):
-            bench.log.compact_to(index)
-    bench.log.compact_to(11)
-    bench.log.compact_to(5)
-    assert bench.log.first_index == 11
+            harness.log.compact_to(index)
+    harness.log.compact_to(11)
+    harness.log.compact_to(5)
+    assert harness.log.first_index == 11
     with pytest.raises(FailStop):
-        bench.log.entry(10)
-    bench.replica.close()
+        harness.log.entry(10)
+    harness.replica.close()
 
 
-def test_a_batch_that_reaches_back_before_the_start_of_the_log_is_committed_there(bench: Bench) -> None:
-    feed(bench, 50)
-    bench.executor.run_all()
-    bench.replica.tick()
-    entries = {entry.index: entry for entry in bench.log.entries}
-    first, before = bench.log.first_index, bench.replica.status()
+def test_a_batch_that_reaches_back_before_the_start_of_the_log_is_committed_there(harness: ReplicaHarness) -> None:
+    feed(harness, 50)
+    harness.executor.run_all()
+    harness.replica.tick()
+    entries = {entry.index: entry for entry in harness.log.entries}
+    first, before = harness.log.first_index, harness.replica.status()
     old = (1, b"\x00x42")
     held = tuple((entry.term, entry.command) for entry in entries.values() if entry.index > first)
-    bench.hear("node2", 1, Append(first - 2, first - 4, 1, (old,)))  # all of it is compacted
-    bench.hear("node2", 1, Append(51, first - 3, 1, (old, old, (1, entries[first].command), *held)))
-    assert bench.replica.status() == before
-    assert [frame.message.index for frame in bench.links["node2"].frames[-2:]] == [first - 3, 51]
+    harness.receive("node2", 1, Append(first - 2, first - 4, 1, (old,)))  # all of it is compacted
+    harness.receive("node2", 1, Append(51, first - 3, 1, (old, old, (1, entries[first].command), *held)))
+    assert harness.replica.status() == before
+    assert [frame.message.index for frame in harness.links["node2"].frames[-2:]] == [first - 3, 51]
     with pytest.raises(FailStop, match="contradicts"):
-        bench.hear("node2", 2, Append(51, first - 2, 1, ((1, b"\x00"), (2, NO_OP), (2, NO_OP))))
+        harness.receive("node2", 2, Append(51, first - 2, 1, ((1, b"\x00"), (2, NO_OP), (2, NO_OP))))
 
 
-def test_reading_goes_on(bench: Bench) -> None:
-    feed(bench, 50)
-    bench.executor.run_all()
-    bench.replica.tick()
-    assert len(bench.replica.read(appended)) == 50
-    assert identity().cluster_id == bench.identity.cluster_id
-    bench.replica.close()
+def test_reading_goes_on(harness: ReplicaHarness) -> None:
+    feed(harness, 50)
+    harness.executor.run_all()
+    harness.replica.tick()
+    assert len(harness.replica.read(appended)) == 50
+    assert identity().cluster_id == harness.identity.cluster_id
+    harness.replica.close()
 
 
 def test_wals_that_are_due_can_be_moved_however_full_the_disk_is() -> None:

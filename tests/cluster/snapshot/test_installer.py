@@ -18,7 +18,7 @@ from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.rigs.raft import identity
-from tests.rigs.state_machine import Appends, appended
+from tests.rigs.state_machine import AppendMachine, appended
 
 Stores = tuple[LogStore, CheckpointStore]
 STEPS = 5
@@ -26,14 +26,14 @@ STEPS = 5
 
 def opened(home: Path) -> Stores:
     log = LogStore(home / "raft.db")
-    return log, CheckpointStore(home / "checkpoint.db", identity(), Appends(), log.first_index)
+    return log, CheckpointStore(home / "checkpoint.db", identity(), AppendMachine(), log.first_index)
 
 
 def voter(home: Path, applied: int, last: int, term: int = 1, who: Identity | None = None) -> Stores:
     """Make a voter whose log ends at `last` and who has applied up to `applied`."""
     create_disk(home, who or identity())
     log = LogStore(home / "raft.db")
-    checkpoint = CheckpointStore(home / "checkpoint.db", who or identity(), Appends())
+    checkpoint = CheckpointStore(home / "checkpoint.db", who or identity(), AppendMachine())
     log.set_term(3, None)
     for index in range(2, last + 1):
         log.append(b"\x00op%d" % index, index, 1 if index <= applied else term)
@@ -197,7 +197,7 @@ def test_a_checkpoint_ahead_of_its_log_without_a_note_is_anothers(tmp_path: Path
     log, checkpoint = voter(tmp_path / "late", 5, 8)
     checkpoint.close()
     shutil.copyfile(copy.path, tmp_path / "late" / "checkpoint.db")
-    checkpoint = CheckpointStore(tmp_path / "late" / "checkpoint.db", identity(), Appends())
+    checkpoint = CheckpointStore(tmp_path / "late" / "checkpoint.db", identity(), AppendMachine())
     with pytest.raises(Unfit, match="is missing from"):
         recover_stores(log, checkpoint)
     close((log, checkpoint))
@@ -240,7 +240,7 @@ def test_a_copy_that_is_not_what_was_announced_is_refused(tmp_path: Path, copy: 
 def test_an_installed_copy_brings_digest_term_and_cluster_version_with_it(tmp_path: Path) -> None:
     log, checkpoint = voter(tmp_path / "leader", 30, 35)
     log.append(encode_version_raise(2), 36, 3)
-    machine = checkpoint._machine = Appends()
+    machine = checkpoint._machine = AppendMachine()
     machine.version = 2
     for entry in log.entries_after(30, 6):
         checkpoint.apply(entry)

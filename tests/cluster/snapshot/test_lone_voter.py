@@ -12,19 +12,19 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot.lone_voter import fully_applied_tables
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.node import disk, leads, open_node
-from tests.rigs.state_machine import Appends, appended
+from tests.rigs.node import create_data_dir, open_node, wait_for_leader
+from tests.rigs.state_machine import AppendMachine, appended
 
 WORK = [f"work {rank}" for rank in range(40)]
 
 
 async def left_by_a_kill(home: Path) -> Path:
     """Return the folder of a voter that was killed right after it had acknowledged all its work."""
-    live = disk(home)
+    live = create_data_dir(home)
     node = open_node(live)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         for op in WORK:
             await node.propose(op.encode())
         shutil.copytree(live, home / "left")
@@ -33,7 +33,7 @@ async def left_by_a_kill(home: Path) -> Path:
 
 
 def handed_on(folder: Path) -> list[str]:
-    with closing(sqlite3.connect(fully_applied_tables(folder, read_identity(folder), Appends()).path)) as db:
+    with closing(sqlite3.connect(fully_applied_tables(folder, read_identity(folder), AppendMachine()).path)) as db:
         return appended(db)
 
 
@@ -46,20 +46,20 @@ async def test_what_its_log_alone_holds_is_in_the_tables_and_it_can_still_start(
     node = open_node(left)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
-        await leads(node)
+        await wait_for_leader(node)
         assert (await node.propose(b"more")).result == [len(WORK) + 1, "more"]
         await node.close()
 
 
 def test_a_voter_that_never_ran_hands_on_empty_tables(tmp_path: Path) -> None:
-    assert handed_on(disk(tmp_path)) == []
+    assert handed_on(create_data_dir(tmp_path)) == []
 
 
 async def test_one_whose_log_lost_its_end_says_that_a_backup_helps(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     for name in ("raft.db", "raft.db-wal", "raft.db-shm"):
         (left / name).unlink()
-    shutil.copyfile(disk(tmp_path / "new") / "raft.db", left / "raft.db")
+    shutil.copyfile(create_data_dir(tmp_path / "new") / "raft.db", left / "raft.db")
     (left / "checkpoint.db").unlink()
     (left / "checkpoint.db-wal").unlink()
     with pytest.raises(Unfit, match=r"no other voter .* take a backup of the remaining data and restore it") as told:

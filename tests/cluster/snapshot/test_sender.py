@@ -8,7 +8,7 @@ from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.snapshot.copy import Copy
 from fencepost.cluster.snapshot.sender import SnapshotSender
 from tests.rigs.executor import ManualExecutor
-from tests.rigs.raft import Bench, ManualClock
+from tests.rigs.raft import ManualClock, ReplicaHarness
 
 BOUNDS = Bounds(piece_bytes=10, window_pieces=2, stall_s=5.0, verify_bytes_per_s=1)
 DIGEST = bytes(32)
@@ -211,8 +211,8 @@ def test_a_copy_that_cannot_be_read_any_more_stops_nobody(office: Office, tmp_pa
 
 
 def test_a_leader_whose_bytes_have_changed_sends_nothing_and_says_why(tmp_path: Path) -> None:
-    bench = Bench(tmp_path)
-    bench.replica.close()
+    harness = ReplicaHarness(tmp_path)
+    harness.replica.close()
     executor = ManualExecutor()
     sending = SnapshotSender(tmp_path / "checkpoint.db", ManualClock(), executor, BOUNDS)
     path = tmp_path / "checkpoint.db"

@@ -11,11 +11,13 @@ from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums, _page_checksums
 from tests.rigs.raft import identity
-from tests.rigs.state_machine import Appends, appended
+from tests.rigs.state_machine import AppendMachine, appended
 
 
-def opened(path: Path, machine: Appends | None = None, cluster_id: str = identity().cluster_id) -> CheckpointStore:
-    return CheckpointStore(path, identity(cluster_id=cluster_id), machine or Appends())
+def opened(
+    path: Path, machine: AppendMachine | None = None, cluster_id: str = identity().cluster_id
+) -> CheckpointStore:
+    return CheckpointStore(path, identity(cluster_id=cluster_id), machine or AppendMachine())
 
 
 def entry(index: int, op: str = "work", term: int = 1) -> Entry:
@@ -91,7 +93,7 @@ def test_only_the_next_entry_is_applied(path: Path) -> None:
 
 
 def test_a_machine_that_raises_or_answers_nonsense_stops_the_voter(path: Path) -> None:
-    class Broken(Appends):
+    class Broken(AppendMachine):
         def apply(self, db: sqlite3.Connection, command: bytes) -> object:
             super().apply(db, command)
             if command == b"raise":
@@ -142,7 +144,7 @@ def test_files_of_others_are_unfit(path: Path) -> None:
         opened(path)
 
 
-class Later(Appends):
+class Later(AppendMachine):
     version = 3
 
 

@@ -49,7 +49,7 @@ async def test_either_side_of_a_pair_learns_that_the_other_is_gone() -> None:
         survivor, victim = FakeVoter(left), FakeVoter(gone)
         async with serving(survivor, urls=urls, port=ports[left]):
             async with serving(victim, urls=urls, port=ports[gone]):
-                await survivor.seen("connected")
+                await survivor.expect_event("connected")
             async with asyncio.timeout(20):
                 assert await survivor.refusals.get() == gone
 
@@ -63,12 +63,12 @@ async def test_a_link_that_broke_between_two_that_live_refuses_nobody() -> None:
         serving(two, urls=urls, port=ports["node2"]),
     ):
         for _ in range(3):
-            await one.seen("connected")
-            await two.seen("connected")
+            await one.expect_event("connected")
+            await two.expect_event("connected")
             one.links[-1].close("a test")
-            await two.seen("received")
-            await one.seen("disconnected")
-            await two.seen("disconnected")
-        await one.seen("connected")
+            await two.expect_event("received")
+            await one.expect_event("disconnected")
+            await two.expect_event("disconnected")
+        await one.expect_event("connected")
         assert one.refusals.empty()
         assert two.refusals.empty()

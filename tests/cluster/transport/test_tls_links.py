@@ -16,15 +16,15 @@ async def test_two_voters_link_and_a_new_certificate_ends_no_link(issuer: Cluste
     one, two = FakeVoter("node1"), FakeVoter("node2")
     first, second = issuer.contexts("node1"), issuer.contexts("node2")
     async with serving(one, tls=first) as url, serving(two, urls={"node1": url}, tls=second):
-        assert await one.seen("connected") == await two.seen("connected")
+        assert await one.expect_event("connected") == await two.expect_event("connected")
         for contexts, name in ((first, "node1"), (second, "node2")):
-            contexts.load_certificate(issuer.certified(name), b"")
+            contexts.load_certificate(issuer.issue_pem(name), b"")
         for frame in (b"one", b"two"):
             one.links[0].send(frame)
-            assert await two.seen("received") == frame
+            assert await two.expect_event("received") == frame
         two.links[0].close("once more")
-        await two.seen("disconnected")
-        await two.seen("connected")
+        await two.expect_event("disconnected")
+        await two.expect_event("connected")
 
 
 async def test_the_address_of_another_voter_gets_neither_bearer_nor_hello(issuer: ClusterCA) -> None:

@@ -14,7 +14,7 @@ import structlog
 
 from fencepost.cluster import messages
 from fencepost.cluster.transport.websocket import MAX_MESSAGE_BYTES, PATH
-from tests.rigs.peer_links import RETIRED, TOKEN, FakeVoter, hello_of, identity, quick, serving, until
+from tests.rigs.peer_links import RETIRED, TOKEN, FakeVoter, hello_of, identity, quick_timing, serving, until
 
 
 def _altered(hello: messages.Hello, **changes: object) -> bytes:
@@ -51,15 +51,15 @@ async def _farewell(socket: aiohttp.ClientWebSocketResponse) -> str:
 async def test_two_voters_link_once_and_speak_both_ways_in_order() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     async with serving(one) as url, serving(two, urls={"node1": url, "node2": "http://127.0.0.1:1"}):
-        session = await one.seen("connected")
-        assert await two.seen("connected") == session
+        session = await one.expect_event("connected")
+        assert await two.expect_event("connected") == session
         assert len(session) == 32
         wanted = [b"%d" % number for number in range(500)]
         for frame in wanted:
             one.links[0].send(frame)
             two.links[0].send(frame)
-        assert [await one.seen("received") for _ in wanted] == wanted
-        assert [await two.seen("received") for _ in wanted] == wanted
+        assert [await one.expect_event("received") for _ in wanted] == wanted
+        assert [await two.expect_event("received") for _ in wanted] == wanted
         assert (one.links[0].peer, two.links[0].peer) == ("node2", "node1")
         assert one.notes.empty()
         assert two.notes.empty()
@@ -68,15 +68,15 @@ async def test_two_voters_link_once_and_speak_both_ways_in_order() -> None:
 async def test_an_ended_link_is_dialled_again_with_a_new_session() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     async with serving(one) as url, serving(two, urls={"node1": url}):
-        first = await one.seen("connected")
-        assert await two.seen("connected") == first
+        first = await one.expect_event("connected")
+        assert await two.expect_event("connected") == first
         one.links[0].close("a frame was malformed")
-        farewell = messages.decode_frame(await two.seen("received"))
+        farewell = messages.decode_frame(await two.expect_event("received"))
         assert farewell == messages.Frame(first.decode(), 0, 0, 1, messages.Goodbye("a frame was malformed"))
-        assert await one.seen("disconnected") == first
-        assert await two.seen("disconnected") == first
-        second = await one.seen("connected")
-        assert await two.seen("connected") == second
+        assert await one.expect_event("disconnected") == first
+        assert await two.expect_event("disconnected") == first
+        second = await one.expect_event("connected")
+        assert await two.expect_event("connected") == second
         assert second != first
 
 
@@ -139,7 +139,7 @@ async def test_the_wrong_one_of_a_pair_must_not_dial() -> None:
 async def test_text_and_silence_are_no_hello() -> None:
     one = FakeVoter("node1")
     with structlog.testing.capture_logs() as lines:
-        async with serving(one, timing=quick(handshake_s=0.05)) as url:
+        async with serving(one, timing=quick_timing(handshake_s=0.05)) as url:
             async with _dialled(url) as socket:
                 await socket.send_str("hello")
                 assert (await socket.receive()).type is aiohttp.WSMsgType.CLOSE
@@ -163,7 +163,7 @@ async def test_a_dialler_that_is_refused_keeps_asking_and_logs_the_reason_once()
         async with serving(one, urls={"node2": "http://127.0.0.1:1"}) as url, serving(two, urls={"node1": url}):
             await until(lambda: two.hellos > 3)
             one.identity = identity("node1")
-            await two.seen("connected")
+            await two.expect_event("connected")
     reasons = [(line["peer"], line["why"]) for line in lines if line["event"] == "no link"]
     why = "node3 is not a member of this cluster"
     assert sorted(reasons) == [("?", f"refused: {why}"), ("node1", f"it refused: {why}")]
@@ -173,9 +173,9 @@ async def test_another_voter_at_the_address_is_refused_by_the_dialler() -> None:
     two, three = FakeVoter("node2"), FakeVoter("node3")
     with structlog.testing.capture_logs() as lines:
         async with serving(two) as url, serving(three, urls={"node1": url}):
-            await two.seen("connected")
-            farewell = messages.decode_frame(await two.seen("received")).message
-            await two.seen("disconnected")
+            await two.expect_event("connected")
+            farewell = messages.decode_frame(await two.expect_event("received")).message
+            await two.expect_event("disconnected")
     assert farewell == messages.Goodbye("found node2 at the address of node1")
     assert three.notes.empty()
     assert [(line["peer"], line["why"]) for line in lines if line["event"] == "no link"] == [
@@ -197,17 +197,17 @@ async def test_a_newer_connection_of_a_peer_takes_the_place_of_the_older() -> No
     one = FakeVoter("node1")
     async with serving(one) as url, _dialled(url) as older, _dialled(url) as newer:
         own = await _greet(older, "node2", b"a" * 16)
-        first = await one.seen("connected")
+        first = await one.expect_event("connected")
         assert first.decode() == messages.derive_session_id(b"a" * 16, own.nonce)
         await _greet(newer, "node2", b"b" * 16)
-        assert await one.seen("disconnected") == first
-        second = await one.seen("connected")
+        assert await one.expect_event("disconnected") == first
+        second = await one.expect_event("connected")
         await older.send_bytes(b"from the older one")
         assert await _farewell(older) == "replaced by a newer connection"
         await newer.send_bytes(b"from the newer one")
-        assert await one.seen("received") == b"from the newer one"
+        assert await one.expect_event("received") == b"from the newer one"
         await newer.close()
-        assert await one.seen("disconnected") == second
+        assert await one.expect_event("disconnected") == second
     assert one.notes.empty()
 
 
@@ -215,36 +215,36 @@ async def test_a_copied_disk_beside_its_original_is_refused_and_takes_no_link() 
     one = FakeVoter("node1")
     async with serving(one) as url, _dialled(url) as original, _dialled(url) as copy:
         await _greet(original, "node2", life="original")
-        await one.seen("connected")
+        await one.expect_event("connected")
         await copy.send_bytes(_altered(hello_of("node2"), life="copy"))
         assert "another process is connected with the disk ID of node2" in await _farewell(copy)
         await original.send_bytes(b"still here")
-        assert await one.seen("received") == b"still here"
+        assert await one.expect_event("received") == b"still here"
 
 
 async def test_a_link_that_fell_silent_gives_way_to_the_next_life_of_its_voter() -> None:
     one = FakeVoter("node1")
-    async with serving(one, timing=quick(twin_s=0.0)) as url, _dialled(url) as older, _dialled(url) as newer:
+    async with serving(one, timing=quick_timing(twin_s=0.0)) as url, _dialled(url) as older, _dialled(url) as newer:
         await _greet(older, "node2", life="before a power loss")
-        await one.seen("connected")
+        await one.expect_event("connected")
         await _greet(newer, "node2", life="after it")
-        await one.seen("disconnected")
-        await one.seen("connected")
+        await one.expect_event("disconnected")
+        await one.expect_event("connected")
 
 
 async def test_a_voter_is_told_who_refuses_it_and_why() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     two.hello_as = messages.decode_hello(_altered(two.hello_as, disk_id=RETIRED))
     async with serving(one) as url, serving(two, urls={"node1": url}):
-        await until(lambda: two.turned)
-    assert two.turned[0] == ("node1", "this disk was replaced")
+        await until(lambda: two.rejections)
+    assert two.rejections[0] == ("node1", "this disk was replaced")
 
 
 async def test_overflow_ends_the_link_with_a_goodbye_and_never_drops_a_frame_between_others() -> None:
     one = FakeVoter("node1")
-    async with serving(one, timing=quick(queue_bytes=1000)) as url, _dialled(url) as socket:
+    async with serving(one, timing=quick_timing(queue_bytes=1000)) as url, _dialled(url) as socket:
         await _greet(socket, "node2")
-        await one.seen("connected")
+        await one.expect_event("connected")
         link = one.links[0]
         link.send(b"x" * 1000)
         assert await socket.receive_bytes() == b"x" * 1000
@@ -252,7 +252,7 @@ async def test_overflow_ends_the_link_with_a_goodbye_and_never_drops_a_frame_bet
             link.send(b"y" * 300)
         link.send(b"z")
         assert await _farewell(socket) == "send queue overflow: more than 1000 bytes"
-        await one.seen("disconnected")
+        await one.expect_event("disconnected")
         link.send(b"after the end")
         link.close("again")
     assert one.notes.empty()
@@ -260,40 +260,40 @@ async def test_overflow_ends_the_link_with_a_goodbye_and_never_drops_a_frame_bet
 
 async def test_a_peer_that_stops_reading_overflows_and_is_let_go() -> None:
     one = FakeVoter("node1")
-    async with serving(one, timing=quick(queue_bytes=1 << 20)) as url, _dialled(url) as socket:
+    async with serving(one, timing=quick_timing(queue_bytes=1 << 20)) as url, _dialled(url) as socket:
         await _greet(socket, "node2")
-        await one.seen("connected")
+        await one.expect_event("connected")
         async with asyncio.timeout(30):
             while one.notes.empty():
                 one.links[0].send(bytes(1 << 16))
                 await asyncio.sleep(0)
-        await one.seen("disconnected")
+        await one.expect_event("disconnected")
 
 
 async def test_a_connection_that_is_reset_under_a_full_pipe_is_let_go() -> None:
     one = FakeVoter("node1")
-    async with serving(one, timing=quick(queue_bytes=64 << 20)) as url:
+    async with serving(one, timing=quick_timing(queue_bytes=64 << 20)) as url:
         async with _dialled(url) as socket:
             await _greet(socket, "node2")
-            await one.seen("connected")
+            await one.expect_event("connected")
             for _ in range(400):
                 one.links[0].send(bytes(1 << 16))
             await socket.receive_bytes()
             raw = socket.get_extra_info("socket")
             raw.setsockopt(socket_module.SOL_SOCKET, socket_module.SO_LINGER, struct.pack("ii", 1, 0))
-        await one.seen("disconnected")
+        await one.expect_event("disconnected")
 
 
 async def test_a_dialled_connection_that_is_reset_under_a_full_pipe_is_dialled_again() -> None:
     two = FakeVoter("node2")
     mute = await _mute_listener()
-    async with serving(two, urls={"node1": mute.url}, timing=quick(queue_bytes=64 << 20)):
-        await two.seen("connected")
+    async with serving(two, urls={"node1": mute.url}, timing=quick_timing(queue_bytes=64 << 20)):
+        await two.expect_event("connected")
         for _ in range(400):
             two.links[0].send(bytes(1 << 16))
         await mute.reset()
-        await two.seen("disconnected")
-        await two.seen("connected")
+        await two.expect_event("disconnected")
+        await two.expect_event("connected")
         await mute.close()
 
 
@@ -302,29 +302,29 @@ async def test_frames_up_to_the_limit_pass_and_longer_ones_end_the_link() -> Non
     with structlog.testing.capture_logs() as lines:
         async with serving(one) as url, _dialled(url) as socket:
             await _greet(socket, "node2")
-            await one.seen("connected")
+            await one.expect_event("connected")
             await socket.send_bytes(bytes(messages.MAX_FRAME_BYTES))
-            assert await one.seen("received") == bytes(messages.MAX_FRAME_BYTES)
+            assert await one.expect_event("received") == bytes(messages.MAX_FRAME_BYTES)
             with contextlib.suppress(OSError):  # the head of the frame tells its length: it may be cut off at once
                 await socket.send_bytes(bytes(MAX_MESSAGE_BYTES))
-            await one.seen("disconnected")
+            await one.expect_event("disconnected")
     assert lines[-1]["why"] == "WebSocket protocol error (code 1009)"
 
 
 async def test_a_listener_notices_a_peer_that_is_dead() -> None:
     one = FakeVoter("node1")
-    async with serving(one, timing=quick(heartbeat_s=0.1)) as url, _dialled(url, autoping=False) as socket:
+    async with serving(one, timing=quick_timing(heartbeat_s=0.1)) as url, _dialled(url, autoping=False) as socket:
         await _greet(socket, "node2")
-        await one.seen("connected")
-        await one.seen("disconnected")
+        await one.expect_event("connected")
+        await one.expect_event("disconnected")
 
 
 async def test_a_dialler_notices_a_peer_that_is_dead() -> None:
     two = FakeVoter("node2")
     mute = await _mute_listener()
-    async with serving(two, urls={"node1": mute.url}, timing=quick(heartbeat_s=0.1)):
-        await two.seen("connected")
-        await two.seen("disconnected")
+    async with serving(two, urls={"node1": mute.url}, timing=quick_timing(heartbeat_s=0.1)):
+        await two.expect_event("connected")
+        await two.expect_event("disconnected")
     await mute.close()
 
 
@@ -383,39 +383,39 @@ async def test_the_end_of_the_peers_ends_every_link_at_both_ends() -> None:
         async with serving(one) as url:
             socket = await dialled.enter_async_context(_dialled(url))
             await _greet(socket, "node3")
-            await one.seen("connected")
+            await one.expect_event("connected")
             farewell = group.create_task(_farewell(socket))
-        await one.seen("disconnected")
+        await one.expect_event("disconnected")
     assert farewell.result() == "this voter is shutting down"
     async with serving(FakeVoter("node1")) as url:
         async with serving(two, urls={"node1": url}):
-            await two.seen("connected")
-        await two.seen("disconnected")
+            await two.expect_event("connected")
+        await two.expect_event("disconnected")
 
 
 async def test_nothing_is_delivered_after_the_voter_has_ended_a_link() -> None:
     one = FakeVoter("node1")
-    one.ends_at = b"bad"
+    one.close_on_frame = b"bad"
     async with serving(one) as url, _dialled(url) as socket:
         await _greet(socket, "node2")
-        await one.seen("connected")
+        await one.expect_event("connected")
         for frame in [b"good", b"bad", *[b"late"] * 500]:
             await socket.send_bytes(frame)
-        assert [await one.seen("received") for _ in range(2)] == [b"good", b"bad"]
-        await one.seen("disconnected")
+        assert [await one.expect_event("received") for _ in range(2)] == [b"good", b"bad"]
+        await one.expect_event("disconnected")
     assert one.notes.empty()
 
 
 async def test_the_time_to_greet_does_not_limit_the_link() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     clock = asyncio.get_running_loop().time
-    async with serving(one) as url, serving(two, urls={"node1": url}, timing=quick(handshake_s=0.2)):
-        await two.seen("connected")
-        await one.seen("connected")
+    async with serving(one) as url, serving(two, urls={"node1": url}, timing=quick_timing(handshake_s=0.2)):
+        await two.expect_event("connected")
+        await one.expect_event("connected")
         later_s = clock() + 0.4
         while clock() < later_s:
             one.links[0].send(b"frame")
-            assert await two.seen("received") == b"frame"
+            assert await two.expect_event("received") == b"frame"
     assert len(two.links) == 1
 
 

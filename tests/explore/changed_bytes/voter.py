@@ -25,7 +25,7 @@ from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from tests.explore.changed_bytes.verdict import Fate, Verdict
 from tests.rigs import rows
-from tests.rigs.checkpoint import CLUSTER, Book, hook
+from tests.rigs.checkpoint import CLUSTER, CheckpointDriver, webhook_spec
 from tests.rigs.executor import ManualExecutor
 from tests.rigs.raft import FakeLink, ManualClock, identity
 
@@ -52,21 +52,21 @@ class Recorded(Checkpoint):
 def life() -> tuple[bytes, ...]:
     """Return a short workload that populates most tables."""
     machine = Recorded()
-    book = Book(machine=machine)
-    book.acquire()
-    book.apply(rows.spec("tick", schedule_id=_id(1)), rows.spec("beside", schedule_id=_id(2), overlap="allow"))
-    book.apply(hook("hook", schedule_id=_id(3)), endpoints=(rows.endpoint(),))
+    driver = CheckpointDriver(machine=machine)
+    driver.acquire()
+    driver.apply(rows.spec("tick", schedule_id=_id(1)), rows.spec("beside", schedule_id=_id(2), overlap="allow"))
+    driver.apply(webhook_spec("hook", schedule_id=_id(3)), endpoints=(rows.endpoint(),))
     for n in range(1, 12):
-        run_id = book.admitted(book.now_ms + 1_000)
+        run_id = driver.admitted(driver.now_ms + 1_000)
         if n % 5 == 0:
-            book.lose(run_id)
-            book.attest(run_id)
+            driver.lose(run_id)
+            driver.attest(run_id)
         else:
-            book.finish(run_id, succeeded=n % 3 != 0)
-    book.materialise(book.now_ms, name="beside")
-    book.materialise(book.now_ms, name="hook")
+            driver.finish(run_id, succeeded=n % 3 != 0)
+    driver.materialise(driver.now_ms, name="beside")
+    driver.materialise(driver.now_ms, name="hook")
     for _ in range(LATER // 4 + 1):
-        book.finish(book.admitted(book.now_ms + 1_000))
+        driver.finish(driver.admitted(driver.now_ms + 1_000))
     return tuple(machine.commands)
 
 

@@ -10,7 +10,7 @@ from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.ledger import Key
 from tests.explore.changed_bytes.verdict import Fate, Verdict
 from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import TERMINAL, Attempt, Fuse, World, check
+from tests.rigs.worker import TERMINAL, Attempt, CrashInjector, World, check_invariants
 
 RUNS = 12
 OUT_OF_REACH_S = 3.0
@@ -47,15 +47,15 @@ class WorkerFolder:
             if loop.time() > OUT_OF_REACH_S / 2 and world.owner.attempts["r9", 1].state != "Cancelling":
                 for run_id in ("r9", "r10"):
                     world.owner.cancel((run_id, 1))
-            if loop.time() > KILLED_S and world.fuse.at is None:
+            if loop.time() > KILLED_S and world.crashes.at is None:
                 if self.killed:
                     copy()
                 self._outside = {name: deepcopy(getattr(world, name)) for name in REMEMBERED}
                 self._now_s = loop.time()
-                world.fuse.at = len(world.fuse.passed)
+                world.crashes.at = len(world.crashes.passed)
             return False
 
-        assert not loop.run_until_complete(world.life(lived, slots=RUNS)), "it was killed"
+        assert not loop.run_until_complete(world.run_incarnation(lived, slots=RUNS)), "it was killed"
         loop.close()
         if not self.killed:
             copy()
@@ -68,8 +68,8 @@ class WorkerFolder:
             for name in REMEMBERED:
                 setattr(world, name, deepcopy(self._outside[name]))
             loop.run_until_complete(asyncio.sleep(self._now_s))
-            loop.run_until_complete(world.life(slots=RUNS))
-            check(world)
+            loop.run_until_complete(world.run_incarnation(slots=RUNS))
+            check_invariants(world)
             return {key: told(attempt) for key, attempt in world.owner.attempts.items()}
         finally:
             loop.close()
@@ -89,7 +89,7 @@ class WorkerFolder:
 
     def _world(self, loop: VirtualLoop, folder: Path, seed: int = 1) -> World:
         world = World(loop, folder, seed=seed)
-        world.fuse, world.addressable = Fuse(), True
+        world.crashes, world.addressable = CrashInjector(), True
         return world
 
 

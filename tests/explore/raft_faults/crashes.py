@@ -21,7 +21,7 @@ from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Disk
-from tests.explore.raft_faults.power import Content, partly, up_to, write_out
+from tests.explore.raft_faults.power import Content, torn_write, up_to, write_out
 from tests.explore.raft_faults.recording import (
     CHECKPOINT,
     CHECKPOINT_WAL,
@@ -39,16 +39,16 @@ from tests.explore.raft_faults.recording import (
     log_view,
 )
 from tests.explore.raft_faults.world import Killed, Process, World
-from tests.rigs.state_machine import Appends
+from tests.rigs.state_machine import AppendMachine
 
 BOUNDS = Bounds(every_entries=12, keep_entries=4, keep_bytes=600, piece_bytes=4096, window_pieces=3, stall_s=2.0)
 STORED = LogWritten | StateWritten | FileSynced | FolderSynced | Removed | Renamed
-DRAWN = 2
+RANDOM_POWER_LOSSES = 2
 """How many power losses are drawn at each place, beside the least and the most fortunate one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class RecoveredState:
     """A voter's state after crash recovery."""
 
     log: LogView
@@ -56,27 +56,27 @@ class Found:
     digest: bytes
 
 
-class Reopened:
+class RecoveryCache:
     """Recovers crash images as at startup and replays the committed log, caching the results."""
 
     def __init__(self, home: Path, identities: dict[str, Identity]) -> None:
         self._home, self._identities = home, identities
-        self._seen: dict[bytes, Found | str] = {}
-        self.asked = 0
+        self._seen: dict[bytes, RecoveredState | str] = {}
+        self.requests = 0
 
     @property
     def opened(self) -> int:
         return len(self._seen)
 
-    def find(self, voter: str, left: Content) -> Found | str:
+    def recover(self, voter: str, image: Content) -> RecoveredState | str:
         """Return the recovered state, or the startup error."""
-        self.asked += 1
+        self.requests += 1
         key = blake2b(voter.encode())
-        for name, content in sorted(left.items()):
+        for name, content in sorted(image.items()):
             key.update(f"{name} {len(content)} ".encode() + content)
         if key.digest() not in self._seen:
             folder = self._home / "reopened"
-            write_out(left, folder)
+            write_out(image, folder)
             try:
                 self._seen[key.digest()] = self._open(folder, self._identities[voter])
             except (FailStop, Exception) as error:  # noqa: BLE001 - whatever it is, the voter would not start
@@ -84,97 +84,99 @@ class Reopened:
             shutil.rmtree(folder)
         return self._seen[key.digest()]
 
-    def _open(self, folder: Path, identity: Identity) -> Found:
+    def _open(self, folder: Path, identity: Identity) -> RecoveredState:
         log = LogStore(folder / RAFT)
         try:
-            checkpoint = CheckpointStore(folder / CHECKPOINT, identity, Appends(), log.first_index)
+            checkpoint = CheckpointStore(folder / CHECKPOINT, identity, AppendMachine(), log.first_index)
             try:
                 recover_stores(log, checkpoint)
                 for entry in log.entries_after(
                     checkpoint.applied_index, max(0, log.commit_index - checkpoint.applied_index)
                 ):
                     checkpoint.apply(entry)
-                return Found(log_view(log._db), checkpoint.applied_index, checkpoint.digest)
+                return RecoveredState(log_view(log._db), checkpoint.applied_index, checkpoint.digest)
             finally:
                 checkpoint.close()
         finally:
             log.close()
 
 
-class Crashes:
+class CrashChecker:
     """Checks recovery from every kind of crash after each storage event.
 
     Attributes:
-        places: number of crash points visited.
+        crash_points: number of crash points visited.
         problems: violations, each with its crash point.
     """
 
-    def __init__(self, world: World, random: Random, reopened: Reopened) -> None:
+    def __init__(self, world: World, random: Random, reopened: RecoveryCache) -> None:
         self._world, self._random, self._reopened = world, random, reopened
-        self.places = 0
+        self.crash_points = 0
         self.problems: list[str] = []
         self._before: dict[str, Content] = {}
-        world.history.listeners.append(self._look)
+        world.history.listeners.append(self._on_event)
 
-    def _look(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         if not isinstance(event, STORED):
             return
-        self.places += 1
+        self.crash_points += 1
         disk = self._world.disks[event.voter]
         now = disk.files.now()
         before = self._before.get(event.voter, now)
-        for how, left in self._left(disk, event, before, now):
+        for how, image in self._crash_images(disk, event, before, now):
             power = how.startswith("power")
-            self._judge(event, f"{how} at place {self.places}, {type(event).__name__}", left, power=power)
+            self._check_recovery(
+                event, f"{how} at place {self.crash_points}, {type(event).__name__}", image, power=power
+            )
         self._before[event.voter] = now
 
-    def _left(self, disk: Disk, event: Event, before: Content, now: Content) -> Iterator[tuple[str, Content]]:
+    def _crash_images(self, disk: Disk, event: Event, before: Content, now: Content) -> Iterator[tuple[str, Content]]:
         yield "kill -9", now
-        yield "power loss of all that is not synced", disk.files.certain()
-        for _ in range(DRAWN):
-            yield "power loss", disk.files.lost(self._random)
+        yield "power loss of all that is not synced", disk.files.durable()
+        for _ in range(RANDOM_POWER_LOSSES):
+            yield "power loss", disk.files.after_power_loss(self._random)
         match event:
             case LogWritten():
-                yield from self._within(before, now, RAFT_WAL)
+                yield from self._torn_commit(before, now, RAFT_WAL)
             case StateWritten():
-                yield from self._within(before, now, CHECKPOINT_WAL)
+                yield from self._torn_commit(before, now, CHECKPOINT_WAL)
             case FileSynced(name=name) if name in {RAFT, CHECKPOINT}:
-                yield from self._within_checkpoint(before, now, name)
+                yield from self._torn_checkpoint(before, now, name)
             case _:
                 pass
 
-    def _within(self, before: Content, now: Content, name: str) -> Iterator[tuple[str, Content]]:
+    def _torn_commit(self, before: Content, now: Content, name: str) -> Iterator[tuple[str, Content]]:
         """Die between two writes of a commit, or within one."""
         old, new = before.get(name, b""), now.get(name, b"")
         place = self._random.randint(0, len(new))
         yield "kill -9 within it", {**now, name: up_to(place, old, new)}
 
-    def _within_checkpoint(self, before: Content, now: Content, name: str) -> Iterator[tuple[str, Content]]:
+    def _torn_checkpoint(self, before: Content, now: Content, name: str) -> Iterator[tuple[str, Content]]:
         """Die while a WAL, which is synced first, is copied into its file, before it is emptied."""
         wal = f"{name}-wal"
         copying = {**now, wal: before.get(wal, b"")}
         old, new = before.get(name, b""), now[name]
         for how in ("kill -9", "power loss"):
-            yield f"{how} within it", {**copying, name: partly(self._random, old, new)}
+            yield f"{how} within it", {**copying, name: torn_write(self._random, old, new)}
 
-    def _judge(self, event: Event, where: str, left: Content, *, power: bool) -> None:
-        found = self._reopened.find(event.voter, left)
+    def _check_recovery(self, event: Event, where: str, image: Content, *, power: bool) -> None:
+        found = self._reopened.recover(event.voter, image)
         if isinstance(found, str):
             self.problems.append(f"{event.voter} does not start after {where}: {found}")
             return
         order = self._world.order
         disk = order.disks[event.voter]
         allowed = [disk.log, disk.log_written] if power or "within" in where else [disk.log_written]
-        if not any(self._is_that(found.log, log) for log in allowed):
+        if not any(self._log_matches(found.log, log) for log in allowed):
             self.problems.append(f"{event.voter} holds {found.log} after {where}, should be one of {allowed}")
-        if found.log.term < disk.said_term:
-            self.problems.append(f"{event.voter} is in term {found.log.term} after {where}, spoke in {disk.said_term}")
+        if found.log.term < disk.sent_term:
+            self.problems.append(f"{event.voter} is in term {found.log.term} after {where}, spoke in {disk.sent_term}")
         if found.applied > found.log.last:
             self.problems.append(f"{event.voter} has applied {found.applied} after {where}, its log ends before")
         if order.digests.get(found.applied, found.digest) != found.digest:
             self.problems.append(f"{event.voter} has another digest at {found.applied} after {where}")
 
-    def _is_that(self, found: LogView, expected: LogView) -> bool:
+    def _log_matches(self, found: LogView, expected: LogView) -> bool:
         """Whether a log is the expected one, or that with an installation finished or forgotten."""
         if expected.installing is None:
             return found == expected
@@ -186,14 +188,14 @@ class Crashes:
         return same_claims and (old or new) and found.installing is None
 
 
-def tell_story(world: World) -> None:
+def play_scenario(world: World) -> None:
     """Election, batches, a conflict, compaction, a snapshot, crashes, a leadership transfer: each at least once."""
     for name in world.names:
         world.start(name)
     world.connect_all()
     _until(world, world.converged, "an election")
     first = _leader(world)
-    _work(world, 5)
+    _commit_commands(world, 5)
     _cut_off(world, first)
     late = next(name for name in world.names if name != _leader(world).name)
     world.kill(late, power=world.random.random() < 0.5)
@@ -201,7 +203,7 @@ def tell_story(world: World) -> None:
     world.start(late)
     world.connect_all()
     with _killed_at(world, late, world.random.randint(1, 20)):
-        _until(world, lambda: _is_back(world, late) and world.converged(), "a snapshot")
+        _until(world, lambda: _restart_and_check_snapshot(world, late) and world.converged(), "a snapshot")
     _leader(world).replica.transfer_leadership()
     _until(world, world.converged, "a handover")
     for name in world.names:
@@ -209,7 +211,7 @@ def tell_story(world: World) -> None:
         world.start(name)
         world.connect_all()
         _until(world, world.converged, "a restart")
-    _work(world, 4)
+    _commit_commands(world, 4)
     _until(world, world.converged, "rest")
     world.check_at_end()
 
@@ -233,7 +235,7 @@ def _killed_at(world: World, name: str, place: int) -> Iterator[None]:
     world.history.listeners.remove(count)
 
 
-def _is_back(world: World, name: str) -> bool:
+def _restart_and_check_snapshot(world: World, name: str) -> bool:
     if name not in world.live:
         world.start(name)
         world.connect_all()
@@ -248,7 +250,7 @@ def _cut_off(world: World, leader: Process) -> None:
     for _ in range(4):
         world.propose(leader.name, size=30)
     _until(world, lambda: world.leader() not in {None, leader}, "another leader")
-    _work(world, 3)
+    _commit_commands(world, 3)
     world.connect_all()
     _until(world, world.converged, "the tail to give way")
 
@@ -257,12 +259,12 @@ def _compact_beyond(world: World, index: int) -> None:
     for _ in range(20):
         if _leader(world).log.first_index > index:
             return
-        _work(world, 6)
+        _commit_commands(world, 6)
         world.run(0.3)
     raise AssertionError("the log is not compacted")
 
 
-def _work(world: World, count: int) -> None:
+def _commit_commands(world: World, count: int) -> None:
     ops = [world.propose(_leader(world).name, size=10) for _ in range(count)]
     _until(world, lambda: world.acknowledged >= set(ops), "work to be done")
 
@@ -273,19 +275,19 @@ def _leader(world: World) -> Process:
     return leader
 
 
-def _until(world: World, holds: Callable[[], bool], what: str) -> None:
-    assert world.run_until(holds, 20.0), f"timed out waiting for {what}: {world.violations[:3]}"
+def _until(world: World, condition: Callable[[], bool], what: str) -> None:
+    assert world.run_until(condition, 20.0), f"timed out waiting for {what}: {world.violations[:3]}"
 
 
-def run_story(seed: int) -> tuple[World, Crashes, Reopened]:
+def run_scenario(seed: int) -> tuple[World, CrashChecker, RecoveryCache]:
     """Run one seed's scenario with crash injection. Violations are collected in the World and Crashes."""
     memory = "/dev/shm" if Path("/dev/shm").is_dir() else None
     with files_watched(), tempfile.TemporaryDirectory(dir=memory) as home:
         world = World(Path(home) / "world", seed, 3, BOUNDS)
-        reopened = Reopened(Path(home), world.identities)
-        crashes = Crashes(world, Random(seed), reopened)
+        reopened = RecoveryCache(Path(home), world.identities)
+        crashes = CrashChecker(world, Random(seed), reopened)
         try:
-            tell_story(world)
+            play_scenario(world)
         except AssertionError as stopped:
             crashes.problems.append(f"the story ends early: {stopped}")
         for name in list(world.live):
@@ -297,13 +299,13 @@ def main(first: int, last: int) -> int:
     """Run a range of seeds and print violations."""
     bad = 0
     for seed in range(first, last + 1):
-        world, crashes, reopened = run_story(seed)
+        world, crashes, reopened = run_scenario(seed)
         problems = [*world.violations, *crashes.problems]
         bad += bool(problems)
         for problem in problems[:5]:
             sys.stdout.write(f"seed {seed}: {problem}\n")
         sys.stdout.write(
-            f"seed {seed}: {crashes.places} places, {reopened.asked} ways of dying, {reopened.opened} of them"
+            f"seed {seed}: {crashes.crash_points} places, {reopened.requests} ways of dying, {reopened.opened} of them"
             f" different, {len(problems)} problems\n"
         )
     return 1 if bad else 0

@@ -45,7 +45,7 @@ FILES = (RAFT, RAFT_WAL, MARK, CHECKPOINT, CHECKPOINT_WAL, INCOMING, SUMS, QUARA
 WRITES_NOTHING = ("SELECT", "PRAGMA", "ROLLBACK")
 
 
-class Mortal:
+class CrashingConnection:
     """A SQLite connection with crash points around every statement. Writes fail when the disk is full."""
 
     def __init__(self, db: sqlite3.Connection, point: Callable[[], None], has_space: Callable[[], bool]) -> None:
@@ -80,7 +80,7 @@ class Mortal:
         self._db.close()
 
 
-class Connection(Mortal):
+class Connection(CrashingConnection):
     """A connection that also records commits and syncs in the disk model and history."""
 
     def __init__(
@@ -102,7 +102,7 @@ class Connection(Mortal):
         if copies:
             self._disk.file_synced(self._name)
         elif sql.startswith("PRAGMA user_version =") and not self._db.in_transaction:  # restarts the WAL to shrink it
-            self._disk.files.begun_anew(f"{self._name}-wal")
+            self._disk.files.wal_restarted(f"{self._name}-wal")
         elif not self._db.in_transaction and not sql.startswith(WRITES_NOTHING):
             self._committed()
         return cursor
@@ -112,8 +112,8 @@ class Connection(Mortal):
         written: Event = (
             LogWritten(voter, log_view(self._db)) if self._name == RAFT else StateWritten(voter, state_view(self._db))
         )
-        self._disk.files.begun_anew(f"{self._name}-wal")
-        self._disk.history.tell(written)
+        self._disk.files.wal_restarted(f"{self._name}-wal")
+        self._disk.history.record(written)
 
 
 class Flush(WalFlush):
@@ -149,7 +149,7 @@ class Checkpoint(CheckpointStore):
         super()._open(void_at, known)
         if self.is_corrupt:
             return  # it gives way at once
-        self._disk.history.tell(StateFound(self._disk.voter, state_view(self._db)))
+        self._disk.history.record(StateFound(self._disk.voter, state_view(self._db)))
 
     def _connect(self) -> sqlite3.Connection:
         connection = super()._connect()
@@ -159,7 +159,7 @@ class Checkpoint(CheckpointStore):
 
     def apply(self, entry: Entry) -> object:
         result = super().apply(entry)
-        self._disk.history.tell(EntryApplied(self._disk.voter, entry.index, entry.term, self.digest))
+        self._disk.history.record(EntryApplied(self._disk.voter, entry.index, entry.term, self.digest))
         return result
 
 
@@ -177,26 +177,26 @@ class Disk:
     def open(
         self, identity: Identity, machine: StateMachine, point: Callable[[], None], has_space: Callable[[], bool]
     ) -> tuple[LogStore, CheckpointStore]:
-        self._look_for_other_files()
+        self._detect_swapped_files()
         synced: list[str] = []  # syncs during startup, recorded after the Started event
         WATCHED[self.folder] = lambda what, path: synced.append(path.name) if what == "file synced" else None
         path = self.folder / RAFT
         log = LogStore(path, partial(SimulatedMark, point=point, synced=self.file_synced))
-        self.history.tell(Started(self.voter, log_view(log._db), self._power))
-        WATCHED[self.folder] = self._file_act
+        self.history.record(Started(self.voter, log_view(log._db), self._power))
+        WATCHED[self.folder] = self._on_file_operation
         for name in synced:
             self.files.named_and_synced(name)
-            self.history.tell(FileSynced(self.voter, name))
+            self.history.record(FileSynced(self.voter, name))
         log._db = Connection(log._db, self, RAFT, point, has_space)  # type: ignore[assignment]  # stands in for it
         log._wal_flush = Flush(path, self, point)
         return log, Checkpoint(self, identity, machine, log.first_index, point, has_space)
 
-    def _look_for_other_files(self) -> None:
+    def _detect_swapped_files(self) -> None:
         """Reset the durability model at genesis, on a new disk, or after a test has modified the files."""
         there = Folder(self.folder, FILES)
         if there.now() != self._left or self.history.opened.get(self.voter) is not self:
             self.files = there
-            self.history.tell(Swapped(self.voter))
+            self.history.record(Swapped(self.voter))
         self.history.opened[self.voter] = self
 
     # ---- durability model; tests/processes checks it against SQLite's system calls
@@ -204,14 +204,14 @@ class Disk:
     def wal_synced(self, name: str) -> None:
         """A WAL was synced, and with its first sync its own name."""
         self.files.named_and_synced(f"{name}-wal")
-        self.history.tell(FileSynced(self.voter, f"{name}-wal"))
+        self.history.record(FileSynced(self.voter, f"{name}-wal"))
 
     def file_synced(self, name: str) -> None:
         """A WAL was copied into its file, and that was synced; a WAL that was emptied then was not."""
         self.files.file_synced(name)
-        self.history.tell(FileSynced(self.voter, name))
+        self.history.record(FileSynced(self.voter, name))
 
-    def _file_act(self, what: str, path: Path) -> None:
+    def _on_file_operation(self, what: str, path: Path) -> None:
         match what:
             case "file synced" | "WAL copied":
                 self.file_synced(path.name)
@@ -219,14 +219,14 @@ class Disk:
                 self.wal_synced(path.name)
             case "folder synced":
                 self.files.folder_synced()
-                self.history.tell(FolderSynced(self.voter))
+                self.history.record(FolderSynced(self.voter))
             case "removed":
                 self.files.renamed_or_removed()
-                self.history.tell(Removed(self.voter, path.name))
+                self.history.record(Removed(self.voter, path.name))
             case _:
                 self.files.renamed_or_removed()
                 if path.name == CHECKPOINT:
-                    self.history.tell(Renamed(self.voter, state_of(path)))
+                    self.history.record(Renamed(self.voter, state_of(path)))
 
     # ---- crashes
 
@@ -235,7 +235,7 @@ class Disk:
         WATCHED.pop(self.folder)
         self._lives += 1
         self._power = power
-        self._left = left = self.files.lost(self._random) if power else self.files.now()
+        self._left = left = self.files.after_power_loss(self._random) if power else self.files.now()
         self.folder = self._home / str(self._lives)
         write_out(left, self.folder)
         self.files.moved_to(self.folder, survived=not power)

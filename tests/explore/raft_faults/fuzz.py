@@ -21,7 +21,7 @@ from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from tests.explore.raft_faults.disk import Disk
-from tests.explore.raft_faults.going_back import change_a_byte, change_an_entry, goes_back
+from tests.explore.raft_faults.going_back import corrupt_byte, corrupt_entry, roll_back_log
 from tests.explore.raft_faults.losses import Losses
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.raft_faults.world import World
@@ -39,7 +39,9 @@ class Faults:
         self._world, self._random = world, world.random
         self.losses = Losses(world)
         self._later: list[tuple[float, Callable[[], object]]] = []
-        self._rot = Random(repr(world.random.getstate()))  # separate stream, so other faults are unaffected
+        self._corruption_random = Random(
+            repr(world.random.getstate())
+        )  # separate stream, so other faults are unaffected
 
     def step(self) -> None:
         world, random = self._world, self._random
@@ -57,13 +59,13 @@ class Faults:
             (0.01, self._slow_disk),
             (0.01, self._step_clock),
             (0.005, self._break_disk),
-            (0.012, self._die),
+            (0.012, self._kill),
             (0.004, self._resign),
             (0.006, self._fill),
             (0.006, self._hand_over),
             (0.006, self._reject_leader),
             (0.006, self._silence_one),
-            (0.006, self._go_back),
+            (0.006, self._roll_back_log),
             (0.005, self._lose_disk),
             (0.002, self._find_old_disk),
         ):
@@ -71,11 +73,11 @@ class Faults:
                 leader = world.leader()
                 fault(leader.name if leader else None)
         if random.random() < 0.001:
-            self._die_all()
-        if self._rot.random() < 0.004:
-            self._change(lambda disk, _: change_an_entry(disk.folder, self._rot))
-        if self._rot.random() < 0.01:
-            self._change(lambda disk, identity: change_a_byte(disk, identity, self._rot))
+            self._kill_all()
+        if self._corruption_random.random() < 0.004:
+            self._corrupt(lambda disk, _: corrupt_entry(disk.folder, self._corruption_random))
+        if self._corruption_random.random() < 0.01:
+            self._corrupt(lambda disk, identity: corrupt_byte(disk, identity, self._corruption_random))
         for name in world.names:
             if name not in world.live and not any(getattr(act, "name", "") == name for _, act in self._later):
                 self._after(1.5, _Restart(world, name))
@@ -133,7 +135,7 @@ class Faults:
         """Inject an I/O error. The voter must stop without acknowledging unstored data."""
         name = leader if leader and self._random.random() < 0.5 else self._random.choice(self._world.names)
         if name in self._world.live:
-            self._world.live[name].flaw = self._random.randint(1, 40)
+            self._world.live[name].disk_error_countdown = self._random.randint(1, 40)
 
     def _step_clock(self, _: str | None) -> None:
         """Step a host's wall clock by up to a century. Raft must not depend on it."""
@@ -145,7 +147,7 @@ class Faults:
         if name in self._world.live:
             self._world.live[name].flush_s = self._random.choice((0.0, 0.03, 0.1, 0.4))
 
-    def _die(self, leader: str | None) -> None:
+    def _kill(self, leader: str | None) -> None:
         """Kill a voter now, or at a random crash point in its next ticks."""
         name = leader if leader and self._random.random() < 0.5 else self._random.choice(self._world.names)
         process = self._world.live.get(name)
@@ -154,9 +156,9 @@ class Faults:
         if self._random.random() < 0.2:
             self._world.kill(name, power=self._random.random() < 0.5)
         else:
-            process.fuse = self._random.randint(1, 60)
+            process.crash_countdown = self._random.randint(1, 60)
 
-    def _die_all(self) -> None:
+    def _kill_all(self) -> None:
         power = self._random.random() < 0.5
         for name in list(self._world.live):
             self._world.kill(name, power=power)
@@ -164,12 +166,12 @@ class Faults:
     def _lose_disk(self, leader: str | None) -> None:
         """Replace a voter's disk with an empty one."""
         others = [name for name in self._world.names if name != leader]
-        if self._world.gone_back:
+        if self._world.damaged:
             return  # one at a time
         self.losses.lose(self._random.choice(others if others and self._random.random() < 0.8 else self._world.names))
 
     def _find_old_disk(self, _: str | None) -> None:
-        if not self._world.gone_back:  # otherwise the rolled-back disk could not be tracked
+        if not self._world.damaged:  # otherwise the rolled-back disk could not be tracked
             self.losses.old_disk()
 
     def _resign(self, leader: str | None) -> None:
@@ -180,7 +182,7 @@ class Faults:
         """Fill a disk temporarily, so that every write fails."""
         name = leader if leader and self._random.random() < 0.5 else self._random.choice(self._world.names)
         self._world.free[name] = self._random.choice((0, RESERVE_BYTES - 1))
-        self._after(3.0, lambda: self._world.empty(name))
+        self._after(3.0, lambda: self._world.free_disk_space(name))
 
     def _hand_over(self, leader: str | None) -> None:
         if leader:
@@ -206,27 +208,27 @@ class Faults:
             self._world.network.silence(one, two)
             self._after(3.0, lambda: self._reconnect(one, [two]))
 
-    def _go_back(self, _: str | None) -> None:
+    def _roll_back_log(self, _: str | None) -> None:
         """Kill a voter and roll back synced data in its raft.db. At most a minority is affected at once."""
         world, name = self._world, self._random.choice(self._world.names)
-        too_many = len(world.gone_back | {name}) > (len(world.names) - 1) // 2
+        too_many = len(world.damaged | {name}) > (len(world.names) - 1) // 2
         if name not in world.live or too_many or self.losses.waiting is not None:
             return
         world.kill(name, power=self._random.random() < 0.3)
-        if goes_back(world.disks[name], self._random):
-            world.gone_back.add(name)
+        if roll_back_log(world.disks[name], self._random):
+            world.damaged.add(name)
             world.losses += 1
 
-    def _change(self, change: Callable[[Disk, Identity], bool]) -> None:
+    def _corrupt(self, change: Callable[[Disk, Identity], bool]) -> None:
         """Kill a voter and corrupt its disk. Skipped for a single voter, which would refuse to start."""
-        world, name = self._world, self._rot.choice(self._world.names)
-        too_many = len(world.gone_back | {name}) > (len(world.names) - 1) // 2
+        world, name = self._world, self._corruption_random.choice(self._world.names)
+        too_many = len(world.damaged | {name}) > (len(world.names) - 1) // 2
         if name not in world.live or too_many or self.losses.waiting is not None:
             return
         world.kill(name)
         disk = world.disks[name]
         if change(disk, read_identity(disk.folder)):
-            world.gone_back.add(name)
+            world.damaged.add(name)
             world.rotten += 1
             disk.changed = True
 
@@ -252,15 +254,15 @@ def run_seed(seed: int) -> tuple[list[str], World]:
     memory = "/dev/shm" if Path("/dev/shm").is_dir() else None
     small = patch.multiple(progress, MAX_BATCH_BYTES=300, MAX_WINDOW_BYTES=1200)  # many batches from few entries
     with small, files_watched(), tempfile.TemporaryDirectory(dir=memory) as home:
-        size, restless = VOTERS[seed % len(VOTERS)], seed // len(VOTERS) % 2 == 1
-        world = World(Path(home), seed, size, TIGHT, restless=restless, restored=seed % 7 == 3)
-        _live_through(world)
+        size, extra_ticks = VOTERS[seed % len(VOTERS)], seed // len(VOTERS) % 2 == 1
+        world = World(Path(home), seed, size, TIGHT, extra_ticks=extra_ticks, restored=seed % 7 == 3)
+        _run_faults_and_heal(world)
         for name in list(world.live):
             world.kill(name)
         return world.violations, world
 
 
-def _live_through(world: World) -> None:
+def _run_faults_and_heal(world: World) -> None:
     for name in world.names:
         world.start(name)
     world.connect_all()
@@ -279,9 +281,9 @@ def _heal(world: World, losses: Losses) -> None:
     """Restart and reconnect all voters, then check convergence and progress."""
     world.network.slow.clear()
     for name in world.names:
-        world.empty(name)
+        world.free_disk_space(name)
         if name in world.live:
-            world.live[name].fuse = world.live[name].flaw = None
+            world.live[name].crash_countdown = world.live[name].disk_error_countdown = None
             world.live[name].stalled_until_s = world.live[name].flush_s = 0.0
         else:
             world.start(name)

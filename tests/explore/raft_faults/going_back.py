@@ -12,20 +12,20 @@ from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Disk
-from tests.rigs.state_machine import Appends
+from tests.rigs.state_machine import AppendMachine
 
 LOG, WAL, STATE, SUMS = "raft.db", "raft.db-wal", "checkpoint.db", "checkpoint.sums"
 WAL_HEADER, FRAME_HEADER = 32, 24
 
 
-def keep(disk: Disk, name: str) -> Path:
+def copy_disk(disk: Disk, name: str) -> Path:
     """Copy a folder as it is now, to be put back later."""
     to = disk.folder.parent / name
     shutil.copytree(disk.folder, to, ignore=shutil.ignore_patterns("*-shm"))
     return to
 
 
-def put_back(folder: Path, earlier: Path, *, wal: bool = True, state: bool = False) -> None:
+def restore_files(folder: Path, earlier: Path, *, wal: bool = True, state: bool = False) -> None:
     """Restore an earlier raft.db, optionally with its WAL and checkpoint.db.
 
     Closing a dead voter's connections makes SQLite checkpoint the WAL, which invalidates the stored checksums.
@@ -38,7 +38,7 @@ def put_back(folder: Path, earlier: Path, *, wal: bool = True, state: bool = Fal
                 shutil.copyfile(earlier / each, folder / each)
 
 
-def lose_newest(folder: Path, transactions: int, *, rotten: bool) -> bool:
+def lose_wal_tail(folder: Path, transactions: int, *, corrupt: bool) -> bool:
     """Cut the newest transactions off raft.db's WAL, or let the first of them rot; return whether there were so many."""
     path = folder / WAL
     content = bytearray(path.read_bytes()) if path.exists() else bytearray()
@@ -48,37 +48,37 @@ def lose_newest(folder: Path, transactions: int, *, rotten: bool) -> bool:
     if len(ends) < transactions:
         return False
     first = 0 if len(ends) == transactions else frames.index(ends[-transactions - 1]) + 1
-    place = WAL_HEADER + first * size
-    if rotten:
-        content[place + FRAME_HEADER + 9] ^= 1
+    offset = WAL_HEADER + first * size
+    if corrupt:
+        content[offset + FRAME_HEADER + 9] ^= 1
     else:
-        del content[place:]
+        del content[offset:]
     path.write_bytes(content)
     return True
 
 
-def goes_back(disk: Disk, random: Random) -> bool:
+def roll_back_log(disk: Disk, random: Random) -> bool:
     """Roll raft.db back behind its high-water mark; return whether a rollback was applied.
 
     Skips rollbacks that the mark cannot detect (it may have lost writes in a power failure), and those that destroy
     the database, which are always detected.
     """
-    tried = keep(disk, "tried")
+    tried = copy_disk(disk, "tried")
     lives = sorted(
         (each for each in disk.folder.parent.iterdir() if each.name.isdigit()), key=lambda path: int(path.name)
     )
     if random.random() < 0.5 or len(lives) < 3:
-        lose_newest(tried, random.randint(1, 6), rotten=random.random() < 0.5)
+        lose_wal_tail(tried, random.randint(1, 6), corrupt=random.random() < 0.5)
     else:  # use an earlier incarnation's files; the latest are the current ones
-        put_back(tried, random.choice(lives[:-2]), wal=random.random() < 0.7, state=random.random() < 0.5)
-    noticed = _noticed(tried)
+        restore_files(tried, random.choice(lives[:-2]), wal=random.random() < 0.7, state=random.random() < 0.5)
+    noticed = _is_detected(tried)
     if noticed:
-        put_back(disk.folder, tried, state=True)
+        restore_files(disk.folder, tried, state=True)
     shutil.rmtree(tried)
     return noticed
 
 
-def _noticed(folder: Path) -> bool:
+def _is_detected(folder: Path) -> bool:
     """Return whether a voter would detect the rollback. Uses a copy because opening modifies the files."""
     copy = folder.with_name("looked at")
     shutil.copytree(folder, copy)
@@ -94,29 +94,29 @@ def _noticed(folder: Path) -> bool:
         shutil.rmtree(copy)
 
 
-def change_a_byte(disk: Disk, identity: Identity, random: Random) -> bool:
+def corrupt_byte(disk: Disk, identity: Identity, random: Random) -> bool:
     """Corrupt one random byte; return whether the change was kept.
 
     Changes that prevent startup are discarded; `explore/changed_bytes` covers them.
     """
-    tried = keep(disk, "tried")
+    tried = copy_disk(disk, "tried")
     names = [path.name for path in sorted(tried.iterdir()) if path.is_file() and path.stat().st_size]
     name = random.choice(names)
     content = bytearray((tried / name).read_bytes())
     content[random.randrange(len(content))] ^= 1 << random.randrange(8)
     (tried / name).write_bytes(content)
-    starts = _starts(tried, identity)
+    starts = _can_start(tried, identity)
     if starts:
         (disk.folder / name).write_bytes(content)
     shutil.rmtree(tried)
     return starts
 
 
-def _starts(folder: Path, identity: Identity) -> bool:
+def _can_start(folder: Path, identity: Identity) -> bool:
     try:
         log = LogStore(folder / LOG)
         with closing(log):
-            checkpoint = CheckpointStore(folder / STATE, identity, Appends(), log.first_index)
+            checkpoint = CheckpointStore(folder / STATE, identity, AppendMachine(), log.first_index)
             with closing(checkpoint):
                 recover_stores(log, checkpoint)
     except Unfit:
@@ -137,7 +137,7 @@ def _applied(path: Path) -> int:
         db.close()
 
 
-def change_an_entry(folder: Path, random: Random) -> bool:
+def corrupt_entry(folder: Path, random: Random) -> bool:
     """Change a letter of one command in raft.db; return whether there was one."""
     db = sqlite3.connect(folder / LOG, isolation_level=None)
     try:

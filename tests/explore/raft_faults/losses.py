@@ -38,7 +38,7 @@ class Losses:
             return
         loss = self._losses.setdefault(name, Loss(name))
         disk_id = self._disk_id(name)
-        loss.disks[disk_id] = world.prepare(name)
+        loss.disks[disk_id] = world.swap_in_empty_disk(name)
         self.waiting = name
 
     def step(self) -> None:
@@ -47,13 +47,13 @@ class Losses:
         leader = world.leader()
         if name is None or leader is None or name not in world.live:
             return
-        if self._counts(name):
+        if self._has_vote(name):
             self.waiting = None
         elif self._random.random() < 0.1:
             asked = leader.name if self._random.random() < 0.8 else self._random.choice(sorted(world.live))
-            self._ask(asked, name)
+            self._request_replacement(asked, name)
 
-    def _ask(self, asked: str, name: str) -> None:
+    def _request_replacement(self, asked: str, name: str) -> None:
         disk_id, loss = self._world.live[name].disk_id, self._losses[name]
         if asked != name:
             self._world.replace(asked, name, lambda: loss.accepted.add(disk_id))
@@ -64,20 +64,20 @@ class Losses:
         if not choices:
             return
         loss = self._losses[name] if name else self._random.choice(choices)
-        self._run_from(loss, self._random.choice(sorted(loss.disks)))
+        self._swap_disk(loss, self._random.choice(sorted(loss.disks)))
 
-    def _put_right(self) -> None:
+    def _restore_accepted_disks(self) -> None:
         """Restart each voter that runs on an old disk from its most recently accepted one."""
         disks = max(
             self._world.live.values(), key=lambda each: each.checkpoint.applied_index
         ).checkpoint.configuration.disk_ids()
         for name, loss in self._losses.items():
             if name != self.waiting and disks.get(name) in loss.disks:
-                self._run_from(loss, disks[name])
+                self._swap_disk(loss, disks[name])
                 self._world.start(name)
                 self._world.connect_all()
 
-    def _run_from(self, loss: Loss, disk_id: str) -> None:
+    def _swap_disk(self, loss: Loss, disk_id: str) -> None:
         world, name = self._world, loss.name
         if name in world.live:
             world.kill(name)
@@ -87,7 +87,7 @@ class Losses:
     def _disk_id(self, name: str) -> str:
         return self._world.disks[name].disk_id
 
-    def _counts(self, name: str) -> bool:
+    def _has_vote(self, name: str) -> bool:
         leader = self._world.leader()
         if leader is None:
             return False
@@ -97,11 +97,11 @@ class Losses:
     def settle(self, within_s: float) -> bool:
         """Restore the correct disks and finish all replacements. Other faults must already be healed."""
         end_s = self._world.now_s + within_s
-        while self._world.now_s < end_s and not all(map(self._counts, self._losses)):
-            self._put_right()
+        while self._world.now_s < end_s and not all(map(self._has_vote, self._losses)):
+            self._restore_accepted_disks()
             self.step()
             self._world.run(0.1)
-        return all(map(self._counts, self._losses))
+        return all(map(self._has_vote, self._losses))
 
     def check(self) -> None:
         """Check that every acknowledged replacement appears in the membership history."""

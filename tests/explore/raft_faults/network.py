@@ -26,7 +26,7 @@ class End:
         self._disk_id = disk_id
         self.closed = ""  # why the owner ended it
         self.other: End
-        self.on_way: deque[tuple[float, bytes]] = deque()  # towards `other`
+        self.in_flight: deque[tuple[float, bytes]] = deque()  # towards `other`
         self.silent = False  # accepted, never delivered: half open
         self.point: Callable[[], None] = lambda: None
 
@@ -49,7 +49,7 @@ class End:
 
     def close(self, why: str) -> None:
         self.closed = why
-        self._network.farewells[self.owner, self._peer] = why
+        self._network.close_reasons[self.owner, self._peer] = why
         self._network.disconnect(self.owner, self._peer)
 
 
@@ -64,7 +64,7 @@ class Network:
         self.now_s = 0.0
         self.slow: dict[tuple[str, str], float] = {}
         self.replays = False
-        self.farewells: dict[tuple[str, str], str] = {}  # last close reason by (closer, peer)
+        self.close_reasons: dict[tuple[str, str], str] = {}  # last close reason by (closer, peer)
 
     def connect(self, one: str, two: str, points: dict[str, Callable[[], None]]) -> bool:
         """Connect two processes, unless they are connected already or one is not there; return whether they are now."""
@@ -86,11 +86,11 @@ class Network:
         ends = self._up.pop(frozenset((one, two)), ())
         for end in ends:
             if end.silent:
-                end.on_way.clear()
-            for _ in range(self._random.randint(0, len(end.on_way))):
+                end.in_flight.clear()
+            for _ in range(self._random.randint(0, len(end.in_flight))):
                 self._deliver(end)
-            self._old_frames.extend((end.owner, end.peer, end.other, frame) for _, frame in end.on_way)
-            end.on_way.clear()
+            self._old_frames.extend((end.owner, end.peer, end.other, frame) for _, frame in end.in_flight)
+            end.in_flight.clear()
         for end in ends:
             if end.owner in self._hosts:
                 self._hosts[end.owner].disconnected(end)
@@ -104,16 +104,16 @@ class Network:
         self.slow.pop((one, two), None)
 
     def send(self, end: End, frame: bytes) -> None:
-        self._history.tell(Sent(end.owner, end.peer, frame))
+        self._history.record(Sent(end.owner, end.peer, frame))
         if self._up.get(frozenset((end.owner, end.peer)), (None, None)).count(end):
             delay_s = self.slow.get((end.owner, end.peer), 0.02) * self._random.random()
-            earliest_s = end.on_way[-1][0] if end.on_way else 0.0
-            end.on_way.append((max(self.now_s + delay_s, earliest_s), frame))
+            earliest_s = end.in_flight[-1][0] if end.in_flight else 0.0
+            end.in_flight.append((max(self.now_s + delay_s, earliest_s), frame))
 
     def deliver_due(self, name: str) -> None:
         for ends in list(self._up.values()):
             for end in ends:
-                while end.peer == name and not end.silent and end.on_way and end.on_way[0][0] <= self.now_s:
+                while end.peer == name and not end.silent and end.in_flight and end.in_flight[0][0] <= self.now_s:
                     self._deliver(end)
         if self.replays and self._old_frames and self._random.random() < 0.05:
             self._replay()
@@ -122,7 +122,7 @@ class Network:
         return [(ends[0].owner, ends[1].owner) for ends in self._up.values()]
 
     def _deliver(self, end: End) -> None:
-        _, frame = end.on_way.popleft()
+        _, frame = end.in_flight.popleft()
         if end.peer in self._hosts:
             self._hosts[end.peer].received(end.other, frame)
 

@@ -56,18 +56,18 @@ class Disk:
     log_end_before: int = 1
     readable: int = 1
     applied: int = 1
-    applied_for_certain: int = 1
+    durably_applied: int = 1
     copy_synced: bool = False
     wal_removed: bool = False
     wal_gone: bool = False
     renamed: StateView | None = None
     lost_power: bool = False
     swapped: bool = False
-    said_term: int = 0
+    sent_term: int = 0
     votes: dict[int, str] = field(default_factory=dict)
 
 
-class Order:
+class DurabilityChecker:
     """Consumes events in order and collects ordering errors in `violations`."""
 
     def __init__(self, voters: list[str]) -> None:
@@ -104,24 +104,24 @@ class Order:
             case Sent(peer=peer, frame=raw):
                 self._sent(voter, disk, peer, raw)
             case Answered(outcome=outcome):
-                self._claimed_committed(voter, outcome.index, outcome.term, "answers that")
+                self._check_committed(voter, outcome.index, outcome.term, "answers that")
                 self._expect(disk.log.last >= outcome.index, voter, f"answers {outcome.index}, not on its own disk")
                 self._expect(
                     disk.readable >= outcome.index, voter, f"answers {outcome.index}, which no reader sees yet"
                 )
 
-    def _expect(self, holds: object, voter: str, otherwise: str) -> None:
-        if not holds:
-            self.violations.append(f"order: {voter} {otherwise}")
+    def _expect(self, condition: object, voter: str, message: str) -> None:
+        if not condition:
+            self.violations.append(f"order: {voter} {message}")
 
     # ---- storage
 
     def _started(self, voter: str, disk: Disk, log: LogView, *, power: bool) -> None:
         if disk.swapped:
-            disk.log, disk.log_written, disk.said_term, disk.renamed = log, log, log.term, None
+            disk.log, disk.log_written, disk.sent_term, disk.renamed = log, log, log.term, None
         expected = [disk.log, disk.log_written] if power else [disk.log_written]
         self._expect(log in expected, voter, f"starts with {log}, what is on its disk is one of {expected}")
-        self._expect(log.term >= disk.said_term, voter, f"starts in term {log.term}, it spoke in {disk.said_term}")
+        self._expect(log.term >= disk.sent_term, voter, f"starts in term {log.term}, it spoke in {disk.sent_term}")
         disk.log_written, disk.lost_power = log, power
         if power:
             disk.log, disk.renamed = log, None
@@ -130,10 +130,10 @@ class Order:
         if (
             disk.swapped or state.digest == PLACEHOLDER_DIGEST
         ):  # one of the two files may have gone back without the other
-            disk.applied = disk.applied_for_certain = state.applied
+            disk.applied = disk.durably_applied = state.applied
             disk.swapped = disk.lost_power = False
             return
-        self._expect(state.applied >= disk.applied_for_certain, voter, f"has lost what it applied: {state.applied}")
+        self._expect(state.applied >= disk.durably_applied, voter, f"has lost what it applied: {state.applied}")
         self._expect(
             state.applied <= max(disk.log_written.last, *(disk.log_written.installing or (0,))),
             voter,
@@ -146,7 +146,7 @@ class Order:
         )
         disk.applied = state.applied
         if disk.lost_power:  # data that survived a power failure is durable
-            disk.applied_for_certain, disk.lost_power = state.applied, False
+            disk.durably_applied, disk.lost_power = state.applied, False
 
     def _file_synced(self, voter: str, disk: Disk, name: str) -> None:
         if name.startswith(RAFT):
@@ -154,7 +154,7 @@ class Order:
         elif name == INCOMING:
             disk.copy_synced = True
         elif name.startswith(CHECKPOINT) and disk.renamed is None and not disk.lost_power:
-            disk.applied_for_certain = max(disk.applied_for_certain, disk.applied)
+            disk.durably_applied = max(disk.durably_applied, disk.applied)
 
     def _log_synced(self, voter: str, disk: Disk, log: LogView) -> None:
         was, disk.log = disk.log, log
@@ -164,9 +164,9 @@ class Order:
         if log.term == was.term and was.voted_for is not None:
             self._expect(log.voted_for == was.voted_for, voter, f"changes its vote of term {log.term}")
         self._expect(
-            log.first == 1 or disk.swapped or log.first <= disk.applied_for_certain,
+            log.first == 1 or disk.swapped or log.first <= disk.durably_applied,
             voter,
-            (f"starts its log at {log.first}, checkpoint.db has {disk.applied_for_certain} on disk for certain"),
+            (f"starts its log at {log.first}, checkpoint.db has {disk.durably_applied} on disk for certain"),
         )
         if was.installing and not log.installing:
             self._expect(disk.renamed is None, voter, "forgets an installation before the new name is on disk")
@@ -176,7 +176,7 @@ class Order:
     def _folder_synced(self, disk: Disk) -> None:
         disk.wal_gone = disk.wal_gone or disk.wal_removed
         if disk.renamed is not None:
-            disk.applied_for_certain = max(disk.applied_for_certain, disk.renamed.applied)
+            disk.durably_applied = max(disk.durably_applied, disk.renamed.applied)
             disk.renamed = None
 
     def _renamed(self, voter: str, disk: Disk, state: StateView) -> None:
@@ -188,13 +188,13 @@ class Order:
         ahead = state.applied > disk.applied
         self._expect(ahead or may_go_back, voter, f"goes back from {disk.applied} to {state.applied}")
         if not ahead:
-            disk.applied_for_certain = min(disk.applied_for_certain, state.applied)
+            disk.durably_applied = min(disk.durably_applied, state.applied)
         disk.renamed, disk.applied, disk.copy_synced = state, state.applied, False
 
     def _applied(self, voter: str, disk: Disk, event: EntryApplied) -> None:
         index = event.index
         disk.readable = index
-        self._claimed_committed(voter, index, event.term, "applies that")
+        self._check_committed(voter, index, event.term, "applies that")
         self._expect(disk.log.term_at(index) == event.term, voter, f"applies {index}, which its disk does not hold")
         self._expect(
             self.digests.setdefault(index, event.digest) == event.digest, voter, f"has another digest at {index}"
@@ -212,16 +212,16 @@ class Order:
             voter,
             (f"speaks in term {frame.term} to {peer}, its disk is in {disk.log.term}: {frame}"),
         )
-        disk.said_term = max(disk.said_term, frame.term)
+        disk.sent_term = max(disk.sent_term, frame.term)
         if isinstance(frame, Hello):
             self._expect(frame.last_index <= disk.log.last, voter, f"greets with {frame.last_index} entries")
             return
         self._expect(frame.applied_index <= disk.log.last, voter, f"has applied {frame.applied_index}, not on its disk")
         if frame.term == disk.log.term:  # claims from an earlier term are superseded
-            self._hold_against_disk(voter, disk, peer, frame)
-        self._claims(voter, disk, peer, frame)
+            self._check_against_disk(voter, disk, peer, frame)
+        self._check_any_term(voter, disk, peer, frame)
 
-    def _hold_against_disk(self, voter: str, disk: Disk, peer: str, frame: Frame) -> None:
+    def _check_against_disk(self, voter: str, disk: Disk, peer: str, frame: Frame) -> None:
         log = disk.log
         match frame.message:
             case Append():
@@ -241,14 +241,14 @@ class Order:
             case _:
                 pass
 
-    def _claims(self, voter: str, disk: Disk, peer: str, frame: Frame) -> None:
+    def _check_any_term(self, voter: str, disk: Disk, peer: str, frame: Frame) -> None:
         """Check the rules that apply regardless of the frame's term."""
         match frame.message:
             case Append(commit_index=commit, prev_index=prev, prev_term=prev_term, entries=entries):
                 for index, term in enumerate([prev_term, *(term for term, _ in entries)], start=prev):
                     known = self._sent_of_term.setdefault((frame.term, index), term)
                     self._expect(known == term, voter, f"sends two entries at {index} in term {frame.term}")
-                self._claimed_committed(voter, commit, disk.log.term_at(commit), "says that")
+                self._check_committed(voter, commit, disk.log.term_at(commit), "says that")
             case Vote():
                 self._vote(voter, disk, frame.term, peer)
             case RequestVote():
@@ -263,7 +263,7 @@ class Order:
         told = disk.votes.setdefault(term, candidate)
         self._expect(told == candidate, voter, f"votes for {told} and for {candidate} in term {term}")
 
-    def _claimed_committed(self, voter: str, index: int, term: int | None, how: str) -> None:
+    def _check_committed(self, voter: str, index: int, term: int | None, how: str) -> None:
         """When the first voter treats an entry as committed, a majority must hold it on disk."""
         if index <= self.committed:
             return

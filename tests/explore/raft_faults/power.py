@@ -30,11 +30,11 @@ class Folder:
     def __init__(self, path: Path, names: tuple[str, ...]) -> None:
         """Begin with everything that is there durable."""
         self._names = names
-        self._places = self._at(path)
+        self._paths = self._at(path)
         self._numbers: dict[str, int] = {}
         self._live: dict[str, Inode] = {}
         self._states: list[dict[str, Inode]] = []
-        self._look()
+        self._rescan()
         for name, inode in self._live.items():
             inode.synced = self._read(name)
         self.folder_synced()
@@ -44,7 +44,7 @@ class Folder:
     def file_synced(self, name: str) -> None:
         """The bytes that a file has now are durable; its name need not be."""
         if name not in self._live:
-            self._look()
+            self._rescan()
         if name in self._live:
             self._live[name].synced = self._read(name)
 
@@ -54,49 +54,49 @@ class Folder:
         if name in self._live and len(self._states) > 1:
             self._states = [{**state, name: self._live[name]} for state in self._states]
 
-    def begun_anew(self, name: str) -> None:
+    def wal_restarted(self, name: str) -> None:
         """Record a WAL restart. SQLite syncs a changed header before writing further frames."""
         if name not in self._live:
-            self._look()
+            self._rescan()
         header = self._read(name, WAL_HEADER)
         if self._live[name].synced[:WAL_HEADER] != header:
             self._live[name].synced = header  # the remaining frames have the old salt and are ignored
 
     def folder_synced(self) -> None:
         """All names are durable as they are now."""
-        self._look()
+        self._rescan()
         self._states = [self._live]
 
     def renamed_or_removed(self) -> None:
         """Names have changed; a power loss may leave them as they were before, or as they are now."""
-        self._look()
+        self._rescan()
 
     # ---- crash images
 
     def now(self) -> Content:
         """Return what a process that starts now would see: the page cache survives kill -9."""
-        self._look()
+        self._rescan()
         return {name: self._read(name) for name in self._live}
 
-    def certain(self) -> Content:
+    def durable(self) -> Content:
         """Return the contents after a worst-case power failure."""
         return {name: inode.synced for name, inode in self._states[0].items()}
 
-    def lost(self, random: Random) -> Content:
+    def after_power_loss(self, random: Random) -> Content:
         """Return the contents after a random power failure."""
-        self._look()
+        self._rescan()
         now = {self._live[name].number: self._read(name) for name in self._live}
         names = random.choice(self._states)
         return {
-            name: partly(random, inode.synced, now.get(inode.number, inode.synced)) for name, inode in names.items()
+            name: torn_write(random, inode.synced, now.get(inode.number, inode.synced)) for name, inode in names.items()
         }
 
     def moved_to(self, path: Path, *, survived: bool) -> None:
         """Track the files at a new path. With `survived`, unsynced data remains in the page cache."""
         was, states = self._live, self._states
-        self._places = self._at(path)
+        self._paths = self._at(path)
         self._numbers, self._live, self._states = {}, {}, []
-        self._look()
+        self._rescan()
         if not survived:
             for name, inode in self._live.items():
                 inode.synced = self._read(name)
@@ -109,8 +109,8 @@ class Folder:
         self._live = {name: was[name] for name in self._live}
         self._states = states if states[-1] == self._live else [*states, self._live]
 
-    def _look(self) -> None:
-        numbers = {name: self._number(place) for name, place in self._places.items()}
+    def _rescan(self) -> None:
+        numbers = {name: self._inode_number(place) for name, place in self._paths.items()}
         if numbers == self._numbers:
             return
         self._numbers = numbers
@@ -119,14 +119,14 @@ class Folder:
         self._live = live
         self._states.append(live)
 
-    def _number(self, place: str) -> int:
+    def _inode_number(self, path: str) -> int:
         try:
-            return os.stat(place).st_ino  # noqa: PTH116 - looked at after every commit of a long fuzz
+            return os.stat(path).st_ino  # noqa: PTH116 - looked at after every commit of a long fuzz
         except FileNotFoundError:
             return 0
 
     def _read(self, name: str, size: int = -1) -> bytes:
-        with open(self._places[name], "rb") as file:  # noqa: PTH123 - as above
+        with open(self._paths[name], "rb") as file:  # noqa: PTH123 - as above
             return file.read(size)
 
     def _at(self, path: Path) -> dict[str, str]:
@@ -140,7 +140,7 @@ def write_out(content: Mapping[str, bytes], folder: Path) -> None:
         (folder / name).write_bytes(each)
 
 
-def partly(random: Random, before: bytes, after: bytes) -> bytes:
+def torn_write(random: Random, before: bytes, after: bytes) -> bytes:
     """Return a random partially written state between `before` and `after`."""
     if not after or before == after:
         return random.choice((before, after))  # a file is emptied as a whole, or not at all
@@ -157,9 +157,9 @@ def partly(random: Random, before: bytes, after: bytes) -> bytes:
             return _pieces(random, before, after, SECTOR)
 
 
-def up_to(place: int, before: bytes, after: bytes) -> bytes:
-    """Return the file with only the writes before offset `place` applied."""
-    return after[:place] + before[place:]
+def up_to(offset: int, before: bytes, after: bytes) -> bytes:
+    """Return the file with only the writes before offset `offset` applied."""
+    return after[:offset] + before[offset:]
 
 
 def _pieces(random: Random, before: bytes, after: bytes, size: int) -> bytes:

@@ -173,7 +173,7 @@ class History:
         self.listeners: list[Listener] = []
         self.opened: dict[str, object] = {}  # the disk that each voter opened last
 
-    def tell(self, event: Event) -> None:
+    def record(self, event: Event) -> None:
         self.events.append(event)
         for listener in self.listeners:
             listener(event)
@@ -204,8 +204,8 @@ def state_of(path: Path) -> StateView:
         db.close()
 
 
-FileAct = Callable[[str, Path], None]  # what was done, to what
-WATCHED: dict[Path, FileAct] = {}
+FileListener = Callable[[str, Path], None]  # what was done, to what
+WATCHED: dict[Path, FileListener] = {}
 """File operation callbacks by folder."""
 
 
@@ -219,29 +219,29 @@ def files_watched() -> Iterator[None]:
         yield
         return
 
-    def tell(what: str, path: Path, folder: Path) -> None:
-        if (act := WATCHED.get(folder)) is not None:
-            act(what, path)
+    def notify(what: str, path: Path, folder: Path) -> None:
+        if (function := WATCHED.get(folder)) is not None:
+            function(what, path)
 
-    def told(act: Callable[..., Any], what: str, target: int = 0, before: str = "") -> Any:
-        def done(*paths: Any, **options: Any) -> Any:
+    def watched(function: Callable[..., Any], what: str, target: int = 0, before: str = "") -> Any:
+        def wrapper(*paths: Any, **options: Any) -> Any:
             path = paths[target]
             folder = path if what == "folder synced" else path.parent
             if before:
-                tell(before, path, folder)
-            result = act(*paths, **options)
-            tell(what, path, folder)
+                notify(before, path, folder)
+            result = function(*paths, **options)
+            notify(what, path, folder)
             return result
 
-        done.told = True
-        return done
+        wrapper.told = True
+        return wrapper
 
     with (
         closing_databases(),
-        patch.object(fsync, "sync_file", told(fsync.sync_file, "file synced")),
-        patch.object(fsync, "sync_folder", told(fsync.sync_folder, "folder synced")),
-        patch.object(wal, "backfill", told(wal.backfill, "WAL copied", before="copying a WAL")),
-        patch.object(Path, "unlink", told(Path.unlink, "removed")),
-        patch.object(Path, "replace", told(Path.replace, "renamed", target=1)),
+        patch.object(fsync, "sync_file", watched(fsync.sync_file, "file synced")),
+        patch.object(fsync, "sync_folder", watched(fsync.sync_folder, "folder synced")),
+        patch.object(wal, "backfill", watched(wal.backfill, "WAL copied", before="copying a WAL")),
+        patch.object(Path, "unlink", watched(Path.unlink, "removed")),
+        patch.object(Path, "replace", watched(Path.replace, "renamed", target=1)),
     ):
         yield

@@ -12,7 +12,7 @@ from itertools import chain
 from tests.explore.raft_faults.fuzz import quiet, replay_line, run_seed
 
 
-def told(seed: int) -> tuple[int, int, list[str]]:
+def summarize_seed(seed: int) -> tuple[int, int, list[str]]:
     """Run one seed in a process of its own; (seed, acknowledged commands, violations)."""
     violations, world = run_seed(seed)
     return seed, len(world.acknowledged), violations
@@ -20,15 +20,17 @@ def told(seed: int) -> tuple[int, int, list[str]]:
 
 def main(seeds: int, first: int) -> int:
     """Run the seeds on all cores."""
-    began, acknowledged, bad, said = time.monotonic(), 0, 0, time.monotonic()
+    began, acknowledged, bad, reported_s = time.monotonic(), 0, 0, time.monotonic()
     with ProcessPoolExecutor(os.cpu_count(), initializer=quiet) as pool:
-        for done, (seed, count, violations) in enumerate(pool.map(told, range(first, first + seeds), chunksize=4), 1):
+        for done, (seed, count, violations) in enumerate(
+            pool.map(summarize_seed, range(first, first + seeds), chunksize=4), 1
+        ):
             acknowledged += count
             bad += bool(violations)
             for violation in violations[:3]:
                 print(f"seed {seed}: {violation}\n  replay: {replay_line(seed)}", flush=True)
-            if time.monotonic() - said > 15:
-                said = time.monotonic()
+            if time.monotonic() - reported_s > 15:
+                reported_s = time.monotonic()
                 print(f"  {done} of {seeds} seeds, {acknowledged} acknowledged, {bad} with violations", flush=True)
     minutes = (time.monotonic() - began) / 60
     print(

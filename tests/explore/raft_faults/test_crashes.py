@@ -6,9 +6,9 @@ import pytest
 
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.explore.raft_faults.crashes import run_story
+from tests.explore.raft_faults.crashes import run_scenario
 from tests.explore.raft_faults.disk import Unsynced
-from tests.explore.raft_faults.order import Order
+from tests.explore.raft_faults.order import DurabilityChecker
 from tests.explore.raft_faults.recording import FileSynced, FolderSynced, LogWritten, Removed, Renamed, StateWritten
 
 SEEDS = (1, 2)
@@ -19,24 +19,24 @@ SEEDS = (1, 2)
 @pytest.mark.slow
 def test_dying_anywhere_leaves_what_was_synced_and_nothing_that_was_not_written(seed: int) -> None:
     took_place: set[type] = set()
-    take = Order.take
+    take = DurabilityChecker.take
 
-    def noted(order: Order, event: object) -> None:
+    def noted(order: DurabilityChecker, event: object) -> None:
         took_place.add(type(event))
         take(order, event)
 
-    with patch.object(Order, "take", noted):
-        world, crashes, reopened = run_story(seed)
+    with patch.object(DurabilityChecker, "take", noted):
+        world, crashes, reopened = run_scenario(seed)
     assert (world.violations, crashes.problems) == ([], []), f"seed {seed}"
     assert took_place >= {LogWritten, StateWritten, FileSynced, FolderSynced, Removed, Renamed}
-    assert crashes.places > 100
+    assert crashes.crash_points > 100
     assert reopened.opened > 120, "the ways of dying differ too little to show anything"
 
 
 @pytest.mark.slow
 def test_crashes_while_a_large_wal_shrinks_lose_no_synced_data():
     with patch.object(wal, "STEP_BYTES", 32 << 10), patch.object(wal, "_shrink", wraps=wal._shrink) as shrink:
-        world, crashes, _ = run_story(1)
+        world, crashes, _ = run_scenario(1)
     assert shrink.called
     assert (world.violations, crashes.problems) == ([], [])
 
@@ -62,4 +62,4 @@ def test_bytes_of_a_copy_that_are_not_synced_are_found_lost(monkeypatch: pytest.
 
 def found_wrong(words: str) -> bool:
     """Tell stories as far as they go, until the crashes of one have found it."""
-    return any(words in problem for seed in range(1, 6) for problem in run_story(seed)[1].problems)
+    return any(words in problem for seed in range(1, 6) for problem in run_scenario(seed)[1].problems)

@@ -183,7 +183,7 @@ def test_a_handover_passes_a_full_voter_over(tmp_path: Path) -> None:
     world.run(0.2)
     old.replica.transfer_leadership()
     assert successor(world, old, AT_ONCE_S).name == able
-    world.empty(full)
+    world.free_disk_space(full)
     heal(world)
 
 
@@ -199,7 +199,7 @@ def test_a_killed_leader_is_followed_at_once_though_the_next_in_line_is_full(tmp
     assert (new.log.term, new.name == full, world.live[full].log.term) == (term + 1, False, term)
     world.run(3.0)
     assert world.live[full].replica.leader == new.name
-    world.empty(full)
+    world.free_disk_space(full)
     heal(world)
     assert new.log.term == term + 1, "with room again it deposed the leader that it had heeded"
     assert world.live[full].replica.read(appended) == ops
@@ -216,6 +216,6 @@ def test_who_is_full_helps_nobody_to_win(tmp_path: Path) -> None:
     world.run(10.0)
     assert world.leader() is None
     assert {process.log.term for process in world.live.values()} == {term}
-    world.empty(full)
+    world.free_disk_space(full)
     assert world.run_until(lambda: world.leader() is not None, BY_TIMEOUT_S + 1.0)
     heal(world)

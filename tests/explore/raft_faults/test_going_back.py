@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.messages import Frame, RequestVote, encode_frame
 from fencepost.cluster.storage.rollback import Floor
-from tests.explore.raft_faults.going_back import keep, lose_newest, put_back
+from tests.explore.raft_faults.going_back import copy_disk, lose_wal_tail, restore_files
 from tests.explore.raft_faults.world import Process, World, cluster, heal, others
 from tests.rigs.state_machine import appended
 
@@ -37,11 +37,11 @@ def test_a_voter_whose_store_went_back_has_no_say_until_its_leader_has_given_it_
     world, leader = cluster(tmp_path)
     back = others(world, leader)[0]
     ops = acknowledged(world, leader, 5)
-    earlier = keep(world.disks[back], "earlier")
+    earlier = copy_disk(world.disks[back], "earlier")
     ops += acknowledged(world, leader, 20)
     end = world.live[back].log.last_index
     world.kill(back)
-    put_back(world.disks[back].folder, earlier, wal=wal, state=state)
+    restore_files(world.disks[back].folder, earlier, wal=wal, state=state)
     process = start(world, back)
     assert process.log.floor == Floor(leader.log.term, end)
     assert process.log.term == leader.log.term
@@ -68,7 +68,7 @@ def test_transactions_lost_from_the_end_of_the_wal_are_missed(
     ops = [op for _ in range(8) for op in acknowledged(world, leader, 1)]
     end = world.live[back].log.last_index
     world.kill(back)
-    assert lose_newest(world.disks[back].folder, transactions, rotten=rotten)
+    assert lose_wal_tail(world.disks[back].folder, transactions, corrupt=rotten)
     process = start(world, back)
     assert process.log.floor == Floor(leader.log.term, end)
     heal(world)
@@ -80,12 +80,12 @@ def test_what_only_the_lost_store_and_a_dead_leader_had_acknowledged_is_not_lost
     """No voter leads until one of the two is back with it; without the mark the other two would elect, and drop it."""
     world, leader = cluster(tmp_path)
     back, third = others(world, leader)
-    earlier = keep(world.disks[back], "earlier")
+    earlier = copy_disk(world.disks[back], "earlier")
     world.network.disconnect(leader.name, third)
     ops = acknowledged(world, leader, 3)
     world.kill(leader.name)
     world.kill(back)
-    put_back(world.disks[back].folder, earlier, state=True)
+    restore_files(world.disks[back].folder, earlier, state=True)
     start(world, back)
     world.connect_all()
     world.run(10.0)
@@ -108,7 +108,7 @@ def test_what_a_voter_acknowledged_does_not_count_once_its_link_has_ended(tmp_pa
     assert world.run_until(lambda: world.order.disks[back].log.last == end, 0.3), "the batch leaves before the flush"
     world.run(0.05)
     world.kill(back)
-    assert lose_newest(world.disks[back].folder, 1, rotten=False)
+    assert lose_wal_tail(world.disks[back].folder, 1, corrupt=False)
     assert start(world, back).log.last_index < end
     world.run(0.6)
     assert leader.log.synced_index == end, "it is on the leader's disk, and nowhere else"
@@ -122,13 +122,13 @@ def test_what_a_voter_acknowledged_does_not_count_once_its_link_has_ended(tmp_pa
 def test_two_of_five_may_go_back_at_the_same_time(tmp_path: Path, *, state: bool) -> None:
     world, leader = cluster(tmp_path, voters=5)
     one, two, three, _ = others(world, leader)
-    earlier = {name: keep(world.disks[name], "earlier") for name in (one, two)}
+    earlier = {name: copy_disk(world.disks[name], "earlier") for name in (one, two)}
     world.kill(three)
     ops = acknowledged(world, leader, 10)
     for name in (one, two, leader.name):
         world.kill(name)
     for name in (one, two):
-        put_back(world.disks[name].folder, earlier[name], state=state)
+        restore_files(world.disks[name].folder, earlier[name], state=state)
         start(world, name)
     start(world, three)
     world.connect_all()
@@ -140,7 +140,7 @@ def test_two_of_five_may_go_back_at_the_same_time(tmp_path: Path, *, state: bool
 
 def test_it_never_votes_twice_in_one_term(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
-    earlier = {name: keep(world.disks[name], "earlier") for name in others(world, leader)}
+    earlier = {name: copy_disk(world.disks[name], "earlier") for name in others(world, leader)}
     world.kill(leader.name)
     assert world.run_until(lambda: world.leader() is not None, 5.0)
     elected = world.leader()
@@ -149,7 +149,7 @@ def test_it_never_votes_twice_in_one_term(tmp_path: Path) -> None:
     back = next(name for name in earlier if name != third)
     assert world.live[back].log.voted_for == third
     world.kill(back)
-    put_back(world.disks[back].folder, earlier[back])
+    restore_files(world.disks[back].folder, earlier[back])
     process = start(world, back)
     assert (process.log.term, process.log.voted_for) == (term, back)
     world.connect_all()
@@ -165,7 +165,7 @@ def test_a_leader_whose_store_went_back_gives_way_to_one_with_a_shorter_log(tmp_
     """No other voter had its last entries: it must not wait for an index that never comes."""
     world, old = cluster(tmp_path)
     ops = acknowledged(world, old, 3)
-    earlier = keep(world.disks[old.name], "earlier")
+    earlier = copy_disk(world.disks[old.name], "earlier")
     for name in others(world, old):
         world.network.disconnect(old.name, name)
     for _ in range(30):
@@ -173,7 +173,7 @@ def test_a_leader_whose_store_went_back_gives_way_to_one_with_a_shorter_log(tmp_
     world.run(0.1)
     end = old.log.last_index
     world.kill(old.name)
-    put_back(world.disks[old.name].folder, earlier)
+    restore_files(world.disks[old.name].folder, earlier)
     process = start(world, old.name)
     assert process.log.floor == Floor(old.log.term, end)
     assert world.run_until(lambda: world.leader() is not None, 5.0)
@@ -187,11 +187,11 @@ def test_a_leader_whose_store_went_back_gives_way_to_one_with_a_shorter_log(tmp_
 def test_the_loss_is_remembered_over_starts(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     back = others(world, leader)[0]
-    earlier = keep(world.disks[back], "earlier")
+    earlier = copy_disk(world.disks[back], "earlier")
     acknowledged(world, leader, 5)
     end = world.live[back].log.last_index
     world.kill(back)
-    put_back(world.disks[back].folder, earlier)
+    restore_files(world.disks[back].folder, earlier)
     for power in (False, True, True):
         start(world, back)
         world.run(0.2)
@@ -204,12 +204,12 @@ def test_the_loss_is_remembered_over_starts(tmp_path: Path) -> None:
 def test_a_voter_that_went_back_may_die_at_any_place_on_its_way_up(tmp_path: Path, place: int) -> None:
     world, leader = cluster(tmp_path)
     back, third = others(world, leader)
-    earlier = keep(world.disks[back], "earlier")
+    earlier = copy_disk(world.disks[back], "earlier")
     world.network.disconnect(leader.name, third)
     ops = acknowledged(world, leader, 5)
     world.kill(back)
-    put_back(world.disks[back].folder, earlier, state=True)
-    start(world, back).fuse = place
+    restore_files(world.disks[back].folder, earlier, state=True)
+    start(world, back).crash_countdown = place
     world.connect(leader.name, back)
     world.run(0.3)
     world.kill(leader.name)
@@ -237,13 +237,13 @@ def test_a_mark_that_missed_the_last_entries_still_keeps_its_voter_quiet_until_i
     """The leader of the same term says what is committed: up to there it is, not only up to the mark."""
     world, leader = cluster(tmp_path)
     back, third = others(world, leader)
-    earlier = keep(world.disks[back], "earlier")
+    earlier = copy_disk(world.disks[back], "earlier")
     acknowledged(world, leader, 1)
     stale = (world.disks[back].folder / "raft.mark").read_bytes()
     world.network.disconnect(leader.name, third)
     ops = acknowledged(world, leader, 30)
     world.kill(back)
-    put_back(world.disks[back].folder, earlier, state=True)
+    restore_files(world.disks[back].folder, earlier, state=True)
     (world.disks[back].folder / "raft.mark").write_bytes(stale)
     process = start(world, back)
     assert process.log.floor is not None
@@ -259,10 +259,10 @@ def test_a_mark_that_missed_the_last_entries_still_keeps_its_voter_quiet_until_i
 
 def test_a_lone_voter_that_went_back_says_so_and_takes_nothing(tmp_path: Path) -> None:
     world, lone = cluster(tmp_path, voters=1)
-    earlier = keep(world.disks[lone.name], "earlier")
+    earlier = copy_disk(world.disks[lone.name], "earlier")
     acknowledged(world, lone, 3)
     world.kill(lone.name)
-    put_back(world.disks[lone.name].folder, earlier, state=True)
+    restore_files(world.disks[lone.name].folder, earlier, state=True)
     process = start(world, lone.name)
     world.run(5.0)
     assert world.leader() is None

@@ -10,7 +10,7 @@ from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Unsynced
-from tests.explore.raft_faults.order import Order
+from tests.explore.raft_faults.order import DurabilityChecker
 from tests.explore.raft_faults.recording import Event, FileSynced, FolderSynced, LogView, LogWritten, Renamed, Sent
 from tests.explore.raft_faults.world import Killed, Process, World
 
@@ -228,7 +228,7 @@ def test_it_sees_two_votes_in_a_term_and_a_term_that_goes_back(tmp_path: Path) -
 
 
 def test_a_file_that_is_synced_twice_changes_nothing() -> None:
-    order = Order(["node1"])
+    order = DurabilityChecker(["node1"])
     for log in (LogView(1, None, 1, 1, (0, 1, 1), None), LogView(2, None, 1, 1, (0, 2), None)):
         order.take(LogWritten("node1", log))
         order.take(FileSynced("node1", "raft.db-wal"))

@@ -15,7 +15,7 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Timing
 from fencepost.cluster.storage.disk_identity import FolderLock
 from tests.explore.raft_faults.world import Process, VirtualClock, World
-from tests.rigs.state_machine import Appends, appended
+from tests.rigs.state_machine import AppendMachine, appended
 
 NAMES = ("node1", "node2", "node3")
 
@@ -102,7 +102,7 @@ def opened(folder: Path, **different: object) -> Node:
         "name": "node1",
         "cluster_id": identity.cluster_id,
         "members": NAMES,
-        "machine": Appends(),
+        "machine": AppendMachine(),
         "clock": VirtualClock(world, "node1"),
         "randomness": Random(1),
         "timing": Timing(),

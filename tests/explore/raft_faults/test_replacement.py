@@ -86,7 +86,7 @@ def test_an_empty_disk_gets_the_tables_that_a_restored_cluster_began_with(tmp_pa
     join(world, *world.names)
     assert world.run_until(lambda: world.leader() is not None and world.converged(), 5.0)
     lost = next(name for name in world.names if name != led(world).name)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     assert world.run_until(lambda: world.live[lost].log.first_index >= TABLES_INDEX, 5.0), "it was sent no tables"
     replaced(world, lost)
@@ -96,7 +96,7 @@ def test_an_empty_disk_gets_the_tables_that_a_restored_cluster_began_with(tmp_pa
 def test_an_empty_disk_in_a_voters_place_is_sent_the_log_but_is_no_part_of_any_majority(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
     before = work(world)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     assert world.run_until(lambda: world.live[lost].replica.read(appended) == before, 2.0)
     assert suffrage(leader, lost) == "not_accepted"
@@ -131,7 +131,7 @@ def test_an_entry_that_only_the_lost_disk_held_beside_a_dead_leader_is_never_out
     world.network.disconnect(lost, other)
     kept = work(world)
     world.kill(leader.name, power=True)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     world.run(10.0)
     assert world.leader() is None, "a voter without the entry and an empty disk have elected a leader"
@@ -145,7 +145,7 @@ def test_an_entry_that_only_the_lost_disk_held_beside_a_dead_leader_is_never_out
 
 def test_an_empty_disk_takes_no_part_in_a_first_election(tmp_path: Path) -> None:
     world = World(tmp_path, 7, 3)
-    world.prepare("node3")
+    world.swap_in_empty_disk("node3")
     join(world, *world.names)
     world.run(5.0)
     assert world.leader() is None
@@ -158,7 +158,7 @@ def test_an_empty_disk_takes_no_part_in_a_first_election(tmp_path: Path) -> None
 def test_a_disk_is_accepted_by_the_others_and_then_is_worth_a_voter(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
     work(world)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     outcome = replaced(world, lost)
     assert outcome.result == [lost, world.live[lost].disk_id]
@@ -179,13 +179,13 @@ def test_the_next_disk_may_be_lost_as_soon_as_the_new_one_counts(tmp_path: Path,
     """Two of three are there with all that was acknowledged; if one of them had no vote, no voter would ever lead again."""
     world, leader, (lost, other) = cluster(tmp_path)
     kept = work(world)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     world.replace(leader.name, lost)
     assert world.run_until(lambda: lost in leader.replica._voter.followers.voting_peers, 3.0)
     for name in (lost, other) if site else ():
         world.kill(name, power=True)
-    world.prepare(leader.name)
+    world.swap_in_empty_disk(leader.name)
     join(world, *(name for name in world.names if name not in world.live))
     assert world.run_until(lambda: world.leader() is not None, 10.0)
     replaced(world, leader.name)
@@ -195,7 +195,7 @@ def test_the_next_disk_may_be_lost_as_soon_as_the_new_one_counts(tmp_path: Path,
 
 def test_without_a_majority_beside_it_a_replacement_is_refused(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     world.kill(other)
     world.step()
@@ -207,7 +207,7 @@ def test_a_replacement_whose_majority_dies_hangs_until_it_is_back_and_the_new_di
     tmp_path: Path,
 ) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     world.network.silence(leader.name, other)
     answers = world.replace(leader.name, lost)
@@ -229,7 +229,7 @@ def test_a_replacement_whose_majority_dies_hangs_until_it_is_back_and_the_new_di
 def test_only_one_replacement_at_a_time(tmp_path: Path) -> None:
     world, leader, (one, two, *_) = cluster(tmp_path, voters=5)
     for name in (one, two):
-        world.prepare(name)
+        world.swap_in_empty_disk(name)
     join(world, one, two)
     first, second = world.replace(leader.name, one), world.replace(leader.name, two)
     assert "is queued" in refusal(second)
@@ -249,7 +249,7 @@ def test_all_voters_can_be_replaced_one_after_the_other(tmp_path: Path) -> None:
         if led(world).name == name:
             world.live[name].replica.transfer_leadership()
             assert world.run_until(lambda name=name: world.leader() not in {None, world.live.get(name)}, 5.0)
-        world.prepare(name)
+        world.swap_in_empty_disk(name)
         join(world, name)
         replaced(world, name)
         assert world.run_until(lambda name=name: suffrage(led(world), name) == "voter", 3.0)
@@ -264,12 +264,12 @@ def test_all_voters_can_be_replaced_one_after_the_other(tmp_path: Path) -> None:
 def test_a_new_disk_that_dies_before_it_has_caught_up_is_replaced_again(tmp_path: Path) -> None:
     world, _, (lost, _) = cluster(tmp_path)
     work(world)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     world.network.silence(lost, led(world).name)  # it never gets to acknowledge the entry that names it
     replaced(world, lost)
     first = world.live[lost].disk_id
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     replaced(world, lost)
     assert led(world).checkpoint.configuration.is_retired(lost, first)
@@ -285,7 +285,7 @@ def test_an_old_disk_that_turns_up_after_its_replacement_is_told_so_and_speaks_t
 ) -> None:
     world, _, (lost, *_) = cluster(tmp_path, voters)
     work(world)
-    old = world.prepare(lost)
+    old = world.swap_in_empty_disk(lost)
     join(world, lost)
     replaced(world, lost)
     assert world.run_until(world.converged, 3.0)
@@ -296,7 +296,7 @@ def test_an_old_disk_that_turns_up_after_its_replacement_is_told_so_and_speaks_t
     world.run(1.5)
     for name in world.names:
         if name != lost:
-            assert "was replaced by disk" in world.network.farewells[name, lost]
+            assert "was replaced by disk" in world.network.close_reasons[name, lost]
             assert lost not in world.live[name].replica._peers.links
     world.kill(lost)
     world.disks[lost] = new
@@ -308,7 +308,7 @@ def test_an_old_disk_has_no_part_where_its_replacement_is_known_though_a_lagging
 ) -> None:
     """Of five voters, one missed the replacement; with the old disk and one more it must not make three."""
     world, leader, (lost, lagging, third, fourth) = cluster(tmp_path, voters=5)
-    old = world.prepare(lost)
+    old = world.swap_in_empty_disk(lost)
     for name in world.names:
         world.network.disconnect(lagging, name)
     world.start(lost)
@@ -361,7 +361,7 @@ def _fields(leader_view: object) -> dict[str, object]:
 
 def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_counts_again(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
-    old = world.prepare(lost)
+    old = world.swap_in_empty_disk(lost)
     join(world, lost)
     for name in (lost, other):
         world.network.silence(leader.name, name)
@@ -385,11 +385,11 @@ def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_
 def test_a_leader_may_die_at_any_place_of_a_replacement(tmp_path: Path, place: int) -> None:
     world, leader, (lost, _) = cluster(tmp_path)
     kept = work(world)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     world.run(0.2)
     answers = world.replace(leader.name, lost)
-    leader.fuse = place
+    leader.crash_countdown = place
     world.run(0.5)
     if leader.name not in world.live:
         world.start(leader.name)
@@ -406,7 +406,7 @@ def test_a_leader_may_die_at_any_place_of_a_replacement(tmp_path: Path, place: i
 @pytest.mark.parametrize("power", [False, True])
 def test_all_may_die_between_the_append_of_a_replacement_and_its_commit(tmp_path: Path, *, power: bool) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     world.replace(leader.name, lost)
     world.tick(leader)
@@ -432,7 +432,7 @@ def test_who_learns_from_the_disk_itself_that_it_is_accepted_counts_it_though_th
 ) -> None:
     """The other voter holds the entry and does not know it committed; the new disk does, and says so."""
     world, leader, (lost, other) = cluster(tmp_path)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     world.live[other].stalled_until_s = 0.0
     answers = world.replace(leader.name, lost)
@@ -454,7 +454,7 @@ def test_who_learns_from_the_disk_itself_that_it_is_accepted_counts_it_though_th
 
 def test_a_new_disk_is_sent_a_snapshot_under_load_and_then_counts(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path, bounds=TIGHT)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     while leader.log.first_index == 1:
         work(world, 100)
         world.run(0.3)
@@ -472,7 +472,7 @@ def test_a_new_disk_is_sent_a_snapshot_under_load_and_then_counts(tmp_path: Path
 
 def test_a_voter_that_missed_a_replacement_follows_the_new_disk_as_its_leader(tmp_path: Path) -> None:
     world, leader, (lost, lagging) = cluster(tmp_path)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     join(world, lost)
     for name in (leader.name, lost):
         world.network.disconnect(lagging, name)
@@ -494,7 +494,7 @@ def test_a_voter_that_missed_a_replacement_follows_the_new_disk_as_its_leader(tm
 
 def test_after_a_replacement_the_cluster_version_waits_for_the_new_disks_program(tmp_path: Path) -> None:
     world, leader, (lost, _) = cluster(tmp_path)
-    world.prepare(lost)
+    world.swap_in_empty_disk(lost)
     for name in world.names:
         world.versions[name] = 2
         if name in world.live:

@@ -86,7 +86,7 @@ def test_a_restless_world_sees_an_instant_that_nobody_named(tmp_path: Path, monk
     """Without this the simulator would take a voter that oversleeps for a slow one."""
     deadlines = Voter.deadlines
     monkeypatch.setattr(Voter, "deadlines", lambda voter: deadlines(voter)[1:])
-    world = World(tmp_path, 7, 3, restless=True)
+    world = World(tmp_path, 7, 3, extra_ticks=True)
     for name in world.names:
         world.start(name)
     world.connect_all()

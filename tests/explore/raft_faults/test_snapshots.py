@@ -199,7 +199,7 @@ def test_c74_a_receiver_whose_disk_fills_up_gives_the_copy_back_and_is_sent_anot
     assert leader.replica._maintenance._sender.pinned_index is None, (
         "the log is pinned for a voter that can take nothing"
     )
-    world.empty(late)
+    world.free_disk_space(late)
     sound_at_end(world)
     assert world.installed == 1
 
@@ -213,7 +213,7 @@ def test_a_receiver_takes_no_copy_that_would_eat_its_reserve(tmp_path: Path) -> 
     world.run(2.0)
     assert world.installed == 0
     assert not (world.disks[late].folder / INCOMING).exists()
-    world.empty(late)
+    world.free_disk_space(late)
     sound_at_end(world)
     assert world.installed == 1
 
@@ -228,7 +228,7 @@ def test_a_leader_makes_no_copy_that_would_eat_its_reserve(tmp_path: Path) -> No
     assert world.leader() is leader
     assert world.installed == 0
     assert not (world.disks[leader.name].folder / OUTGOING).exists()
-    world.empty(leader.name)
+    world.free_disk_space(leader.name)
     sound_at_end(world)
     assert world.installed == 1
 
@@ -369,7 +369,7 @@ def test_the_receiver_may_die_at_any_place_of_an_installation(tmp_path: Path, pl
                 process.work()
             process.replica.tick()
     world.live[late].work()
-    world.live[late].fuse = place
+    world.live[late].crash_countdown = place
     world.tick(world.live[late])
     if late in world.live:
         world.kill(late, power=power)

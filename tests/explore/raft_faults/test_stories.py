@@ -84,7 +84,7 @@ def test_all_die_at_once_and_everything_acknowledged_is_there(tmp_path: Path) ->
 def test_a_leader_may_die_at_any_place_of_its_tick(tmp_path: Path, place: int) -> None:
     world, leader = cluster(tmp_path)
     first = world.propose(leader.name)
-    leader.fuse = place
+    leader.crash_countdown = place
     world.run(0.3)
     heal(world)
     outcomes = world.answers[first]
@@ -197,7 +197,7 @@ def test_c74_a_leader_whose_disk_is_full_refuses_steps_down_and_does_not_stand_a
     assert (full.replica.leadership.role, full.log.last_index, world.leader()) == ("follower", before, new)
     assert "disk full" in str(full.replica.status().trouble)
     assert full.replica.status().leader == new.name
-    world.empty(full.name)
+    world.free_disk_space(full.name)
     heal(world)
     assert full.replica.status().trouble is None
     assert full.replica.read(appended) == [kept, *ops]
@@ -215,7 +215,7 @@ def test_a_full_follower_acknowledges_nothing_and_does_not_count_as_heard(tmp_pa
     world.run(3.0)
     assert world.leader() is None, "who cannot append does not vote either"
     for name in world.names:
-        world.empty(name)
+        world.free_disk_space(name)
     heal(world)
 
 
@@ -232,7 +232,7 @@ def test_c74_all_disks_full_and_all_voters_restarted_lose_nothing(tmp_path: Path
     assert world.violations == []
     assert all("disk full" in str(process.replica.status().trouble) for process in world.live.values())
     for name in world.names:
-        world.empty(name)
+        world.free_disk_space(name)
     heal(world)
     assert [process.replica.read(appended) for process in world.live.values()] == [ops] * 3
 
@@ -245,7 +245,7 @@ def test_a_lone_voter_takes_commands_again_once_there_is_space(tmp_path: Path) -
     world.free[lone.name] = RESERVE_BYTES  # at the edge: not yet, or it would flap
     world.run(2.0)
     assert world.leader() is None
-    world.empty(lone.name)
+    world.free_disk_space(lone.name)
     assert world.run_until(lambda: world.leader() is lone, 3.0)
     kept = world.propose(lone.name)
     assert world.run_until(lambda: kept in world.acknowledged, 1.0)

@@ -20,10 +20,10 @@ from fencepost.cluster.storage.disk_space import RESERVE_BYTES, unlimited_space
 from tests import promises
 from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.network import End, Network
-from tests.explore.raft_faults.order import Order
+from tests.explore.raft_faults.order import DurabilityChecker
 from tests.explore.raft_faults.recording import Answered, Event, History, Sent
 from tests.rigs.executor import ManualExecutor
-from tests.rigs.state_machine import Appends, appended, last_position
+from tests.rigs.state_machine import AppendMachine, appended, last_position
 
 IO_ERROR = "disk I/O error"
 
@@ -52,8 +52,8 @@ class Process:
 
     def __init__(self, world: "World", name: str) -> None:
         self.name, self._world = name, world
-        self.fuse: int | None = None  # crash points left before it is killed
-        self.flaw: int | None = None  # disk operations left before an I/O error
+        self.crash_countdown: int | None = None  # crash points left before it is killed
+        self.disk_error_countdown: int | None = None  # disk operations left before an I/O error
         self.stalled_until_s = 0.0
         self.flush_s = 0.0  # how long the disk takes for a flush: the voter's loop goes on meanwhile, its ticks do not
         self._step: Iterator[Callable[[], None]] | None = None
@@ -64,7 +64,7 @@ class Process:
         self.executor = ManualExecutor()
         self._starts = True  # it may finish an installation out of the reserve
         disk = world.disks[name]
-        self.machine = machine = Appends()
+        self.machine = machine = AppendMachine()
         machine.version = world.versions[name]
         identity = read_identity(disk.folder)
         self.disk_id = identity.disk_id
@@ -86,26 +86,30 @@ class Process:
         self.worked = False  # its executor has done something that no tick has seen yet
 
     def point(self) -> None:
-        if self.fuse is not None:
-            self.fuse -= 1
-            if self.fuse <= 0:
+        if self.crash_countdown is not None:
+            self.crash_countdown -= 1
+            if self.crash_countdown <= 0:
                 raise Killed
 
     @contextmanager
-    def spared(self) -> Iterator[None]:
+    def faults_suspended(self) -> Iterator[None]:
         """Suspend fault injection while a checker runs."""
-        meant, self.fuse, self.flaw = (self.fuse, self.flaw), None, None
+        saved, self.crash_countdown, self.disk_error_countdown = (
+            (self.crash_countdown, self.disk_error_countdown),
+            None,
+            None,
+        )
         try:
             yield
         finally:
-            self.fuse, self.flaw = meant
+            self.crash_countdown, self.disk_error_countdown = saved
 
     def _at_disk(self) -> None:
         """Inject a crash or I/O error if due. Called before and after each disk operation."""
         self.point()
-        if self.flaw is not None:
-            self.flaw -= 1
-            if self.flaw <= 0:
+        if self.disk_error_countdown is not None:
+            self.disk_error_countdown -= 1
+            if self.disk_error_countdown <= 0:
                 raise sqlite3.OperationalError(IO_ERROR)
 
     def _has_space(self) -> bool:
@@ -155,14 +159,14 @@ def tables(home: Path) -> Tables:
     path = home / "tables.db"
     if not path.exists():
         with closing(sqlite3.connect(path)) as db:
-            Appends().create(db)
+            AppendMachine().create(db)
     return Tables(path, 1)
 
 
 class World:
     """Voters, network, clients and invariant checks.
 
-    Voters tick when due, as in production. With `restless` they also tick at every step. Those extra ticks must have
+    Voters tick when due, as in production. With `extra_ticks` they also tick at every step. Those extra ticks must have
     no effect; otherwise the voter failed to schedule a wake-up.
     """
 
@@ -173,12 +177,12 @@ class World:
         voters: int,
         bounds: Bounds = DEFAULT_BOUNDS,
         *,
-        restless: bool = False,
+        extra_ticks: bool = False,
         restored: bool = False,
     ) -> None:
-        self.random, self.bounds, self.restless = Random(seed), bounds, restless
+        self.random, self.bounds, self.extra_ticks = Random(seed), bounds, extra_ticks
         self.installed = self.compacted = self.losses = self.replaced = self.rotten = 0
-        self.gone_back: set[str] = set()  # voters with unrepaired data loss
+        self.damaged: set[str] = set()  # voters with unrepaired data loss
         self.now_s = 1000.0
         self.timing = Timing()
         self.names = [f"node{rank}" for rank in range(1, voters + 1)]
@@ -191,7 +195,7 @@ class World:
         self.steps_s = dict.fromkeys(self.names, 0.0)  # how far each host's wall clock has been set off
         self.home, self.prepared = home, 0
         self.history = History()
-        self.order = Order(self.names)
+        self.order = DurabilityChecker(self.names)
         self.history.listeners.append(self.order.take)
         self.disks = {name: Disk(home / name, name, self.random, self.history) for name in self.names}
         for name in self.names:
@@ -207,7 +211,7 @@ class World:
         self.leaders: dict[int, Process] = {}
         self.answers: dict[str, list[Outcome]] = {}
         self.answered = 0
-        self.asked_of: dict[str, Process] = {}
+        self.proposed_to: dict[str, Process] = {}
         self.acknowledged: set[str] = set()
         self.refusals: list[tuple[float, Process, str]] = []  # (time, process, peer) of pending refused connections
 
@@ -244,7 +248,7 @@ class World:
         """Let a process find, a moment later, that a peer's address refuses connections."""
         self.refusals.append((self.now_s + 0.05 * self.random.random(), self.live[name], peer))
 
-    def prepare(self, name: str) -> Disk:
+    def swap_in_empty_disk(self, name: str) -> Disk:
         """Lose a voter's disk and put an empty one in its place; return the lost one, which may yet turn up again."""
         if name in self.live:
             self.kill(name, power=True)
@@ -280,7 +284,7 @@ class World:
         points = {name: process.point for name, process in self.live.items()}
         if self.network.connect(one, two, points):
             for name, peer in ((one, two), (two, one)):
-                self.history.tell(Sent(name, peer, self.live[name].replica.hello(bytes(16))))
+                self.history.record(Sent(name, peer, self.live[name].replica.hello(bytes(16))))
 
     def connect_all(self) -> None:
         for rank, one in enumerate(self.names):
@@ -289,8 +293,8 @@ class World:
 
     # ---- time
 
-    def step(self, length_s: float = 0.02) -> None:
-        self.now_s += length_s
+    def step(self, duration_s: float = 0.02) -> None:
+        self.now_s += duration_s
         self.network.now_s = self.now_s
         due = [refusal for refusal in self.refusals if refusal[0] <= self.now_s]
         self.refusals = [refusal for refusal in self.refusals if refusal[0] > self.now_s]
@@ -307,19 +311,19 @@ class World:
         while self.now_s < end_s:
             self.step()
 
-    def run_until(self, holds: Callable[[], bool], seconds: float) -> bool:
+    def run_until(self, condition: Callable[[], bool], seconds: float) -> bool:
         end_s = self.now_s + seconds
-        while self.now_s < end_s and not holds():
+        while self.now_s < end_s and not condition():
             self.step()
-        return holds()
+        return condition()
 
     def tick(self, process: Process) -> None:
         installed, first = process.replica._maintenance.snapshots_installed, process.log.first_index
         try:
             if process.executor.waiting and self.random.random() < 0.3:
                 process.work()
-            if self.restless and not process.due:
-                self._tick_in_vain(process)
+            if self.extra_ticks and not process.due:
+                self._tick_early(process)
             for _ in range(3):
                 if not process.due:
                     break
@@ -330,7 +334,7 @@ class World:
         except Killed as death:
             self.kill(process.name, power=self._is_power_loss(death))
         except FailStop as error:
-            if process.flaw is None or IO_ERROR not in str(error):
+            if process.disk_error_countdown is None or IO_ERROR not in str(error):
                 self.violations.append(f"{process.name} stopped: {error}")
             self.kill(process.name)
         else:
@@ -339,27 +343,27 @@ class World:
             self.installed += process.replica._maintenance.snapshots_installed - installed
             self.compacted += process.log.first_index > first
 
-    def _tick_in_vain(self, process: Process) -> None:
+    def _tick_early(self, process: Process) -> None:
         """Tick a voter that is not due, and check that it had no work waiting.
 
         It may react to a finished thread or a change in disk space, and do opportunistic work: send its status or
         snapshot chunks, or raise the cluster version.
         """
-        heard: list[Event] = []
+        events: list[Event] = []
         replica, answered = process.replica, self.answered
         before = replica.leadership, replica.leader, process.dice.getstate()
         found, process.worked, last = (process.worked, replica._disk_space.full), False, process.log.last_index
-        self.history.listeners.append(heard.append)
+        self.history.listeners.append(events.append)
         process.tick()
-        self.history.listeners.remove(heard.append)
-        said = [decode_frame(event.frame).message for event in heard if isinstance(event, Sent)]
-        early = [message for message in said if not isinstance(message, VoterStatus | Digests | Piece)]
+        self.history.listeners.remove(events.append)
+        messages = [decode_frame(event.frame).message for event in events if isinstance(event, Sent)]
+        early = [message for message in messages if not isinstance(message, VoterStatus | Digests | Piece)]
         raised = process.log.last_index > last and process.log.entries[-1].command[:1] in {RAISE, COMPARE}
         same = (replica.leadership, replica.leader, process.dice.getstate()) == before and self.answered == answered
         if (early or not same) and found == (False, replica._disk_space.full) and not raised:
             self.violations.append(f"{process.name} would have overslept: {early or 'it decided something'}")
 
-    def empty(self, name: str) -> None:
+    def free_disk_space(self, name: str) -> None:
         """Give a voter's disk its space back."""
         self.free[name] = unlimited_space()
 
@@ -376,7 +380,7 @@ class World:
         if process is None:
             self.answers[op].append(NotApplied(NotAppliedReason.CLOSED, "the process is down"))
             return op
-        self.asked_of[op] = process
+        self.proposed_to[op] = process
         try:
             process.replica.propose(op.encode(), partial(self._answer, op), within_s, version)
         except NotApplied as error:
@@ -388,7 +392,7 @@ class World:
         self.answered += 1
         if isinstance(outcome, Applied):
             self.acknowledged.add(op)
-            self.history.tell(Answered(self.asked_of[op].name, outcome))
+            self.history.record(Answered(self.proposed_to[op].name, outcome))
 
     def read_through_barrier(self, name: str) -> None:
         """A linearizable read sees whatever was acknowledged before it was asked for."""
@@ -397,14 +401,14 @@ class World:
             return
         before = set(self.acknowledged)
 
-        def look(outcome: Outcome) -> None:
+        def on_barrier(outcome: Outcome) -> None:
             if isinstance(outcome, Applied):
-                self.history.tell(Answered(name, outcome))
+                self.history.record(Answered(name, outcome))
                 process.replica.catch_up()
                 process.readers.append(before)
 
         try:
-            process.replica.barrier(look)
+            process.replica.barrier(on_barrier)
         except NotApplied:
             return
 
@@ -414,7 +418,7 @@ class World:
         """After each tick: one entry per index, equal digests at equal index, one leader per term."""
         name, applied = process.name, process.checkpoint.applied_index
         if process.log.may_vote and process.log.corruption is None:
-            self.gone_back.discard(name)
+            self.damaged.discard(name)
         if process.checkpoint.is_placeholder:  # the voter has marked its tables invalid
             if not self.disks[name].changed:
                 self.violations.append(f"{name} does not believe its tables, and nobody has changed them")
@@ -425,9 +429,9 @@ class World:
             if self.entries.setdefault(index, mine) != mine:
                 self.violations.append(f"{name} applied {mine} at {index}, others {self.entries[index]}")
         process.checked = applied
-        self.violations += promises.of_voters(self.digests, name, applied, process.checkpoint.digest)
+        self.violations += promises.check_digests(self.digests, name, applied, process.checkpoint.digest)
         if not process.checkpoint.entries_in_trial:  # a trial batch blocks reads
-            with process.spared():
+            with process.faults_suspended():
                 self._read(process)
         leadership = process.replica.leadership
         if leadership.role == "leader" and self.leaders.setdefault(leadership.term, process) is not process:
@@ -441,8 +445,10 @@ class World:
                 self.violations.append(f"a read on {process.name} misses {sorted(missing)[:3]}")
         process.readers.clear()
         readers_see = process.checkpoint.read(last_position)
-        if process.machine.misled(readers_see):
-            self.violations.append(f"{process.name} tells of {process.machine.told}, readers see {readers_see}")
+        if process.machine.disagrees_with(readers_see):
+            self.violations.append(
+                f"{process.name} tells of {process.machine.committed_position}, readers see {readers_see}"
+            )
 
     def converged(self) -> bool:
         """Whether all voters are there and have applied the same, whoever reads their tables."""
@@ -474,7 +480,7 @@ class World:
             self._check_answers(op, outcomes, state)
 
     def _check_answers(self, op: str, outcomes: list[Outcome], state: list[str]) -> None:
-        process = self.asked_of.get(op)
+        process = self.proposed_to.get(op)
         died = process is not None and self.live.get(process.name) is not process
         if len(outcomes) > 1 or (not outcomes and not died):
             self.violations.append(f"{op[:9]} was answered {len(outcomes)} times")

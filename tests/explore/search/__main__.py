@@ -15,16 +15,16 @@ from functools import partial
 import structlog
 
 from tests.explore.search.bounds import Bounds
-from tests.explore.search.walk import Found, walk
+from tests.explore.search.walk import SearchResult, walk
 from tests.explore.search.walks import FULL, LARGE, SHORT
 
 
-def show(found: Found) -> None:
+def show(found: SearchResult) -> None:
     """Print one search's statistics and counterexamples."""
     whole = "" if found.whole else ", cut off at the limit"
     clean = "" if found.traces else ", nothing wrong"
     print(
-        f"{found.name:<10} {found.states:>9,} states ({found.books:,} of the checkpoint), {found.steps:>10,} steps,"
+        f"{found.name:<10} {found.states:>9,} states ({found.checkpoints:,} of the checkpoint), {found.steps:>10,} steps,"
         f" {found.seconds:6.1f} s{whole}{clean}",
         flush=True,
     )
@@ -48,28 +48,28 @@ def main() -> int:
     chosen = [bounds for bounds in listed if not opts.walks or bounds.name in opts.walks]
     if not chosen:
         parser.error(f"no such walk; there are {', '.join(bounds.name for bounds in listed)}")
-    states = wrongs = 0
-    for found in _walked(chosen, first=opts.first, limit=opts.limit, jobs=opts.jobs):
+    states = violations = 0
+    for found in _run_searches(chosen, first=opts.first, limit=opts.limit, jobs=opts.jobs):
         show(found)
         states += found.states
-        wrongs += len(found.traces)
-        if opts.first and wrongs:
+        violations += len(found.traces)
+        if opts.first and violations:
             break
-    print(f"{states:,} states, {wrongs} things wrong")
-    return 1 if wrongs else 0
+    print(f"{states:,} states, {violations} things wrong")
+    return 1 if violations else 0
 
 
-def _walked(chosen: list[Bounds], *, first: bool, limit: int, jobs: int) -> Iterator[Found]:
+def _run_searches(chosen: list[Bounds], *, first: bool, limit: int, jobs: int) -> Iterator[SearchResult]:
     one = partial(walk, first=first, limit=limit)
     if jobs == 1:
-        _hush()
+        _silence_logs()
         yield from map(one, chosen)
         return
-    with ProcessPoolExecutor(jobs, initializer=_hush) as pool:
+    with ProcessPoolExecutor(jobs, initializer=_silence_logs) as pool:
         yield from pool.map(one, chosen)
 
 
-def _hush() -> None:
+def _silence_logs() -> None:
     """Suppress product logging, which would print a line for every lost attempt."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 

@@ -29,8 +29,8 @@ from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.workers.registry import AttemptKey
 from fencepost.worker.protocol import CannotTell, Held
 from tests.explore.search.bounds import Bounds
-from tests.explore.search.canonical import NOW_MS, PAST_MS, kept, rules_of
-from tests.explore.search.state import Interned, Life
+from tests.explore.search.canonical import NOW_MS, PAST_MS, canonical_row, rules_of
+from tests.explore.search.state import Incarnation, Interned
 from tests.rigs import rows
 from tests.rigs.in_memory import InMemory
 
@@ -48,7 +48,7 @@ TABLES = {
 }
 TOO_LARGE = "beyond the bounds"
 REPORTS = (ReportOp, LoseOp)
-FORGOTTEN = ("events", "routine_events", "operations")
+IGNORED_TABLES = ("events", "routine_events", "operations")
 Rows = tuple[tuple[tuple[object, ...], ...], ...]
 
 
@@ -56,13 +56,13 @@ Rows = tuple[tuple[tuple[object, ...], ...], ...]
 class Change:
     """An operation's result. `wrong` is set on a violation or when the state exceeds the bounds."""
 
-    book: int
+    checkpoint: int
     result: OpResult
     wrong: str = ""
 
 
 @dataclass(frozen=True)
-class Look:
+class CheckpointView:
     """One state of the checkpoint, read with the product's own queries."""
 
     head: Head
@@ -80,7 +80,7 @@ class Look:
 
 
 @dataclass
-class Book:
+class MemoizedCheckpoint:
     """The checkpoint of one walk."""
 
     bounds: Bounds
@@ -94,7 +94,7 @@ class Book:
         self._loaded = 0
         self._changes: dict[tuple[int, int], Change] = {}
         self._late: dict[tuple[int, int], bool] = {}
-        self._looks: dict[int, Look] = {}
+        self._views: dict[int, CheckpointView] = {}
         self._listings: dict[tuple[int, str, str, str], Listing] = {}
         self._columns = {table: self._columns_of(table) for table in TABLES}
         self._rules = {table: rules_of(names) for table, names in self._columns.items()}
@@ -103,84 +103,84 @@ class Book:
         applied = self._send(Apply(OPERATOR, (pool,), (_spec(self.bounds),), (rows.endpoint(),)), now_ms=0)
         assert applied.kind == "done", applied
         self.start = self.states.number(self._canonical())
-        for table in (*TABLES, *FORGOTTEN):
+        for table in (*TABLES, *IGNORED_TABLES):
             self._db.execute(f"DELETE FROM {table}")
 
-    def apply(self, book: int, op: int) -> Change:
+    def apply(self, checkpoint: int, op: int) -> Change:
         """Apply one operation, by its number, as a command of its own under the present epoch."""
-        found = self._changes.get((book, op))
+        found = self._changes.get((checkpoint, op))
         if found is None:
-            found = self._changes[book, op] = self._apply(book, op, self.look(book).head.epoch)
+            found = self._changes[checkpoint, op] = self._apply(checkpoint, op, self.view(checkpoint).head.epoch)
         return found
 
-    def changes_although_late(self, book: int, op: int) -> bool:
+    def stale_op_has_effect(self, checkpoint: int, op: int) -> bool:
         """Return whether a command of the epoch before the present one changes anything."""
-        found = self._late.get((book, op))
+        found = self._late.get((checkpoint, op))
         if found is None:
-            late = self._apply(book, op, self.look(book).head.epoch - 1)
-            found = self._late[book, op] = late.book != book
+            late = self._apply(checkpoint, op, self.view(checkpoint).head.epoch - 1)
+            found = self._late[checkpoint, op] = late.checkpoint != checkpoint
         return found
 
-    def look(self, book: int) -> Look:
+    def view(self, checkpoint: int) -> CheckpointView:
         """Return the decoded view of a state."""
-        found = self._looks.get(book)
+        found = self._views.get(checkpoint)
         if found is None:
-            found = self._looks[book] = self._look(book)
+            found = self._views[checkpoint] = self._read_view(checkpoint)
         return found
 
-    def listing(self, book: int, who: Life) -> Listing:
+    def listing(self, checkpoint: int, who: Incarnation) -> Listing:
         """Return the listing that this incarnation's poll receives."""
-        key = (book, who.worker, who.incarnation, who.ledger)
+        key = (checkpoint, who.worker, who.incarnation, who.ledger)
         found = self._listings.get(key)
         if found is None:
-            self._load(book)
+            self._load(checkpoint)
             found = self._listings[key] = read_listing(self._db, self._machine, *key[1:], {})
         return found
 
-    def resumed(self, book: int, who: Life, held: Mapping[AttemptKey, Held]) -> tuple[AttemptKey, ...]:
+    def resumed(self, checkpoint: int, who: Incarnation, held: Mapping[AttemptKey, Held]) -> tuple[AttemptKey, ...]:
         """Return the attempts that a poll reports as reattached."""
-        self._load(book)
+        self._load(checkpoint)
         return read_listing(self._db, self._machine, who.worker, who.incarnation, who.ledger, held).resumed
 
-    def past_closing(self, book: int, run_id: str) -> int:
+    def past_closing(self, checkpoint: int, run_id: str) -> int:
         """Return the state in which a run's current deadline has passed but has not been processed."""
-        look = self.look(book)
-        history = write_run.history_of(look.runs[run_id], look.attempts[run_id])
+        view = self.view(checkpoint)
+        history = write_run.history_of(view.runs[run_id], view.attempts[run_id])
         passes = "closes_ms" if history.closes_ms > NOW_MS else "deadline_ms"
-        self._load(book)
+        self._load(checkpoint)
         self._db.execute("SAVEPOINT before")
         self._db.execute(f"UPDATE runs SET {passes} = {PAST_MS} WHERE run_id = ?", (run_id,))
-        moved = write_run.history_of(queries.run(self._db, run_id), look.attempts[run_id])
+        moved = write_run.history_of(queries.run(self._db, run_id), view.attempts[run_id])
         if queries.run(self._db, run_id).state is RunState.PENDING:
             self._db.execute("UPDATE runs SET closing_ms = ? WHERE run_id = ?", (runs_of.expiry_ms(moved), run_id))
-        return self._back()
+        return self._capture_and_roll_back()
 
-    def closing_ms(self, book: int, run_id: str) -> int | None:
+    def closing_ms(self, checkpoint: int, run_id: str) -> int | None:
         """Return a run's closing instant."""
-        look = self.look(book)
-        return runs_of.expiry_ms(write_run.history_of(look.runs[run_id], look.attempts[run_id]))
+        view = self.view(checkpoint)
+        return runs_of.expiry_ms(write_run.history_of(view.runs[run_id], view.attempts[run_id]))
 
-    def _apply(self, book: int, number: int, epoch: int) -> Change:
+    def _apply(self, checkpoint: int, number: int, epoch: int) -> Change:
         op: ops.Op = self.numbered[number]
-        self._load(book)
+        self._load(checkpoint)
         self._db.execute("SAVEPOINT before")
         result = self._send(op, epoch=epoch)
-        after = self._back()
-        return Change(after, result) if after == book else self._judged(book, after, result, op)
+        after = self._capture_and_roll_back()
+        return Change(after, result) if after == checkpoint else self._checked_change(checkpoint, after, result, op)
 
-    def _judged(self, book: int, after: int, result: OpResult, op: ops.Op | None) -> Change:
-        found = self.look(after)
+    def _checked_change(self, checkpoint: int, after: int, result: OpResult, op: ops.Op | None) -> Change:
+        found = self.view(after)
         too_large = any(len(attempts) > self.bounds.attempts for attempts in found.attempts.values())
-        return Change(after, result, TOO_LARGE if too_large else _moved_what_must_stay(self.look(book), found, op))
+        return Change(after, result, TOO_LARGE if too_large else _illegal_change(self.view(checkpoint), found, op))
 
-    def restore(self, book: int) -> Change:
+    def restore(self, checkpoint: int) -> Change:
         """Begin the next generation, as `fencepost restore` does with an image."""
-        self._load(book)
+        self._load(checkpoint)
         self._db.execute("SAVEPOINT before")
-        restore(self._db, Restore(self.look(book).head.generation + 1, NOW_MS, "olga", "all voters are gone"))
-        return self._judged(book, self._back(), OpResult("done"), None)
+        restore(self._db, Restore(self.view(checkpoint).head.generation + 1, NOW_MS, "olga", "all voters are gone"))
+        return self._checked_change(checkpoint, self._capture_and_roll_back(), OpResult("done"), None)
 
-    def _back(self) -> int:
+    def _capture_and_roll_back(self) -> int:
         rows = self._canonical()
         self._db.execute("ROLLBACK TO before")
         self._db.execute("RELEASE before")
@@ -205,30 +205,33 @@ class Book:
 
     def _canonical(self) -> Rows:
         return tuple(
-            tuple(kept(row, self._rules[table]) for row in self._db.execute(f"SELECT * FROM {table} ORDER BY {order}"))
+            tuple(
+                canonical_row(row, self._rules[table])
+                for row in self._db.execute(f"SELECT * FROM {table} ORDER BY {order}")
+            )
             for table, order in TABLES.items()
         )
 
-    def _load(self, book: int) -> None:
+    def _load(self, checkpoint: int) -> None:
         """Load a state's rows, skipping unchanged tables."""
-        if self._loaded == book:
+        if self._loaded == checkpoint:
             return
-        have, want = self.states[self._loaded] or ((),) * len(TABLES), self.states[book]
+        have, want = self.states[self._loaded] or ((),) * len(TABLES), self.states[checkpoint]
         for table, old, new in zip(TABLES, have, want, strict=True):
             if old != new:
                 self._db.execute(f"DELETE FROM {table}")
                 if new:
                     self._db.executemany(f"INSERT INTO {table} VALUES ({', '.join('?' * len(new[0]))})", new)
         self._machine.clear_caches()  # a poll may have read rows of the state before
-        self._loaded = book
+        self._loaded = checkpoint
 
-    def _look(self, book: int) -> Look:
-        self._load(book)
+    def _read_view(self, checkpoint: int) -> CheckpointView:
+        self._load(checkpoint)
         db = self._db
         (schedule,) = queries.schedules(db)
         run_ids = [row[0] for row in db.execute("SELECT run_id FROM runs ORDER BY run_id")]
         skips = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips"
-        return Look(
+        return CheckpointView(
             head=queries.head(db),
             slot=schedule.slot_run_id,
             definition_revision=schedule.definition_revision,
@@ -264,7 +267,7 @@ def _spec(bounds: Bounds) -> schedule_spec.ScheduleSpec:
     )
 
 
-def _moved_what_must_stay(before: Look, after: Look, op: ops.Op | None) -> str:
+def _illegal_change(before: CheckpointView, after: CheckpointView, op: ops.Op | None) -> str:
     """Describe an illegal change, such as leaving a terminal state or deleting a record."""
     instants = [run.scheduled_for_ms for run in after.runs.values()]
     if len(instants) != len(set(instants)):
@@ -279,9 +282,9 @@ def _moved_what_must_stay(before: Look, after: Look, op: ops.Op | None) -> str:
         for attempt, moved in zip(before.attempts[run_id], after.attempts[run_id], strict=False):
             arrived = run.state is RunState.PENDING and now.state is RunState.SUCCEEDED and attempt.reason == NO_ANSWER
             if (
-                _told(moved) != _told(attempt)
+                _status(moved) != _status(attempt)
                 and not arrived
-                and (found := _moved_wrongly(attempt, moved, op, before.head))
+                and (found := _illegal_transition(attempt, moved, op, before.head))
             ):
                 return found
         if len(after.attempts[run_id]) < len(before.attempts[run_id]):
@@ -289,11 +292,11 @@ def _moved_what_must_stay(before: Look, after: Look, op: ops.Op | None) -> str:
     return ""
 
 
-def _told(attempt: Attempt) -> tuple[AttemptState, bool]:
+def _status(attempt: Attempt) -> tuple[AttemptState, bool]:
     return attempt.state, attempt.unresolved
 
 
-def _moved_wrongly(attempt: Attempt, moved: Attempt, op: ops.Op | None, head: Head) -> str:
+def _illegal_transition(attempt: Attempt, moved: Attempt, op: ops.Op | None, head: Head) -> str:
     way = f"from {attempt.state.value} to {moved.state.value}"
     if attempt.state in ATTEMPT_TERMINAL and moved.state is not attempt.state:
         return f"promise 2: a terminal attempt moved {way}"

@@ -22,7 +22,7 @@ class Bounds:
             it gave up, and is alone in a cgroup of its own.
         expiry: a worker may give up waiting for its permit, or get it too late.
         ends: what engines may say of the work: S it succeeded, F it failed, R refused.
-        late_words: a message may arrive after later ones of the same attempt.
+        late_messages: a message may arrive after later ones of the same attempt.
         late_polls: a poll may arrive after later messages of the same life.
         overlap: what becomes of an instant while an earlier run holds the slot.
         concurrent: for overlap `allow`: how many runs may be alive at once.
@@ -43,7 +43,7 @@ class Bounds:
     keeps: bool = False
     expiry: bool = False
     ends: str = "SFR"
-    late_words: bool = True
+    late_messages: bool = True
     late_polls: bool = False
     overlap: str = "skip"
     concurrent: int = 1

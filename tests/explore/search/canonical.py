@@ -11,7 +11,7 @@ PAST_MS, FAR_MS = 0, 1_000_000_000
 CLOSING = {"closes_ms", "closing_ms", "deadline_ms"}
 KEPT = {"scheduled_for_ms", "watermark_ms", "anchor_ms", "first_ms", "last_ms", "pruned_before_ms", "restored_ms"}
 KEPT |= {"backoff_ms", "max_backoff_ms"}
-TELLING = {
+SIGNIFICANT_REASONS = {
     PROVED_STOPPED,
     NOT_CONSUMED,
     NOT_STARTED,
@@ -33,12 +33,12 @@ def _zero(value: object) -> object:
     return None if value is None else 0
 
 
-def _instant(value: object) -> object:
+def _deadline(value: object) -> object:
     return value if value is None else FAR_MS if value > NOW_MS else PAST_MS
 
 
 def _reason(value: object) -> object:
-    return value if value is None or value in TELLING else "lost"
+    return value if value is None or value in SIGNIFICANT_REASONS else "lost"
 
 
 def rules_of(names: list[str]) -> list[Rule]:
@@ -46,7 +46,7 @@ def rules_of(names: list[str]) -> list[Rule]:
     found: list[Rule] = []
     for at, name in enumerate(names):
         if name in CLOSING:
-            found.append((at, _instant))
+            found.append((at, _deadline))
         elif name == "line_ordinal" or (
             name.endswith("revision") and name not in {"definition_revision", "schedule_revision"}
         ):
@@ -66,7 +66,7 @@ def rules_of(names: list[str]) -> list[Rule]:
     return found
 
 
-def kept(row: tuple[object, ...], rules: list[Rule]) -> tuple[object, ...]:
+def canonical_row(row: tuple[object, ...], rules: list[Rule]) -> tuple[object, ...]:
     """Return a row in canonical form."""
     values = list(row)
     for at, rule in rules:

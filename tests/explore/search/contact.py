@@ -10,8 +10,8 @@ from fencepost.runner.workers.assignment import worker_capacities
 from fencepost.runner.workers.failure_detector import overdue_attempt_ops, update_timers
 from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequestSeen, WorkerRegistry
 from fencepost.worker.protocol import VERSION, Held, Poll
-from tests.explore.search.state import Life, Listed, State
-from tests.explore.search.world import NOBODY, World, in_hand_of
+from tests.explore.search.state import Incarnation, Listed, State
+from tests.explore.search.world import NOBODY, World, is_handled_by
 from tests.rigs.rows import by_worker
 
 TIMING = Timing()
@@ -24,7 +24,7 @@ ContactOf = Callable[[str], Contact | None]
 NO_ASKS: Mapping[AttemptKey, PermitRequestSeen] = {}
 
 
-def given_up(
+def overdue_ops(
     attempts: list[Attempt],
     contact_of: ContactOf,
     served_s: float,
@@ -42,35 +42,35 @@ def given_up(
 
 def listed(world: World, s: State, i: int) -> Listed:
     """Return the attempts in an incarnation's ledger, and whether it is handling each."""
-    key = ("listed", s.lives[i], tuple((task.row, task.hand) for task in s.tasks))
-    return world.once(key, lambda: _listed(world, s, s.lives[i]))
+    key = ("listed", s.lives[i], tuple((task.row, task.phase) for task in s.tasks))
+    return world.memoized(key, lambda: _listed(world, s, s.lives[i]))
 
 
-def _listed(world: World, s: State, who: Life) -> Listed:
+def _listed(world: World, s: State, who: Incarnation) -> Listed:
     found = []
     for at, task in enumerate(s.tasks):
         if task.row:
-            row = world.notes.row(task)
-            held = world.notes.held(task, who.incarnation)
+            row = world.ledgers.row(task)
+            held = world.ledgers.held(task, who.incarnation)
             if held is not None and (row.binding.worker, row.binding.ledger) == (who.worker, who.ledger):
-                found.append((at, held, in_hand_of(world.notes, task, who)))
+                found.append((at, held, is_handled_by(world.ledgers, task, who)))
     return tuple(found)
 
 
-def with_room(world: World, s: State) -> tuple[int, ...]:
+def with_capacity(world: World, s: State) -> tuple[int, ...]:
     """Return the incarnations with free capacity, assuming that each has just polled."""
     polled = tuple((i, listed(world, s, i)) for i in s.heard if i != NOBODY and s.lives[i].alive)
-    return world.once(("room", s.book, s.lives, polled), lambda: _with_room(world, s, polled))
+    return world.memoized(("room", s.checkpoint, s.lives, polled), lambda: _with_capacity(world, s, polled))
 
 
-def _with_room(world: World, s: State, polled: tuple[tuple[int, Listed], ...]) -> tuple[int, ...]:
-    look = world.look(s)
+def _with_capacity(world: World, s: State, polled: tuple[tuple[int, Listed], ...]) -> tuple[int, ...]:
+    view = world.view(s)
     known = []
     for i, lists in polled:
         held = {world.key(at): each for at, each, _ in lists}
         free = 0 if s.lives[i].closing else SLOTS - sum(mine for _, _, mine in lists)
         known.append(contact(s, i, held, complete=True, heard_s=0.0, slots=max(free, 0)))
-    found = worker_capacities(known, by_worker(look.open), look.retired, served_s=0.0, poll_s=TIMING.poll_s)
+    found = worker_capacities(known, by_worker(view.open), view.retired, served_s=0.0, poll_s=TIMING.poll_s)
     names = {room.contact.incarnation for room in found}
     return tuple(i for i, _ in polled if s.lives[i].incarnation in names)
 
@@ -87,27 +87,27 @@ def contacts(s: State, heard_s: float) -> ContactOf:
     return contact_of
 
 
-def last_word(world: World, s: State, run_id: str, n: int | None) -> str | None:
+def sign_of_life(world: World, s: State, run_id: str, n: int | None) -> str | None:
     """Return the sign of life that would contradict attesting attempt `n` (None: the whole run)."""
-    known, attempts = WorkerRegistry(), world.look(s).attempts[run_id]
+    known, attempts = WorkerRegistry(), world.view(s).attempts[run_id]
     for i in s.heard:
         if i != NOBODY and s.lives[i].alive:
             held = [each for _, each, _ in listed(world, s, i)]
-            hear(known, s, i, held, TIMING.contact_s)
+            record_poll(known, s, i, held, TIMING.contact_s)
     doubtful = [each for each in attempts if each.n == n or (n is None and each.state is AttemptState.QUIESCED)]
     return liveness.why_any_may_be_running(known, doubtful, TIMING.contact_s, TIMING)
 
 
-def last_contact(s: State, who: Life) -> str | None:
+def last_contact(s: State, who: Incarnation) -> str | None:
     """Return the recent contact that would contradict attesting an incarnation."""
     known = WorkerRegistry()
     for i in s.heard:
         if i != NOBODY and s.lives[i].alive:
-            hear(known, s, i, [])
+            record_poll(known, s, i, [])
     return liveness.describe_last_contact(known, who.worker, who.incarnation, 0.0, TIMING)
 
 
-def hear(known: WorkerRegistry, s: State, i: int, held: list[Held], served_s: float = 0.0) -> None:
+def record_poll(known: WorkerRegistry, s: State, i: int, held: list[Held], served_s: float = 0.0) -> None:
     """Record an incarnation's poll in a registry. May raise IncarnationRefused."""
     who = s.lives[i]
     poll = Poll(VERSION, who.incarnation, who.ledger, who.number, number=1, epoch=1, slots=1, held=held)

@@ -29,10 +29,10 @@ REFUSED = Outcome(succeeded=False, reason="refused", exit_code=None, ended_ms=0)
 ENDS = {"S": SUCCEEDED, "F": FAILED, "X": STOPPED, "R": REFUSED}
 """How each end of work in `Task.engine` is noted."""
 
-Said = PendingReport | PermitRequest
+Message = PendingReport | PermitRequest
 
 
-class Letter(NamedTuple):
+class Envelope(NamedTuple):
     """An in-flight message: its name, sender and interned operation."""
 
     name: str
@@ -41,20 +41,20 @@ class Letter(NamedTuple):
     op: int
 
 
-class Notes:
+class LedgerModel:
     """Ledger rows and the messages sent for them."""
 
     def __init__(self, ops: Interned, *, addressable: bool, keeps: bool = False) -> None:
         self._engines = {state: _Engine(state, addressable=addressable, keeps=keeps) for state in "-iLaSFRX"}
         self._keeps = keeps
         self.rows = Interned()
-        self.words = Interned()
+        self.messages = Interned()
         self._steps: dict[tuple[int, Command], tuple[int, Decision]] = {}
-        self._says: dict[int, tuple[int, ...]] = {}
-        self._settled: dict[tuple[int, str], tuple[int, str]] = {}
+        self._pending: dict[int, tuple[int, ...]] = {}
+        self._recovered: dict[tuple[int, str], tuple[int, str]] = {}
         self._sets = Interned()
         self._ops = ops
-        self._letters: dict[int, Letter] = {}
+        self._envelopes: dict[int, Envelope] = {}
 
     def row(self, task: Task) -> LedgerRow | None:
         """Return the ledger's row of an attempt."""
@@ -66,7 +66,7 @@ class Notes:
         found = self._steps.get(key)
         if found is None:
             after, decision = step(self.rows[task.row], command, now_ms=0)
-            number = NONE if after is None else self.rows.number(_bare(after))
+            number = NONE if after is None else self.rows.number(_canonical(after))
             found = self._steps[key] = (number, decision)
         return self.with_row(task, found[0]), found[1]
 
@@ -74,23 +74,23 @@ class Notes:
         """Replace a task's row and add the row's pending messages to the sent set."""
         if row == task.row:
             return task
-        return task._replace(row=row, said=self.add(task.said, self.says(row)))
+        return task._replace(row=row, said=self.add(task.said, self.pending_messages(row)))
 
-    def says(self, row: int) -> tuple[int, ...]:
+    def pending_messages(self, row: int) -> tuple[int, ...]:
         """Return a row's pending permit request or reports."""
-        found = self._says.get(row)
+        found = self._pending.get(row)
         if found is None:
             value: LedgerRow | None = self.rows[row]
-            said: tuple[Said, ...] = () if value is None else pending_reports(value)
+            said: tuple[Message, ...] = () if value is None else pending_reports(value)
             if value is not None and value.state is RowState.RESERVED:
                 said = (PermitRequest(value.binding, value.reservation),)
-            found = self._says[row] = tuple(self.words.number(word) for word in said)
+            found = self._pending[row] = tuple(self.messages.number(message_id) for message_id in said)
         return found
 
-    def settled(self, task: Task, incarnation: str) -> Task:
+    def recovered(self, task: Task, incarnation: str) -> Task:
         """Return the task after startup recovery by a new incarnation."""
         key = (task.row, incarnation, task.engine if self._keeps else "")
-        if key not in self._settled:
+        if key not in self._recovered:
             row: LedgerRow = self.rows[task.row]
             open_rows = [row] if row.answer is None else []
             observed, lost = recovery.recover_rows(
@@ -98,15 +98,15 @@ class Notes:
             )
             for _, loss in lost:
                 row, _ = step(row, loss, now_ms=0)
-            self._settled[key] = (self.rows.number(_bare(row)), "watching" if observed else "")
-        number, hand = self._settled[key]
-        return self.with_row(task, number)._replace(hand=hand)
+            self._recovered[key] = (self.rows.number(_canonical(row)), "watching" if observed else "")
+        number, phase = self._recovered[key]
+        return self.with_row(task, number)._replace(phase=phase)
 
     def host(self, incarnation: str) -> Host | None:
         """Return an incarnation's host and cgroup, if the search models keepers."""
         return Host("m", "b", incarnation) if self._keeps else None
 
-    def news(self, task: Task, incarnation: str) -> Task | None:
+    def recheck_lost(self, task: Task, incarnation: str) -> Task | None:
         """Recheck a lost attempt and return the updated task, or None if unchanged."""
         row: LedgerRow | None = self.rows[task.row]
         if not self._keeps or row is None or row.state is not RowState.LOST or row.answer is None:
@@ -117,8 +117,8 @@ class Notes:
     def hands_over(self, task: Task, by: str) -> Task:
         """Return the task after incarnation `by` has sent a handover report."""
         of = self.rows[task.row].binding
-        word = HandOver(run_id=of.run_id, attempt=of.attempt, incarnation=of.incarnation, ledger=of.ledger, by=by)
-        return task._replace(said=self.add(task.said, (self.words.number(word),)))
+        message_id = HandOver(run_id=of.run_id, attempt=of.attempt, incarnation=of.incarnation, ledger=of.ledger, by=by)
+        return task._replace(said=self.add(task.said, (self.messages.number(message_id),)))
 
     def add(self, said: int, more: tuple[int, ...]) -> int:
         """Add messages to an interned set."""
@@ -126,15 +126,15 @@ class Notes:
         both = tuple(sorted({*have, *more}))
         return NONE if not both else self._sets.number(both)
 
-    def each(self, task: Task) -> Iterator[int]:
+    def sent_messages(self, task: Task) -> Iterator[int]:
         """Yield every message ever sent for a task."""
         yield from self._sets[task.said] or ()
 
-    def letter(self, word: int) -> Letter:
+    def envelope(self, message_id: int) -> Envelope:
         """Convert a message to its sender and checkpoint operation."""
-        found = self._letters.get(word)
+        found = self._envelopes.get(message_id)
         if found is None:
-            said: Said = self.words[word]
+            said: Message = self.messages[message_id]
             if isinstance(said, PermitRequest | FenceRequest):
                 worker, ledger = said.binding.worker, said.binding.ledger
                 op: Op = (
@@ -146,17 +146,17 @@ class Notes:
                 worker, ledger = said.incarnation[:-1], said.ledger
                 op = ReportOp(worker, said)
             name = "ask" if isinstance(said, PermitRequest) else type(said).__name__
-            found = self._letters[word] = Letter(name, worker, ledger, self._ops.number(op))
+            found = self._envelopes[message_id] = Envelope(name, worker, ledger, self._ops.number(op))
         return found
 
-    def answer(self, word: int, result: OpResult) -> Answer:
+    def answer(self, message_id: int, result: OpResult) -> Answer:
         """Return what the listener answers."""
-        is_report = not isinstance(self.words[word], PermitRequest | FenceRequest)
+        is_report = not isinstance(self.messages[message_id], PermitRequest | FenceRequest)
         return to_answers([result], refused="evidence" if is_report else "denied").items[0]
 
-    def hears(self, task: Task, word: int, answer: Answer) -> Task:
+    def receive_answer(self, task: Task, message_id: int, answer: Answer) -> Task:
         """Return the task after the worker receives the response to a pending report."""
-        said: Said = self.words[word]
+        said: Message = self.messages[message_id]
         assert not isinstance(said, PermitRequest)
         command = command_for_answer(said, answer)
         return task if command is None else self.step(task, command)[0]
@@ -166,11 +166,11 @@ class Notes:
         row: LedgerRow | None = self.rows[task.row]
         if row is None or row.answer is not None:
             return None
-        return poll_entry(row, incarnation, resumed=bool(task.hand) and row.binding.incarnation != incarnation)
+        return poll_entry(row, incarnation, resumed=bool(task.phase) and row.binding.incarnation != incarnation)
 
-    def rowless(self, run_id: str, n: int, incarnation: str, ledger: str) -> int:
+    def missing_row_report(self, run_id: str, n: int, incarnation: str, ledger: str) -> int:
         """Return the report for an attempt that is missing from the ledger."""
-        return self.words.number(CannotTell(run_id=run_id, attempt=n, incarnation=incarnation, ledger=ledger))
+        return self.messages.number(CannotTell(run_id=run_id, attempt=n, incarnation=incarnation, ledger=ledger))
 
 
 def refused(decision: Decision) -> bool:
@@ -178,12 +178,12 @@ def refused(decision: Decision) -> bool:
     return isinstance(decision, Denied)
 
 
-def _bare(row: LedgerRow) -> LedgerRow:
+def _canonical(row: LedgerRow) -> LedgerRow:
     """Canonicalize a row by dropping its evidence and the kind of its final response."""
     return replace(row, evidence="", answer=None if row.answer is None else "final")
 
 
-class _Began(NamedTuple):
+class _Reattached(NamedTuple):
     """A reattached job."""
 
     receipt: Receipt | None
@@ -201,10 +201,10 @@ class _Engine:
         self._addressable = addressable or keeps
         self._keeps = keeps
 
-    def reattach(self, trace: WorkRef) -> _Began | None:
+    def reattach(self, trace: WorkRef) -> _Reattached | None:
         if self._keeps and self._state in "aSFRX":
-            return _Began(None if self._state == "R" else Receipt("e1", 0))
-        return _Began(None) if self._addressable and trace.execution_id is not None else None
+            return _Reattached(None if self._state == "R" else Receipt("e1", 0))
+        return _Reattached(None) if self._addressable and trace.execution_id is not None else None
 
     def late_outcome(self, trace: WorkRef) -> Outcome | None:
         del trace

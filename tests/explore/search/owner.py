@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.workers.failure_detector import HANDOVER_TIMEOUT_MS
 from tests.explore.search.book import SCHEDULE
 from tests.explore.search.canonical import NOW_MS
-from tests.explore.search.contact import TIMING, contacts, given_up, with_room
+from tests.explore.search.contact import TIMING, contacts, overdue_ops, with_capacity
 from tests.explore.search.state import State
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, host_of
 
@@ -24,22 +24,22 @@ SILENT = "worker_out_of_contact"
 
 def steps(world: World, s: State) -> Iterator[Step]:
     """Yield the owner's possible commits and the passing of deadlines."""
-    for said, kind, book, heard, wrong in world.once(
-        (s.book, s.heard, s.lives, s.frozen, with_room(world, s)), lambda: _effects(world, s)
+    for said, kind, checkpoint, heard, wrong in world.memoized(
+        (s.checkpoint, s.heard, s.lives, s.frozen, with_capacity(world, s)), lambda: _effects(world, s)
     ):
-        yield Step(said, kind, s._replace(book=book, heard=heard), wrong)
+        yield Step(said, kind, s._replace(checkpoint=checkpoint, heard=heard), wrong)
 
 
 def _effects(world: World, s: State) -> list[Effect]:
     found = []
     for said, kind, op in proposals(world, s):
-        after, change, wrong = world.commit(s, world.book.numbered.number(op))
-        if change.book != s.book:
-            found.append((said, kind, after.book, _heard(s, op), wrong))
+        after, change, wrong = world.commit(s, world.checkpoint.numbered.number(op))
+        if change.checkpoint != s.checkpoint:
+            found.append((said, kind, after.checkpoint, _in_contact_after(s, op), wrong))
     return [*found, *_time_passes(world, s)]
 
 
-def _heard(s: State, op: ops.Op) -> tuple[int, ...]:
+def _in_contact_after(s: State, op: ops.Op) -> tuple[int, ...]:
     """Return the workers in contact after an operation; a contact timeout clears them."""
     if not isinstance(op, LoseOp) or op.why != SILENT:
         return s.heard
@@ -49,27 +49,27 @@ def _heard(s: State, op: ops.Op) -> tuple[int, ...]:
 def proposals(world: World, s: State) -> Iterator[Proposal]:
     """Yield the operations that an owner may propose by itself in a state."""
     yield from _calendar(world, s)
-    look = world.look(s)
-    for run_id in look.closing:
-        yield ("run %s is closed", _run(world, run_id)), ONWARD, CloseOp(run_id)
+    view = world.view(s)
+    for run_id in view.closing:
+        yield ("run %s is closed", _run_number(world, run_id)), ONWARD, CloseOp(run_id)
     yield from _claims(world, s)
-    if look.open:
-        yield from _deadlines(world, s, look.open)
-        yield from _tries(world, s, look.open)
+    if view.open:
+        yield from _deadlines(world, s, view.open)
+        yield from _delivery_timeouts(world, s, view.open)
 
 
 def _calendar(world: World, s: State) -> Iterator[Proposal]:
-    look = world.look(s)
-    due = [ms for ms in world.instants if ms > look.watermark_ms]
+    view = world.view(s)
+    due = [ms for ms in world.instants if ms > view.watermark_ms]
     if not due:
         return
     batch = tuple(due) if world.bounds.batch else (due[0],)
-    lost = look.head.restored_ms is not None and batch[-1] <= look.head.restored_ms
+    lost = view.head.restored_ms is not None and batch[-1] <= view.head.restored_ms
     gap = schedule_spec.Missed(batch[0], batch[-1], len(batch), "restored")
     op = Materialise(
         schedule_id=SCHEDULE,
-        schedule_revision=look.definition_revision,
-        after_ms=look.watermark_ms,
+        schedule_revision=view.definition_revision,
+        after_ms=view.watermark_ms,
         until_ms=batch[-1],
         missed=(gap,) if lost else (),
         due=() if lost else batch,
@@ -78,14 +78,14 @@ def _calendar(world: World, s: State) -> Iterator[Proposal]:
 
 
 def _claims(world: World, s: State) -> Iterator[Proposal]:
-    look = world.look(s)
-    for run_id in look.claimable:
-        n = len(look.attempts[run_id]) + 1
+    view = world.view(s)
+    for run_id in view.claimable:
+        n = len(view.attempts[run_id]) + 1
         if n > world.bounds.attempts:
             continue
-        for i in _claimers(world, s, look.attempts):
+        for i in _claimers(world, s, view.attempts):
             who = s.lives[i]
-            said = ("%s is claimed for %s", world.name(world.places[run_id, n]), who.incarnation)
+            said = ("%s is claimed for %s", world.name(world.task_indexes[run_id, n]), who.incarnation)
             yield said, ONWARD, ClaimOp(run_id, n, who.worker, who.incarnation, who.ledger, ("default",))
 
 
@@ -93,7 +93,7 @@ def _claimers(world: World, s: State, attempts: dict[str, list[Attempt]]) -> lis
     """Return eligible incarnations, keeping only one unused worker since they are symmetric."""
     used = {attempt.worker for each in attempts.values() for attempt in each}
     found, fresh = [], False
-    for i in with_room(world, s):
+    for i in with_capacity(world, s):
         is_fresh = s.lives[i].worker not in used and s.lives[i].number == 1
         if not (is_fresh and fresh):
             found.append(i)
@@ -101,12 +101,12 @@ def _claimers(world: World, s: State, attempts: dict[str, list[Attempt]]) -> lis
     return found
 
 
-def _tries(world: World, s: State, attempts: list[Attempt]) -> Iterator[Proposal]:
+def _delivery_timeouts(world: World, s: State, attempts: list[Attempt]) -> Iterator[Proposal]:
     """Yield timeouts for delivery attempts that are not running and can no longer start."""
     for attempt in attempts:
-        at = world.places[attempt.run_id, attempt.n]
+        at = world.task_indexes[attempt.run_id, attempt.n]
         task = s.tasks[at]
-        is_over = task.engine not in "ia" and task.hand not in {"asking", "launching"}
+        is_over = task.engine not in "ia" and task.phase not in {"asking", "launching"}
         if is_over and in_flight_until_ms(attempt) is not None:
             yield (
                 ("%s is given up: no answer", world.name(at)),
@@ -127,11 +127,11 @@ def _deadlines(world: World, s: State, attempts: list[Attempt]) -> Iterator[Prop
     for waited_s, heard_s, now_ms in waits:
         contact_of = contacts(s, heard_s)
         awaited = [each for each in attempts if each.handed_by is not None] if now_ms else attempts
-        for op in given_up(awaited, contact_of, waited_s, now_ms=now_ms):
+        for op in overdue_ops(awaited, contact_of, waited_s, now_ms=now_ms):
             if op in seen:
                 continue
             seen.add(op)
-            at = world.places[op.run_id, op.attempt]
+            at = world.task_indexes[op.run_id, op.attempt]
             attempt = world.attempt(s, at)
             host = host_of(s, attempt.worker, attempt.ledger) != NOBODY
             unfair = isinstance(op, LoseOp) and host and waited_s == TIMING.contact_s
@@ -143,14 +143,14 @@ _STOP_S = TIMING.stop_grace_s + TIMING.stop_deadline_s
 
 
 def _time_passes(world: World, s: State) -> Iterator[Effect]:
-    for run_id, run in world.look(s).runs.items():
-        closing_ms = world.book.closing_ms(s.book, run_id)
+    for run_id, run in world.view(s).runs.items():
+        closing_ms = world.checkpoint.closing_ms(s.checkpoint, run_id)
         if run.state in TERMINAL or closing_ms is None or closing_ms <= NOW_MS:
             continue
         kind = ONWARD if run.state is RunState.PENDING else FAULT
-        said = ("the closing instant of run %s passes", _run(world, run_id))
-        yield said, kind, world.book.past_closing(s.book, run_id), s.heard, ""
+        said = ("the closing instant of run %s passes", _run_number(world, run_id))
+        yield said, kind, world.checkpoint.past_closing(s.checkpoint, run_id), s.heard, ""
 
 
-def _run(world: World, run_id: str) -> int:
+def _run_number(world: World, run_id: str) -> int:
     return world.run_ids.index(run_id) + 1

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ResumeOp
 from fencepost.runner.workers.registry import IncarnationRefused, PermitRequestSeen, WorkerRegistry
 from fencepost.worker.ledger.row import Fence, RowState
-from tests.explore.search.contact import LATER, TIMING, ContactOf, contact, contacts, given_up, hear, listed
-from tests.explore.search.state import Flight, State
+from tests.explore.search.contact import LATER, TIMING, ContactOf, contact, contacts, listed, overdue_ops, record_poll
+from tests.explore.search.state import DelayedPoll, State
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World
 
 NEEDLESS = "section 4: lost although the life that polled has it in hand"
@@ -17,7 +17,7 @@ def steps(world: World, s: State) -> Iterator[Step]:
     for i, who in enumerate(s.lives):
         if not who.alive:
             continue
-        now = Flight(i, listed(world, s, i), world.look(s).head.epoch)
+        now = DelayedPoll(i, listed(world, s, i), world.view(s).head.epoch)
         yield from _arrives(world, s, now, "%s polls", ONWARD)
         if world.bounds.late_polls and s.flight is None:
             yield Step(("%s sends a poll, which is long on its way", who.incarnation), FAULT, s._replace(flight=now))
@@ -26,58 +26,64 @@ def steps(world: World, s: State) -> Iterator[Step]:
         yield from _arrives(world, s._replace(flight=None), s.flight, "the poll of %s arrives late", FAULT)
 
 
-def _arrives(world: World, s: State, flight: Flight, words: str, kind: str) -> Iterator[Step]:
+def _arrives(world: World, s: State, flight: DelayedPoll, description: str, kind: str) -> Iterator[Step]:
     i, who = flight.life, s.lives[flight.life]
-    heard = world.once(("heard", s.heard, s.lives, i), lambda: (_hear(s, i),))[0]
+    heard = world.memoized(("heard", s.heard, s.lives, i), lambda: (_in_contact_after(s, i),))[0]
     if heard is None:
         return
     polled = s if heard == s.heard else s._replace(heard=heard)
-    if who.alive and not who.closing and world.book.listing(s.book, who).retired:
-        polled = polled.with_life(i, who._replace(closing=True))
-    generation = world.look(s).head.generation
+    if who.alive and not who.closing and world.checkpoint.listing(s.checkpoint, who).retired:
+        polled = polled.with_incarnation(i, who._replace(closing=True))
+    generation = world.view(s).head.generation
     if who.alive and generation > who.generation:
-        polled = _adopts(world, polled, i, generation)
+        polled = _adopt_generation(world, polled, i, generation)
     # Judge a loss by the attempts it handles now, not those at the time of the poll.
     in_hand = tuple(at for at, _, mine in listed(world, s, i) if mine)
-    key = ("polled", s.book, heard, s.lives, flight, in_hand)
-    found = world.once(key, lambda: _given_up(world, s, flight, in_hand))
+    key = ("polled", s.checkpoint, heard, s.lives, flight, in_hand)
+    found = world.memoized(key, lambda: _owner_reactions(world, s, flight, in_hand))
     if not found and (polled is not s or kind == FAULT):
-        yield Step((words, who.incarnation), kind, polled)
-    for said, book, wrong in found:
-        yield Step((words + said[0], who.incarnation, *said[1:]), kind, polled._replace(book=book), wrong)
+        yield Step((description, who.incarnation), kind, polled)
+    for said, checkpoint, wrong in found:
+        yield Step(
+            (description + said[0], who.incarnation, *said[1:]), kind, polled._replace(checkpoint=checkpoint), wrong
+        )
 
 
-def _adopts(world: World, s: State, i: int, generation: int) -> State:
+def _adopt_generation(world: World, s: State, i: int, generation: int) -> State:
     """Store a newer generation and fence older reservations, in one commit."""
     tasks = list(s.tasks)
     for at, _, _ in listed(world, s, i):
-        row = world.notes.row(tasks[at])
+        row = world.ledgers.row(tasks[at])
         if row.state is RowState.RESERVED and row.binding.generation < generation:
-            tasks[at] = world.notes.step(tasks[at], Fence("the checkpoint was restored"))[0]._replace(hand="")
-    return s.with_life(i, s.lives[i]._replace(generation=generation))._replace(tasks=tuple(tasks))
+            tasks[at] = world.ledgers.step(tasks[at], Fence("the checkpoint was restored"))[0]._replace(phase="")
+    return s.with_incarnation(i, s.lives[i]._replace(generation=generation))._replace(tasks=tuple(tasks))
 
 
-def _given_up(world: World, s: State, flight: Flight, in_hand: tuple[int, ...]) -> list[tuple[tuple, int, str]]:
+def _owner_reactions(
+    world: World, s: State, flight: DelayedPoll, in_hand: tuple[int, ...]
+) -> list[tuple[tuple, int, str]]:
     """Return the attempts that the owner resumes, fences or marks lost after a poll."""
-    look = world.look(s)
+    view = world.view(s)
     asks = {world.key(at): PermitRequestSeen(s.lives[flight.life].incarnation, LATER, 0.0) for at in flight.asked}
     found = []
     who, held = s.lives[flight.life], {world.key(at): each for at, each, _ in flight.listed}
-    for run_id, n in world.book.resumed(s.book, who, held):
+    for run_id, n in world.checkpoint.resumed(s.checkpoint, who, held):
         op = ResumeOp(run_id, n, who.worker, who.incarnation, who.ledger)
-        _, change, wrong = world.commit(s, world.book.numbered.number(op))
-        if change.book != s.book:
-            found.append((("; %s is watched again", world.name(world.places[run_id, n])), change.book, wrong))
-    for op in given_up(look.open, _contacts(world, s, flight), 0.0, epoch=look.head.epoch, asks=asks):
-        _, change, wrong = world.commit(s, world.book.numbered.number(op))
-        at = world.places[op.run_id, op.attempt]
+        _, change, wrong = world.commit(s, world.checkpoint.numbered.number(op))
+        if change.checkpoint != s.checkpoint:
+            found.append(
+                (("; %s is watched again", world.name(world.task_indexes[run_id, n])), change.checkpoint, wrong)
+            )
+    for op in overdue_ops(view.open, _contacts(world, s, flight), 0.0, epoch=view.head.epoch, asks=asks):
+        _, change, wrong = world.commit(s, world.checkpoint.numbered.number(op))
+        at = world.task_indexes[op.run_id, op.attempt]
         needless = NEEDLESS if isinstance(op, LoseOp) and at in in_hand else ""
-        if change.book != s.book:
-            found.append((("; %s is given up: %s", world.name(at), op.why), change.book, wrong or needless))
+        if change.checkpoint != s.checkpoint:
+            found.append((("; %s is given up: %s", world.name(at), op.why), change.checkpoint, wrong or needless))
     return found
 
 
-def _contacts(world: World, s: State, flight: Flight) -> ContactOf:
+def _contacts(world: World, s: State, flight: DelayedPoll) -> ContactOf:
     """Return the owner's contacts immediately after this poll."""
     held = {world.key(at): each for at, each, _ in flight.listed}
     this = contact(s, flight.life, held, complete=True, heard_s=0.0, epoch=flight.epoch)
@@ -85,7 +91,7 @@ def _contacts(world: World, s: State, flight: Flight) -> ContactOf:
     return lambda worker: this if worker == this.worker else others(worker)
 
 
-def _hear(s: State, i: int) -> tuple[int, ...] | None:
+def _in_contact_after(s: State, i: int) -> tuple[int, ...] | None:
     """Return the incarnations in contact after a poll, or None if it is refused."""
     who = s.lives[i]
     slot = sorted({each.worker for each in s.lives}).index(who.worker)
@@ -94,11 +100,11 @@ def _hear(s: State, i: int) -> tuple[int, ...] | None:
         return s.heard
     known = WorkerRegistry()
     if before != NOBODY:
-        hear(known, s, before, [])
+        record_poll(known, s, before, [])
     # A live incarnation stays in contact; a dead one times out.
     served_s = 0.0 if before != NOBODY and s.lives[before].alive else TIMING.contact_s
     try:
-        hear(known, s, i, [], served_s)
+        record_poll(known, s, i, [], served_s)
     except IncarnationRefused:
         return None
     return (*s.heard[:slot], i, *s.heard[slot + 1 :])

@@ -28,7 +28,7 @@ BUDGETS = (
 )
 
 
-class Life(NamedTuple):
+class Incarnation(NamedTuple):
     """One worker incarnation.
 
     Attributes:
@@ -65,7 +65,7 @@ class Task(NamedTuple):
 
     row: int = NONE
     said: int = NONE
-    hand: str = ""
+    phase: str = ""
     engine: str = "-"
     stopping: bool = False
     submissions: int = 0
@@ -76,7 +76,7 @@ Listed = tuple[tuple[int, Held, bool], ...]
 """What a poll lists: places of tasks, how it tells them, and whether that very life has them in hand."""
 
 
-class Flight(NamedTuple):
+class DelayedPoll(NamedTuple):
     """An in-flight poll.
 
     Attributes:
@@ -102,15 +102,15 @@ class State(NamedTuple):
         image: the checkpoint's rows as a backup holds them.
     """
 
-    book: int
+    checkpoint: int
     heard: tuple[int, ...]
-    lives: tuple[Life, ...]
+    lives: tuple[Incarnation, ...]
     tasks: tuple[Task, ...]
     budget: tuple[int, ...]
     stale: int = NONE
     image: int = NONE
     frozen: bool = False
-    flight: Flight | None = None
+    flight: DelayedPoll | None = None
 
     def spend(self, what: str) -> "State | None":
         """Return the state with one less of a budget, or None if nothing of it is left."""
@@ -123,7 +123,7 @@ class State(NamedTuple):
         """Return the state with one task changed."""
         return self._replace(tasks=(*self.tasks[:at], task, *self.tasks[at + 1 :]))
 
-    def with_life(self, at: int, life: Life) -> "State":
+    def with_incarnation(self, at: int, life: Incarnation) -> "State":
         """Return the state with one life changed."""
         return self._replace(lives=(*self.lives[:at], life, *self.lives[at + 1 :]))
 

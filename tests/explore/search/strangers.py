@@ -10,33 +10,36 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.worker.protocol import Binding, CannotTell
-from tests.explore.search.book import RECOVERY, Book
+from tests.explore.search.book import RECOVERY, MemoizedCheckpoint
 
 ASKABLE = (AttemptState.CLAIMED, AttemptState.ADMITTED)
 WATCHED = (AttemptState.ADMITTED, AttemptState.ACCEPTED, AttemptState.CANCELLING)
 ATTESTABLE = (AttemptState.UNKNOWN, AttemptState.CANCELLING)
 
 
-def let_in(book: Book, number: int) -> Iterator[str]:
+def check_rejections(checkpoint: MemoizedCheckpoint, number: int) -> Iterator[str]:
     """Yield a violation for each invalid request that a state accepts."""
-    look = book.look(number)
-    for run_id, attempts in look.attempts.items():
+    view = checkpoint.view(number)
+    for run_id, attempts in view.attempts.items():
         for attempt in attempts:
             if attempt.state in ASKABLE:
-                binding = binding_of(look.head, look.runs[run_id], attempt)
-                for why, op in _asks(attempt, binding):
-                    if _answer(book, number, op) == "granted":
+                binding = binding_of(view.head, view.runs[run_id], attempt)
+                for why, op in _invalid_permit_requests(attempt, binding):
+                    if _answer(checkpoint, number, op) == "granted":
                         yield f"invariant 1: a permit of {attempt.state.value} is granted {why}"
-            if attempt.state in WATCHED and _answer(book, number, _cannot_tell(attempt)) == "recorded":
+            if attempt.state in WATCHED and _answer(checkpoint, number, _cannot_tell(attempt)) == "recorded":
                 yield f"rule: {attempt.state.value} is lost on the word of another ledger"
-            if attempt.state in ATTESTABLE and _answer(book, number, _attest(attempt, attempt.revision + 1)) == "done":
+            if (
+                attempt.state in ATTESTABLE
+                and _answer(checkpoint, number, _attest(attempt, attempt.revision + 1)) == "done"
+            ):
                 yield "rule: attested at another revision than the row's"
             stopping = attempt.state is AttemptState.CANCELLING and not attempt.unresolved
-            if stopping and _answer(book, number, _attest(attempt, attempt.revision)) == "done":
+            if stopping and _answer(checkpoint, number, _attest(attempt, attempt.revision)) == "done":
                 yield "rule: attested while its stop may still be confirmed"
 
 
-def _asks(attempt: Attempt, binding: Binding) -> Iterator[tuple[str, AdmitOp]]:
+def _invalid_permit_requests(attempt: Attempt, binding: Binding) -> Iterator[tuple[str, AdmitOp]]:
     mine = attempt.reservation or "x"
     yield "to another incarnation", AdmitOp(attempt.worker, replace(binding, incarnation="other"), mine)
     yield "to another worker", AdmitOp("other", binding, mine)
@@ -55,5 +58,5 @@ def _cannot_tell(attempt: Attempt) -> ReportOp:
     return ReportOp(attempt.worker, CannotTell(**of, ledger="other"))
 
 
-def _answer(book: Book, number: int, op: ops.Op) -> str:
-    return book.apply(number, book.numbered.number(op)).result.kind
+def _answer(checkpoint: MemoizedCheckpoint, number: int, op: ops.Op) -> str:
+    return checkpoint.apply(number, checkpoint.numbered.number(op)).result.kind

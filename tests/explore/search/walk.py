@@ -10,19 +10,19 @@ from tests.explore.search.book import TOO_LARGE
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.state import State
 from tests.explore.search.world import FAULT, Step, World
-from tests.explore.search.wrongs import good, wrong
+from tests.explore.search.wrongs import first_violation, is_goal
 
 STUCK = "invariant 11: without new faults no end can be reached from here"
 
 
 @dataclass
-class Found:
+class SearchResult:
     """Search statistics, and the shortest trace to each violation."""
 
     name: str
     states: int = 0
     steps: int = 0
-    books: int = 0
+    checkpoints: int = 0
     seconds: float = 0.0
     whole: bool = True
     traces: dict[str, list[str]] = field(default_factory=dict)
@@ -36,21 +36,21 @@ def successors(world: World, s: State) -> Iterator[Step]:
                 yield step
 
 
-def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> Found:
+def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> SearchResult:
     """Visit every state within the bounds; with `first`, stop at the first violation."""
     began = time.process_time()
     world = World(bounds)
     tree = _Tree(world)
-    found = Found(bounds.name)
+    found = SearchResult(bounds.name)
     at = 0
     while at < len(tree.states) and not (first and found.traces):
         for step in successors(world, tree.states[at]):
             found.steps += 1
-            bad = step.wrong or (wrong(world, step.state) if step.state not in tree.index else "")
+            bad = step.wrong or (first_violation(world, step.state) if step.state not in tree.index else "")
             if bad:
                 tree.ends.add(at)
                 if bad not in found.traces:
-                    found.traces[bad] = [*tree.trace(at), told(step)]
+                    found.traces[bad] = [*tree.trace(at), describe_step(step)]
             elif len(tree.states) < limit or step.state in tree.index:
                 tree.grow(at, step)
             else:
@@ -59,8 +59,8 @@ def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> Foun
     if found.whole and not found.traces:
         stuck = tree.stuck()
         if stuck is not None:
-            found.traces[STUCK] = [*tree.trace(stuck), *_as_it_is(world, tree.states[stuck])]
-    found.states, found.books = len(tree.states), len(world.book.states)
+            found.traces[STUCK] = [*tree.trace(stuck), *_describe_state(world, tree.states[stuck])]
+    found.states, found.checkpoints = len(tree.states), len(world.checkpoint.states)
     found.seconds = time.process_time() - began
     return found
 
@@ -89,13 +89,13 @@ class _Tree:
 
     def trace(self, at: int) -> list[str]:
         """Describe the steps from the initial state to a state."""
-        words: list[str] = []
+        lines: list[str] = []
         while at:
             before = self.parents[at]
             way = successors(self.world, self.states[before])
-            words.append(told(next(step for step in way if step.state == self.states[at])))
+            lines.append(describe_step(next(step for step in way if step.state == self.states[at])))
             at = before
-        return words[::-1]
+        return lines[::-1]
 
     def stuck(self) -> int | None:
         """Return the first state that cannot reach a goal state without faults, or None."""
@@ -103,7 +103,7 @@ class _Tree:
         for source, target in zip(self.sources, self.targets, strict=True):
             into[target].append(source)
         fine = bytearray(len(self.states))
-        queue = [at for at, state in enumerate(self.states) if at in self.ends or good(self.world, state)]
+        queue = [at for at, state in enumerate(self.states) if at in self.ends or is_goal(self.world, state)]
         for at in queue:
             fine[at] = 1
         while queue:
@@ -114,20 +114,20 @@ class _Tree:
         return next((at for at, ok in enumerate(fine) if not ok), None)
 
 
-def told(step: Step) -> str:
+def describe_step(step: Step) -> str:
     """Return a step as a line of a trace."""
     text, *about = step.said
     return str(text) % tuple(about)
 
 
-def _as_it_is(world: World, s: State) -> list[str]:
-    look = world.look(s)
-    lines = [f"    run {n}: {run.state.value}" for n, run in enumerate(look.runs.values(), 1)]
+def _describe_state(world: World, s: State) -> list[str]:
+    view = world.view(s)
+    lines = [f"    run {n}: {run.state.value}" for n, run in enumerate(view.runs.values(), 1)]
     for at, attempt in world.attempts(s):
         task = s.tasks[at]
-        row = world.notes.row(task)
+        row = world.ledgers.row(task)
         kept = "no row" if row is None else f"row {row.state.value}{'' if row.answer is None else ', answered'}"
         marks = " unresolved" if attempt.unresolved else ""
-        hand = f", hand {task.hand}" if task.hand else ""
-        lines.append(f"    {world.name(at)}: {attempt.state.value}{marks}; {kept}{hand}; engine {task.engine}")
+        phase = f", hand {task.phase}" if task.phase else ""
+        lines.append(f"    {world.name(at)}: {attempt.state.value}{marks}; {kept}{phase}; engine {task.engine}")
     return lines

@@ -15,31 +15,33 @@ _TWO: Final = Bounds("two", runs=2, attempts=1, allowed=1, lives=1)
 
 SHORT: Final = (
     replace(_ONE, remote=True, expiry=True, budget={"crash": 1, "cancel": 1}),
-    Bounds("retry", lives=1, ends="F", late_words=False, budget={"cancel": 1}),
+    Bounds("retry", lives=1, ends="F", late_messages=False, budget={"cancel": 1}),
     replace(
-        _ONE, name="takeover", lives=1, ends="S", late_words=False, budget={"cancel": 1, "takeover": 1, "stale": 1}
+        _ONE, name="takeover", lives=1, ends="S", late_messages=False, budget={"cancel": 1, "takeover": 1, "stale": 1}
     ),
-    replace(_ONE, name="ledger", ends="S", late_words=False, budget={"crash": 1, "attest": 1, "wipe": 1, "clone": 1}),
-    replace(_ONE, name="wiped", ends="S", late_words=False, budget={"crash": 1, "wipe": 1, "cancel": 1}),
-    replace(_ONE, name="freeze", ends="S", late_words=False, budget={"freeze": 1, "drain": 1, "attest": 1}),
-    replace(_ONE, name="polls", lives=1, late_polls=True, ends="S", late_words=False, budget={"takeover": 1}),
+    replace(
+        _ONE, name="ledger", ends="S", late_messages=False, budget={"crash": 1, "attest": 1, "wipe": 1, "clone": 1}
+    ),
+    replace(_ONE, name="wiped", ends="S", late_messages=False, budget={"crash": 1, "wipe": 1, "cancel": 1}),
+    replace(_ONE, name="freeze", ends="S", late_messages=False, budget={"freeze": 1, "drain": 1, "attest": 1}),
+    replace(_ONE, name="polls", lives=1, late_polls=True, ends="S", late_messages=False, budget={"takeover": 1}),
     replace(
         _ONE,
         name="keepers",
         keeps=True,
         on_unknown="prove",
         ends="S",
-        late_words=False,
+        late_messages=False,
         budget={"crash": 1, "hand_over": 1},
     ),
-    replace(_TWO, name="release", on_unknown="release", ends="S", late_words=False),
-    replace(_TWO, name="overlap", ends="S", late_words=False),
-    replace(_TWO, name="line", batch=True, ends="S", late_words=False),
-    replace(_TWO, name="queue", overlap="queue_one", ends="S", late_words=False),
-    replace(_TWO, name="beside", overlap="allow", ends="S", late_words=False),
-    replace(_ONE, name="restore", lives=1, ends="S", late_words=False, budget={"restore": 1}),
-    Bounds("rerun", allowed=1, lives=1, ends="S", late_words=False, budget={"rerun": 1, "attest": 1}),
-    Bounds("webhook", webhook=True, ends="S", late_words=False, budget={"crash": 1}),
+    replace(_TWO, name="release", on_unknown="release", ends="S", late_messages=False),
+    replace(_TWO, name="overlap", ends="S", late_messages=False),
+    replace(_TWO, name="line", batch=True, ends="S", late_messages=False),
+    replace(_TWO, name="queue", overlap="queue_one", ends="S", late_messages=False),
+    replace(_TWO, name="beside", overlap="allow", ends="S", late_messages=False),
+    replace(_ONE, name="restore", lives=1, ends="S", late_messages=False, budget={"restore": 1}),
+    Bounds("rerun", allowed=1, lives=1, ends="S", late_messages=False, budget={"rerun": 1, "attest": 1}),
+    Bounds("webhook", webhook=True, ends="S", late_messages=False, budget={"crash": 1}),
 )
 
 FULL: Final = (
@@ -64,10 +66,10 @@ FULL: Final = (
     replace(_ONE, name="polls+", late_polls=True, budget={"takeover": 1, "cancel": 1, "crash": 1}),
     replace(_TWO, name="overlap+", budget={"cancel": 1}),
     replace(_TWO, name="line+", batch=True, workers=2, budget={"cancel": 1}),
-    replace(_TWO, name="retired", ends="S", late_words=False, budget={"attest": 1}),
-    replace(_TWO, name="previous", overlap="cancel_previous", ends="S", late_words=False),
+    replace(_TWO, name="retired", ends="S", late_messages=False, budget={"attest": 1}),
+    replace(_TWO, name="previous", overlap="cancel_previous", ends="S", late_messages=False),
     replace(_TWO, name="previous+", overlap="cancel_previous", budget={"attest": 1}),
-    replace(_TWO, name="queue+", runs=3, overlap="queue_one", ends="S", late_words=False),
+    replace(_TWO, name="queue+", runs=3, overlap="queue_one", ends="S", late_messages=False),
     replace(_TWO, name="beside+", overlap="allow", concurrent=2, budget={"cancel": 1}),
     replace(_ONE, name="restore+", attempts=2, budget={"restore": 1, "crash": 1, "cancel": 1, "attest": 1}),
     Bounds("redeliver", webhook=True, lives=1, ends="SF", budget={"redeliver": 1}),
@@ -86,7 +88,7 @@ _LARGER: Final = MappingProxyType(
         "polls+": {"lives": 3, "attempts": 2},
         "overlap+": {"attempts": 2, "allowed": 2, "lives": 2, "budget": {"cancel": 1, "crash": 1}},
         "line+": {"attempts": 2},
-        "retired": {"late_words": True},
+        "retired": {"late_messages": True},
         "previous": {"batch": True},
         "previous+": {"attempts": 2, "workers": 2},
         "queue+": {"budget": {"cancel": 1}},

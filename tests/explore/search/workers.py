@@ -23,7 +23,7 @@ from fencepost.worker.outcome import Receipt
 from fencepost.worker.protocol import Claim, PermitRequest
 from tests.explore.search.notes import ENDS, REFUSED, refused
 from tests.explore.search.state import NONE, State, Task
-from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, host_of, life_of
+from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, host_of, incarnation_index
 
 LIMIT_S = 60.0
 
@@ -35,21 +35,21 @@ def steps(world: World, s: State) -> Iterator[Step]:
     for at, task in enumerate(s.tasks):
         if task.row == NONE and task.said == NONE:
             continue
-        if task.hand == "asking":
+        if task.phase == "asking":
             moves = _with_permit(world, s, at)
-        elif task.hand == "launching":
+        elif task.phase == "launching":
             moves = _launches(world, task)
-        elif task.hand == "watching":
+        elif task.phase == "watching":
             moves = _watches(world, s, task)
         else:
-            moves = _looks_on(world, s, task)
-        for words, kind, changed in (*moves, *_engine(task, world.bounds.ends)):
-            yield Step((words + " (%s)", world.name(at)), kind, s.with_task(at, changed))
-        yield from _words_arrive(world, s, at)
+            moves = _rechecks(world, s, task)
+        for description, kind, changed in (*moves, *_engine(task, world.bounds.ends)):
+            yield Step((description + " (%s)", world.name(at)), kind, s.with_task(at, changed))
+        yield from _message_arrivals(world, s, at)
 
 
 def _reserved(world: World, claim: Claim, incarnation: str) -> Reserve:
-    return Reserve(claim.binding, f"x-{incarnation}", host=world.notes.host(incarnation))
+    return Reserve(claim.binding, f"x-{incarnation}", host=world.ledgers.host(incarnation))
 
 
 Move = tuple[str, str, Task]
@@ -60,15 +60,15 @@ def _reserves(world: World, s: State) -> Iterator[Step]:
     for i, who in enumerate(s.lives):
         if not who.alive or who.closing:
             continue
-        for claim in world.book.listing(s.book, who).claims:
-            at = world.places[claim.binding.run_id, claim.binding.attempt]
+        for claim in world.checkpoint.listing(s.checkpoint, who).claims:
+            at = world.task_indexes[claim.binding.run_id, claim.binding.attempt]
             task = s.tasks[at]
             if claim.binding.generation != who.generation:
                 continue
-            changed, decision = world.notes.step(task, _reserved(world, claim, who.incarnation))
+            changed, decision = world.ledgers.step(task, _reserved(world, claim, who.incarnation))
             if not refused(decision):
                 said = ("%s reserves %s", s.lives[i].incarnation, world.name(at))
-                yield Step(said, ONWARD, s.with_task(at, changed._replace(hand="asking")))
+                yield Step(said, ONWARD, s.with_task(at, changed._replace(phase="asking")))
 
 
 def _stops(world: World, s: State) -> Iterator[Step]:
@@ -76,8 +76,8 @@ def _stops(world: World, s: State) -> Iterator[Step]:
     for i, who in enumerate(s.lives):
         if not who.alive or i not in s.heard:
             continue
-        for stop in world.book.listing(s.book, who).stops:
-            at = world.places[stop.run_id, stop.attempt]
+        for stop in world.checkpoint.listing(s.checkpoint, who).stops:
+            at = world.task_indexes[stop.run_id, stop.attempt]
             task = s.tasks[at]
             changed = _stopped(world, task, who.incarnation, who.ledger, at)
             if changed is not None and changed != task:
@@ -87,44 +87,44 @@ def _stops(world: World, s: State) -> Iterator[Step]:
 
 
 def _stopped(world: World, task: Task, incarnation: str, ledger: str, at: int) -> Task | None:
-    row: LedgerRow | None = world.notes.row(task)
+    row: LedgerRow | None = world.ledgers.row(task)
     if row is None or row.binding.ledger != ledger:
-        word = world.notes.rowless(*world.key(at), incarnation, ledger)
-        return task._replace(said=world.notes.add(task.said, (word,)))
-    if task.hand == "launching":
+        message_id = world.ledgers.missing_row_report(*world.key(at), incarnation, ledger)
+        return task._replace(said=world.ledgers.add(task.said, (message_id,)))
+    if task.phase == "launching":
         return None
-    changed, decision = world.notes.step(task, RecordStop())
+    changed, decision = world.ledgers.step(task, RecordStop())
     if refused(decision):
         return task
-    return changed._replace(hand="" if task.hand == "asking" else task.hand, stopping=task.hand == "watching")
+    return changed._replace(phase="" if task.phase == "asking" else task.phase, stopping=task.phase == "watching")
 
 
 def _with_permit(world: World, s: State, at: int) -> Iterator[Move]:
     """Yield the moves of an attempt awaiting its permit: consume or fence."""
     task = s.tasks[at]
-    row: LedgerRow = world.notes.row(task)
+    row: LedgerRow = world.ledgers.row(task)
     incarnation = row.binding.incarnation
     if (incarnation, row.reservation) in task.permits:
         yield "its grant is heard: consume", ONWARD, _consumed(world, task, incarnation, waited_s=0.0)
         if world.bounds.expiry:
             yield "its grant is heard too late", FAULT, _consumed(world, task, incarnation, waited_s=LIMIT_S + 1)
-    closing = s.lives[life_of(s, incarnation)].closing
+    closing = s.lives[incarnation_index(s, incarnation)].closing
     if world.bounds.expiry or closing:
-        fenced = world.notes.step(task, Fence("no permit was seen in time"))[0]
-        words = "the worker drains: fence locally" if closing else "no permit was seen in time: fence locally"
-        yield words, ONWARD if closing else FAULT, fenced._replace(hand="")
+        fenced = world.ledgers.step(task, Fence("no permit was seen in time"))[0]
+        description = "the worker drains: fence locally" if closing else "no permit was seen in time: fence locally"
+        yield description, ONWARD if closing else FAULT, fenced._replace(phase="")
 
 
 def _consumed(world: World, task: Task, incarnation: str, *, waited_s: float) -> Task:
-    changed, decision = world.notes.step(task, Consume(incarnation, 1, waited_s, LIMIT_S))
+    changed, decision = world.ledgers.step(task, Consume(incarnation, 1, waited_s, LIMIT_S))
     if not refused(decision):
-        return changed._replace(hand="launching")
-    return world.notes.step(task, Fence("its grant was dropped", permit_known=True))[0]._replace(hand="")
+        return changed._replace(phase="launching")
+    return world.ledgers.step(task, Fence("its grant was dropped", permit_known=True))[0]._replace(phase="")
 
 
 def _launches(world: World, task: Task) -> Iterator[Move]:
     """Yield the moves made under the launch lock: submit, then store the receipt."""
-    notes = world.notes
+    ledgers = world.ledgers
     if task.submissions == 0 or task.engine == "-":
         count = task.submissions + 1
         if world.bounds.remote:
@@ -135,39 +135,43 @@ def _launches(world: World, task: Task) -> Iterator[Move]:
             yield "submit: the engine refuses", ONWARD, task._replace(engine="R", submissions=count)
         return
     if task.engine in "aSFX":
-        kept = notes.step(task, StoreReceipt(Receipt("e1", 0)))[0]
-        yield "the engine has accepted: keep the receipt", ONWARD, kept._replace(hand="watching")
+        kept = ledgers.step(task, StoreReceipt(Receipt("e1", 0)))[0]
+        yield "the engine has accepted: keep the receipt", ONWARD, kept._replace(phase="watching")
     if task.engine == "R":
-        yield "the engine has refused: note it", ONWARD, notes.step(task, StoreOutcome(REFUSED))[0]._replace(hand="")
+        yield "the engine has refused: note it", ONWARD, ledgers.step(task, StoreOutcome(REFUSED))[0]._replace(phase="")
     if task.engine in "iL" or world.bounds.remote:
         kind = ONWARD if task.engine == "L" else FAULT
         lost = MarkLost("submission_unknown", alive=task.engine == "a")
-        yield "no answer from the engine: lost", kind, notes.step(task, lost)[0]._replace(hand="")
+        yield "no answer from the engine: lost", kind, ledgers.step(task, lost)[0]._replace(phase="")
 
 
 def _watches(world: World, s: State, task: Task) -> Iterator[Move]:
-    notes = world.notes
-    row: LedgerRow = notes.row(task)
+    ledgers = world.ledgers
+    row: LedgerRow = ledgers.row(task)
     if s.lives[host_of(s, row.binding.worker, row.binding.ledger)].closing:
-        fenced, decision = notes.step(task, Fence("the worker is stopping"))
+        fenced, decision = ledgers.step(task, Fence("the worker is stopping"))
         if not refused(decision):
             yield "the worker drains: fence locally", ONWARD, fenced
     if task.engine in ENDS:
         yield (
             "its end is seen and noted",
             ONWARD,
-            notes.step(task, StoreOutcome(ENDS[task.engine]))[0]._replace(hand=""),
+            ledgers.step(task, StoreOutcome(ENDS[task.engine]))[0]._replace(phase=""),
         )
     elif task.engine == "a" and not world.bounds.webhook:  # a delivery's worker ends it within its time
         kind = ONWARD if task.stopping else FAULT
-        yield "its end cannot be proved: lost", kind, notes.step(task, MarkLost("outcome_unknown"))[0]._replace(hand="")
+        yield (
+            "its end cannot be proved: lost",
+            kind,
+            ledgers.step(task, MarkLost("outcome_unknown"))[0]._replace(phase=""),
+        )
 
 
-def _looks_on(world: World, s: State, task: Task) -> Iterator[Move]:
+def _rechecks(world: World, s: State, task: Task) -> Iterator[Move]:
     """Yield a live worker's recheck of a lost attempt."""
-    row: LedgerRow | None = world.notes.row(task)
+    row: LedgerRow | None = world.ledgers.row(task)
     i = NOBODY if row is None else host_of(s, row.binding.worker, row.binding.ledger)
-    news = None if i == NOBODY else world.notes.news(task, s.lives[i].incarnation)
+    news = None if i == NOBODY else world.ledgers.recheck_lost(task, s.lives[i].incarnation)
     if news is not None and news != task:
         yield "something new comes to light of it", ONWARD, news
 
@@ -187,34 +191,36 @@ def _engine(task: Task, ends: str) -> Iterator[Move]:
             yield "the work is stopped", ONWARD, task._replace(engine="X")
 
 
-def _words_arrive(world: World, s: State, at: int) -> Iterator[Step]:
+def _message_arrivals(world: World, s: State, at: int) -> Iterator[Step]:
     """Yield the arrival of any previously sent message, with its response delivered or lost."""
-    notes, task = world.notes, s.tasks[at]
-    current = notes.says(task.row)
-    for word in notes.each(task):
-        letter = notes.letter(word)
-        living = host_of(s, letter.worker, letter.ledger) != NOBODY
-        is_current = word in current
-        is_last = letter.name == "HandOver"  # sent just before exit
-        if not (is_current or world.bounds.late_words or task.row == NONE or is_last):
+    ledgers, task = world.ledgers, s.tasks[at]
+    current = ledgers.pending_messages(task.row)
+    for message_id in ledgers.sent_messages(task):
+        envelope = ledgers.envelope(message_id)
+        living = host_of(s, envelope.worker, envelope.ledger) != NOBODY
+        is_current = message_id in current
+        is_last = envelope.name == "HandOver"  # sent just before exit
+        if not (is_current or world.bounds.late_messages or task.row == NONE or is_last):
             continue
-        after, change, wrong = world.commit(s, letter.op)
-        if s.flight is not None and letter.name == "ask":
-            after = _noted(s, after, at)
+        after, change, wrong = world.commit(s, envelope.op)
+        if s.flight is not None and envelope.name == "ask":
+            after = _note_permit_request(s, after, at)
         if after is s and not (living and is_current):
             continue
         kind = ONWARD if living and (is_current or task.row == NONE) else FAULT
-        words = ("the %s of %s arrives: %s", letter.name, world.name(at), _told(change.result))
+        description = ("the %s of %s arrives: %s", envelope.name, world.name(at), _describe_result(change.result))
         if after is not s or wrong:
-            yield Step(words, kind, after, wrong)
+            yield Step(description, kind, after, wrong)
         if living and is_current:
             before = after.tasks[at]
-            heard = _hears(world, before, word, change.result)
+            heard = _receive_answer(world, before, message_id, change.result)
             if heard != before:
-                yield Step((words[0] + ", and it is told", *words[1:]), kind, after.with_task(at, heard), wrong)
+                yield Step(
+                    (description[0] + ", and it is told", *description[1:]), kind, after.with_task(at, heard), wrong
+                )
 
 
-def _noted(s: State, after: State, at: int) -> State:
+def _note_permit_request(s: State, after: State, at: int) -> State:
     """Record that a permit request is newer than the in-flight poll that omits its attempt."""
     flight = s.flight
     if at in flight.asked or any(place == at for place, _, _ in flight.listed):
@@ -222,15 +228,15 @@ def _noted(s: State, after: State, at: int) -> State:
     return after._replace(flight=flight._replace(asked=(*flight.asked, at)))
 
 
-def _hears(world: World, task: Task, word: int, result: OpResult) -> Task:
-    notes = world.notes
-    answer = notes.answer(word, result)
-    if not isinstance(notes.words[word], PermitRequest):
-        return notes.hears(task, word, answer)
-    if task.hand != "asking" or answer.kind == "granted" or answer.reason in RETRYABLE_DENIALS:
+def _receive_answer(world: World, task: Task, message_id: int, result: OpResult) -> Task:
+    ledgers = world.ledgers
+    answer = ledgers.answer(message_id, result)
+    if not isinstance(ledgers.messages[message_id], PermitRequest):
+        return ledgers.receive_answer(task, message_id, answer)
+    if task.phase != "asking" or answer.kind == "granted" or answer.reason in RETRYABLE_DENIALS:
         return task  # a grant may be heard at any later time: `_with_permit`
-    return notes.step(task, Fence("its permit was refused"))[0]._replace(hand="")
+    return ledgers.step(task, Fence("its permit was refused"))[0]._replace(phase="")
 
 
-def _told(result: OpResult) -> str:
+def _describe_result(result: OpResult) -> str:
     return f"{result.kind}{' ' + result.reason if result.reason else ''}"

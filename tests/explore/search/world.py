@@ -12,10 +12,10 @@ from fencepost.runner import ids
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Attempt
-from tests.explore.search.book import CLUSTER, INTERVAL_MS, SCHEDULE, Book, Change, Look
+from tests.explore.search.book import CLUSTER, INTERVAL_MS, SCHEDULE, Change, CheckpointView, MemoizedCheckpoint
 from tests.explore.search.bounds import Bounds
-from tests.explore.search.notes import Notes
-from tests.explore.search.state import BUDGETS, Life, State, Task
+from tests.explore.search.notes import LedgerModel
+from tests.explore.search.state import BUDGETS, Incarnation, State, Task
 
 T = TypeVar("T")
 ONWARD, FAULT, PERSON = "onward", "fault", "person"
@@ -39,17 +39,17 @@ class World:
     remembered: dict[object, object] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self.book = Book(self.bounds)
-        self.notes = Notes(self.book.numbered, addressable=self.bounds.remote, keeps=self.bounds.keeps)
+        self.checkpoint = MemoizedCheckpoint(self.bounds)
+        self.ledgers = LedgerModel(self.checkpoint.numbered, addressable=self.bounds.remote, keeps=self.bounds.keeps)
         self.instants = [INTERVAL_MS * (r + 1) for r in range(self.bounds.runs)]
         self.run_ids = [ids.run_id(CLUSTER, SCHEDULE, ids.format_timestamp(ms), ms) for ms in self.instants]
-        self.places = {
+        self.task_indexes = {
             (run_id, n + 1): r * self.bounds.attempts + n
             for r, run_id in enumerate(self.run_ids)
             for n in range(self.bounds.attempts)
         }
 
-    def once(self, key: object, make: Callable[[], T]) -> T:
+    def memoized(self, key: object, make: Callable[[], T]) -> T:
         """Memoize `make()` under `key`."""
         found = self.remembered.get(key)
         if found is None:
@@ -58,29 +58,29 @@ class World:
 
     def start(self) -> State:
         """Return the first state: a schedule is applied, its workers run, nothing is due yet."""
-        lives = tuple(life(f"w{w + 1}", f"w{w + 1}-disk", 1, ()) for w in range(self.bounds.workers))
+        lives = tuple(new_incarnation(f"w{w + 1}", f"w{w + 1}-disk", 1, ()) for w in range(self.bounds.workers))
         return State(
-            book=self.book.start,
+            checkpoint=self.checkpoint.start,
             heard=(NOBODY,) * self.bounds.workers,
             lives=lives,
-            tasks=(Task(),) * len(self.places),
+            tasks=(Task(),) * len(self.task_indexes),
             budget=tuple(self.bounds.budget.get(what, 0) for what in BUDGETS),
         )
 
-    def look(self, s: State) -> Look:
+    def view(self, s: State) -> CheckpointView:
         """Return the decoded checkpoint of a state."""
-        return self.book.look(s.book)
+        return self.checkpoint.view(s.checkpoint)
 
     def attempts(self, s: State) -> Iterator[tuple[int, Attempt]]:
         """Yield (task index, attempt) for every attempt in the checkpoint."""
-        for run_id, attempts in self.look(s).attempts.items():
+        for run_id, attempts in self.view(s).attempts.items():
             for attempt in attempts:
-                yield self.places[run_id, attempt.n], attempt
+                yield self.task_indexes[run_id, attempt.n], attempt
 
     def attempt(self, s: State, at: int) -> Attempt | None:
         """Return the attempt of a task, or None."""
         run_id, n = self.key(at)
-        attempts = self.look(s).attempts.get(run_id, [])
+        attempts = self.view(s).attempts.get(run_id, [])
         return attempts[n - 1] if n <= len(attempts) else None
 
     def key(self, at: int) -> tuple[str, int]:
@@ -95,30 +95,35 @@ class World:
 
     def commit(self, s: State, op: int) -> tuple[State, Change, str]:
         """Commit an operation; return the new state, the change and any violation."""
-        change = self.book.apply(s.book, op)
-        after = s if change.book == s.book else s._replace(book=change.book)
+        change = self.checkpoint.apply(s.checkpoint, op)
+        after = s if change.checkpoint == s.checkpoint else s._replace(checkpoint=change.checkpoint)
         kind, wrong = change.result.kind, change.wrong
         if kind == "claimed":
-            wrong = wrong or _given(s, self.book.numbered[op].incarnation, "a claim")
-        if kind == "done" and s.frozen and change.book != s.book and isinstance(self.book.numbered[op], Materialise):
+            wrong = wrong or _grant_violation(s, self.checkpoint.numbered[op].incarnation, "a claim")
+        if (
+            kind == "done"
+            and s.frozen
+            and change.checkpoint != s.checkpoint
+            and isinstance(self.checkpoint.numbered[op], Materialise)
+        ):
             wrong = wrong or "an instant materialised while frozen"
         if kind == "granted":
-            after, fault = self._permitted(s, after, self.book.numbered[op], change)
+            after, fault = self._permitted(s, after, self.checkpoint.numbered[op], change)
             wrong = wrong or fault
         return after, change, wrong
 
     def _permitted(self, s: State, after: State, op: AdmitOp, change: Change) -> tuple[State, str]:
-        at = self.places[op.binding.run_id, op.binding.attempt]
+        at = self.task_indexes[op.binding.run_id, op.binding.attempt]
         task, who = after.tasks[at], (op.binding.incarnation, op.reservation)
         if who in task.permits:
             return after, ""
-        wrong = _given(s, who[0], "a permit") or ("invariant 1: a second permit" if task.permits else "")
+        wrong = _grant_violation(s, who[0], "a permit") or ("invariant 1: a second permit" if task.permits else "")
         if change.result.again:
             wrong = wrong or "invariant 1: a permit is said to be repeated that was never given"
         return after.with_task(at, task._replace(permits=(*task.permits, who))), wrong
 
 
-def _given(s: State, incarnation: str, what: str) -> str:
+def _grant_violation(s: State, incarnation: str, what: str) -> str:
     if s.frozen:
         return f"{what} while frozen"
     if any(each.incarnation == incarnation and each.attested for each in s.lives):
@@ -126,11 +131,11 @@ def _given(s: State, incarnation: str, what: str) -> str:
     return ""
 
 
-def life(worker: str, ledger: str, number: int, lives: tuple[Life, ...]) -> Life:
+def new_incarnation(worker: str, ledger: str, number: int, lives: tuple[Incarnation, ...]) -> Incarnation:
     """Return a new incarnation of a worker."""
     nth = sum(each.worker == worker for each in lives)
     heard = (each.generation for each in lives if (each.worker, each.ledger) == (worker, ledger))
-    return Life(worker, ledger, f"{worker}{'abcdef'[nth]}", number, generation=max(heard, default=1))
+    return Incarnation(worker, ledger, f"{worker}{'abcdef'[nth]}", number, generation=max(heard, default=1))
 
 
 def host_of(s: State, worker: str, ledger: str) -> int:
@@ -141,14 +146,14 @@ def host_of(s: State, worker: str, ledger: str) -> int:
     return NOBODY
 
 
-def in_hand_of(notes: Notes, task: Task, who: Life) -> bool:
+def is_handled_by(ledgers: LedgerModel, task: Task, who: Incarnation) -> bool:
     """Return whether this incarnation is handling a task. Only one process uses a ledger at a time."""
-    if not (task.hand and who.alive):
+    if not (task.phase and who.alive):
         return False
-    row = notes.row(task)
+    row = ledgers.row(task)
     return (row.binding.worker, row.binding.ledger) == (who.worker, who.ledger)
 
 
-def life_of(s: State, incarnation: str) -> int:
+def incarnation_index(s: State, incarnation: str) -> int:
     """Return an incarnation's index, or `NOBODY`."""
     return next((i for i, each in enumerate(s.lives) if each.incarnation == incarnation), NOBODY)

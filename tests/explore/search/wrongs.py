@@ -10,11 +10,11 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunS
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.worker.ledger.row import RowState
 from tests import promises
-from tests.explore.search.book import Look
+from tests.explore.search.book import CheckpointView
 from tests.explore.search.bounds import Bounds
-from tests.explore.search.notes import Notes
+from tests.explore.search.notes import LedgerModel
 from tests.explore.search.state import State, Task
-from tests.explore.search.strangers import let_in
+from tests.explore.search.strangers import check_rejections
 from tests.explore.search.world import World
 
 A, R = AttemptState, RunState
@@ -31,32 +31,41 @@ WORK: dict[str, promises.Work] = {  # what the letters of `Task.engine` say
     "X": "gone",
 }
 
-Judged = tuple[str, list[tuple[Run, list[tuple[int, promises.Attempt]]]]]
+CheckedRows = tuple[str, list[tuple[Run, list[tuple[int, promises.Attempt]]]]]
 
 
-def wrong(world: World, s: State) -> str:
+def first_violation(world: World, s: State) -> str:
     """Return a state's first violation, or an empty string."""
-    found, runs = world.once(("judged", s.book), lambda: _judged(world, s))
+    found, runs = world.memoized(("judged", s.checkpoint), lambda: _check_rows(world, s))
     if found:
         return found
     alive, most = {}, world.bounds.concurrent
     for run, attempts in runs:
-        seen = [_seen(world.notes, one, s.tasks[at]) for at, one in attempts]
-        if found := next(chain(*map(promises.of_attempt, seen), promises.of_work(run.state.value, seen)), ""):
+        seen = [_with_observations(world.ledgers, one, s.tasks[at]) for at, one in attempts]
+        if found := next(chain(*map(promises.check_attempt, seen), promises.check_run_work(run.state.value, seen)), ""):
             return found
         if count := sum(one.counts for one in seen):
             alive[run.run_id] = count
-    return next(chain(promises.of_schedule(alive, most), _capacity(alive, world.bounds)), "")
+    return next(chain(promises.check_overlap(alive, most), _check_capacity(alive, world.bounds)), "")
 
 
-def _judged(world: World, s: State) -> Judged:
+def _check_rows(world: World, s: State) -> CheckedRows:
     """Return the first violation in the checkpoint alone, and the attempts to check against the engines."""
-    look = world.look(s)
-    claimed = {run_id: [_claimed(attempt) for attempt in look.attempts[run_id]] for run_id in look.runs}
-    runs = (promises.of_run(_as_run(run, world.bounds), claimed[run_id]) for run_id, run in look.runs.items())
-    found = next(chain(*runs, _held(look), _instants(look, world.instants), let_in(world.book, s.book)), "")
+    view = world.view(s)
+    claimed = {run_id: [_claimed(attempt) for attempt in view.attempts[run_id]] for run_id in view.runs}
+    runs = (promises.check_run(_as_run(run, world.bounds), claimed[run_id]) for run_id, run in view.runs.items())
+    found = next(
+        chain(
+            *runs,
+            _check_slots(view),
+            _check_occurrences(view, world.instants),
+            check_rejections(world.checkpoint, s.checkpoint),
+        ),
+        "",
+    )
     return found, [
-        (run, [(world.places[run_id, one.n], one) for one in claimed[run_id]]) for run_id, run in look.runs.items()
+        (run, [(world.task_indexes[run_id, one.n], one) for one in claimed[run_id]])
+        for run_id, run in view.runs.items()
     ]
 
 
@@ -75,69 +84,69 @@ def _claimed(attempt: Attempt) -> promises.Attempt:
     return promises.Attempt(attempt.n, attempt.state.value, attempt.reason, attempt.fenced, attempt.released)
 
 
-def _seen(notes: Notes, one: promises.Attempt, task: Task) -> promises.Attempt:
+def _with_observations(ledgers: LedgerModel, one: promises.Attempt, task: Task) -> promises.Attempt:
     """Add the observed permits, submissions and job state to an attempt."""
-    work = "alive" if _may_start(notes, task) else WORK[task.engine]
+    work = "alive" if _may_start(ledgers, task) else WORK[task.engine]
     permits, n_submissions = len(set(task.permits)), task.submissions
     vouched = one.state == "Quiesced"  # each statement was judged when it was taken (`people`)
     return one._replace(permits=permits, submissions=n_submissions, work=work, vouched=vouched)
 
 
-def _held(look: Look) -> Iterator[str]:
+def _check_slots(view: CheckpointView) -> Iterator[str]:
     """Yield violations in schedule slot and pool accounting."""
-    waiting = [run.run_id for run in look.runs.values() if run.state is R.PENDING and not run.beside]
-    let_go = {run_id for run_id, attempts in look.attempts.items() if attempts and attempts[-1].released}
+    waiting = [run.run_id for run in view.runs.values() if run.state is R.PENDING and not run.beside]
+    let_go = {run_id for run_id, attempts in view.attempts.items() if attempts and attempts[-1].released}
     busy = [
-        run.run_id for run in look.runs.values() if run.state in BUSY and not run.beside and run.run_id not in let_go
+        run.run_id for run in view.runs.values() if run.state in BUSY and not run.beside and run.run_id not in let_go
     ]
-    if look.slot is not None and look.slot not in waiting + busy:
+    if view.slot is not None and view.slot not in waiting + busy:
         yield "invariant 11: the slot is held by a run that is over"
-    if any(run_id != look.slot for run_id in busy):
+    if any(run_id != view.slot for run_id in busy):
         yield "invariant 7: a run that may be at work does not hold its schedule's slot"
-    if look.slot is None and waiting:
+    if view.slot is None and waiting:
         yield "invariant 11: the slot is free and a run waits in line"
-    holding = [each for attempts in look.attempts.values() for each in attempts if each.state not in OVER]
-    if look.held != sum(not each.released for each in holding):
+    holding = [each for attempts in view.attempts.values() for each in attempts if each.state not in OVER]
+    if view.held != sum(not each.released for each in holding):
         yield "invariant 7: what may be at work is not counted in its pool"
 
 
-def _instants(look: Look, planned: list[int]) -> Iterator[str]:
-    past = [instant_ms for instant_ms in planned if instant_ms <= look.watermark_ms]
-    runs = [run.scheduled_for_ms for run in look.runs.values() if run.scheduled_for_ms is not None]
-    return promises.of_instants(past, runs, [(skip.first_ms, skip.last_ms, skip.count) for skip in look.skips])
+def _check_occurrences(view: CheckpointView, planned: list[int]) -> Iterator[str]:
+    past = [instant_ms for instant_ms in planned if instant_ms <= view.watermark_ms]
+    runs = [run.scheduled_for_ms for run in view.runs.values() if run.scheduled_for_ms is not None]
+    return promises.check_occurrences(past, runs, [(skip.first_ms, skip.last_ms, skip.count) for skip in view.skips])
 
 
-def _may_start(notes: Notes, task: Task) -> bool:
+def _may_start(ledgers: LedgerModel, task: Task) -> bool:
     """Return whether a submission may still come: consumed, not yet submitted, and by a process that lives."""
-    waits = task.hand == "launching" and task.submissions == 0
-    return waits and notes.row(task).state is RowState.CONSUMED
+    waits = task.phase == "launching" and task.submissions == 0
+    return waits and ledgers.row(task).state is RowState.CONSUMED
 
 
-def _capacity(alive: dict[str, int], bounds: Bounds) -> Iterator[str]:
+def _check_capacity(alive: dict[str, int], bounds: Bounds) -> Iterator[str]:
     if sum(alive.values()) > bounds.capacity:
         yield "invariant 7: more is alive than the pool allows"
 
 
-def good(world: World, s: State) -> bool:
+def is_goal(world: World, s: State) -> bool:
     """Return whether this is a goal state, with no work left. Liveness requires one to be reachable."""
     workers = any(each.alive and not each.closing for each in s.lives)
-    done = world.once(("done", s.book, workers), lambda: (_done(world, world.look(s), workers),))[0]
+    done = world.memoized(("done", s.checkpoint, workers), lambda: (_done(world, world.view(s), workers),))[0]
     return done and all(_answered(world, s, task) for task in s.tasks)
 
 
-def _done(world: World, look: Look, workers: bool) -> bool:
-    if look.watermark_ms < world.instants[-1]:
+def _done(world: World, view: CheckpointView, workers: bool) -> bool:
+    if view.watermark_ms < world.instants[-1]:
         return False
-    beyond = any(len(look.attempts[run_id]) == world.bounds.attempts for run_id in look.claimable)
+    beyond = any(len(view.attempts[run_id]) == world.bounds.attempts for run_id in view.claimable)
     return all(
-        _at_rest(run, look.attempts[run.run_id])
+        _is_settled(run, view.attempts[run.run_id])
         # It waits for a worker, or for more attempts than this walk follows, or behind a run that does.
         or (run.state is R.PENDING and (beyond or not workers))
-        for run in look.runs.values()
+        for run in view.runs.values()
     )
 
 
-def _at_rest(run: Run, attempts: list[Attempt]) -> bool:
+def _is_settled(run: Run, attempts: list[Attempt]) -> bool:
     if run.state in TERMINAL:
         return True
     doubtful = [attempt for attempt in attempts if attempt.state not in OVER]
@@ -149,7 +158,7 @@ def _at_rest(run: Run, attempts: list[Attempt]) -> bool:
 
 
 def _answered(world: World, s: State, task: Task) -> bool:
-    row = world.notes.row(task)
+    row = world.ledgers.row(task)
     if row is None or row.answer is not None:
         return True
     whose = (row.binding.worker, row.binding.ledger)

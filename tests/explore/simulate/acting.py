@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from tests.explore.simulate.faults import Faults
 from tests.explore.simulate.guests import Guests
-from tests.explore.simulate.loop import Life
+from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.operators import Operators
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.tenants import NEIGHBOUR
@@ -15,16 +15,16 @@ if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
 
-class Acting:
+class ActionRunner:
     """The hand of the plan."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
-        self._desk = world.network.hosts["desk"].life = Life("desk")
-        self.faults, self.people = faults, people = Faults(world), Operators(world, self._desk)
+        self._desk = world.network.hosts["desk"].life = Incarnation("desk")
+        self.faults, self.operators = faults, operators = Faults(world), Operators(world, self._desk)
         self.neighbours = Operators(world, self._desk, NEIGHBOUR)
-        self.asking: list[asyncio.Task[Any]] = []
-        self._acts: dict[str, Callable[..., object]] = {
+        self.client_tasks: list[asyncio.Task[Any]] = []
+        self._handlers: dict[str, Callable[..., object]] = {
             "kill voter": faults.kill,
             "kill worker": faults.kill,
             "stop voter": faults.stop_voter,
@@ -32,65 +32,65 @@ class Acting:
             "drain worker": faults.drain_worker,
             "kill all": faults.kill_all,
             "outage": faults.outage,
-            "part": faults.part,
-            "loss": faults.loss,
-            "lose": faults.lose,
-            "when": faults.when,
-            "slow": faults.slow,
+            "part": faults.partition,
+            "loss": faults.set_loss_rate,
+            "lose": faults.drop_replies,
+            "when": faults.on_attempt_state,
+            "slow": faults.add_latency,
             "cut": faults.cut,
             "stall": faults.stall,
-            "clock": faults.clock,
-            "fill": faults.fill,
-            "flaw": faults.flaw,
+            "clock": faults.step_clock,
+            "fill": faults.fill_disk,
+            "flaw": faults.fail_disk,
             "wipe": faults.wipe,
             "clone": faults.clone,
-            "rot": faults.rot,
-            "apply": people.apply,
-            "trigger": people.trigger,
-            "cancel": people.cancel,
-            "enable": people.set_enabled,
-            "attest": people.attest,
-            "attest host": people.attest_host,
-            "freeze": people.freeze_for,
-            "restore": people.restore,
-            "backup": people.backup,
-            "deliver": people.deliver,
-            "redeliver": people.redeliver,
-            "delete": people.delete,
-            "show": people.show,
-            "overlap": people.apply_overlap,
-            "follow": people.apply_links,
-            "beside": people.trigger_beside,
-            "attest unseen": people.attest_unseen,
-            "attest host unseen": people.attest_host_unseen,
-            "rerun": people.rerun,
-            "next": people.foresee,
-            "guest": Guests(world, people).visit,
+            "rot": faults.corrupt_tables,
+            "apply": operators.apply,
+            "trigger": operators.trigger,
+            "cancel": operators.cancel,
+            "enable": operators.set_enabled,
+            "attest": operators.attest,
+            "attest host": operators.attest_host,
+            "freeze": operators.freeze_for,
+            "restore": operators.restore,
+            "backup": operators.backup,
+            "deliver": operators.apply_webhooks,
+            "redeliver": operators.redeliver,
+            "delete": operators.delete,
+            "show": operators.show,
+            "overlap": operators.apply_overlap,
+            "follow": operators.apply_dependencies,
+            "beside": operators.trigger_concurrent,
+            "attest unseen": operators.attest_unverified,
+            "attest host unseen": operators.attest_host_unverified,
+            "rerun": operators.rerun,
+            "next": operators.read_next,
+            "guest": Guests(world, operators).visit,
             "neighbour": self._neighbour,
         }
 
-    def act(self, action: Action) -> None:
+    def perform(self, action: Action) -> None:
         """Carry one action out."""
         self._world.note(f"action {action.kind} {' '.join(map(str, action.args))}")
-        doing = self._acts[action.kind](*action.args)
-        if isinstance(doing, Coroutine):
-            self.ask(doing)
+        coroutine = self._handlers[action.kind](*action.args)
+        if isinstance(coroutine, Coroutine):
+            self.spawn_client(coroutine)
 
     def _neighbour(self, what: str, *args: Any) -> Coroutine[Any, Any, None]:
         """Let the people of the other tenant do something."""
-        acts: dict[str, Callable[..., Coroutine[Any, Any, None]]] = {
+        handlers: dict[str, Callable[..., Coroutine[Any, Any, None]]] = {
             "apply": self.neighbours.apply,
             "trigger": self.neighbours.trigger,
             "cancel": self.neighbours.cancel,
-            "attest": self.neighbours.attest_unseen,
-            "attest host": self.neighbours.attest_host_unseen,
+            "attest": self.neighbours.attest_unverified,
+            "attest host": self.neighbours.attest_host_unverified,
             "rerun": self.neighbours.rerun,
-            "reach over": self.neighbours.reach_over,
+            "reach over": self.neighbours.access_other_tenant,
         }
-        return acts[what](*args)
+        return handlers[what](*args)
 
-    def ask(self, doing: Coroutine[Any, Any, Any]) -> Any:
+    def spawn_client(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """Let somebody at the desk do something."""
-        task = self._world.loop.spawn(self._desk, doing)
-        self.asking.append(task)
+        task = self._world.loop.spawn(self._desk, coroutine)
+        self.client_tasks.append(task)
         return task

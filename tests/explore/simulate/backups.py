@@ -43,16 +43,16 @@ class Backups:
         self._tables: dict[tuple[str, int], Rows] = {}
         self._open: list[BinaryIO] = []
 
-    def copying(self, voter: str, checkpoint: CheckpointStore, job: "Future[OpenCopy]") -> None:
+    def on_copy_started(self, voter: str, checkpoint: CheckpointStore, job: "Future[OpenCopy]") -> None:
         """Remember what a voter has in its tables at the moment in which it begins to copy them."""
         with closing(open_reader(checkpoint.path)) as db:
             (index,) = db.execute("SELECT applied_index FROM cluster_applied").fetchone()
             self._tables[voter, index] = rows_of(db)
             self._world.checker.expect(index == checkpoint.applied_index, f"{voter} copies less than it has applied")
-        self._world.generations.know(voter, index)
-        job.add_done_callback(self._opened)
+        self._world.generations.snapshot_checker(voter, index)
+        job.add_done_callback(self._track_file)
 
-    def _opened(self, job: "Future[OpenCopy]") -> None:
+    def _track_file(self, job: "Future[OpenCopy]") -> None:
         if not job.cancelled() and job.exception() is None:
             self._open.append(job.result().file)
 
@@ -61,7 +61,7 @@ class Backups:
         for file in self._open:
             file.close()
 
-    def took(self, reply: Reply) -> image.Origin:
+    def save_and_check(self, reply: Reply) -> image.Origin:
         """Make a backup of the copy that a voter has sent, as `fencepost backup` does, and hold it against the voter's tables."""
         assert reply.file is not None
         with reply.file as copy, closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
@@ -70,7 +70,7 @@ class Backups:
             origin = image.write(db, written, voter=reply.headers["Fencepost-Voter"], taken_ms=0)
         backup = Backup(origin, written.getvalue())
         expected = self._tables[origin.voter, origin.applied_index]
-        found = dict(_loaded(backup))
+        found = dict(_load_tables(backup))
         for name in expected.keys() | found.keys():
             same = expected.get(name) == found.get(name)
             self._world.checker.expect(same, f"a backup of {origin.voter} at {origin.applied_index} has other {name}")
@@ -79,7 +79,7 @@ class Backups:
         return origin
 
 
-def _loaded(backup: Backup) -> Iterator[tuple[str, list[tuple[object, ...]]]]:
+def _load_tables(backup: Backup) -> Iterator[tuple[str, list[tuple[object, ...]]]]:
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
         image.load(BytesIO(backup.content), db)
         yield from rows_of(db).items()

@@ -18,22 +18,22 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops.results import CommandResult
 from fencepost.worker.protocol import Claim
 from tests import promises
-from tests.explore.simulate.answers import Answers
-from tests.explore.simulate.causes import Causes
-from tests.explore.simulate.crash_rows import CrashRows
-from tests.explore.simulate.faults import ROTTEN
-from tests.explore.simulate.linear import Linear
+from tests.explore.simulate.answers import ResponseChecker
+from tests.explore.simulate.causes import CauseChecker
+from tests.explore.simulate.crash_rows import CrashTableChecker
+from tests.explore.simulate.faults import CORRUPT_COMMAND
+from tests.explore.simulate.linear import ClientHistory
 from tests.explore.simulate.network import Call
 from tests.explore.simulate.rows import Key, Row, Rows
-from tests.explore.simulate.statements import Statements
-from tests.explore.simulate.upgrades import as_present
-from tests.explore.simulate.views import Views
+from tests.explore.simulate.statements import AttestationChecker
+from tests.explore.simulate.upgrades import as_current_version
+from tests.explore.simulate.views import ViewChecker
 
 if TYPE_CHECKING:
     from tests.explore.simulate.voter import Voter
     from tests.explore.simulate.world import World
 
-RUN_ID = 36  # letters of a run's id
+RUN_ID_LENGTH = 36  # letters of a run's id
 _RUN_IDS = re.compile(r"[0-9a-f-]{36}")
 MAY_BE_SUBMITTED = frozenset({"Admitted", "Cancelling", "Unknown"})
 
@@ -45,16 +45,16 @@ class Checker:
         self._world = world
         self.violations: list[str] = []
         self.digests: dict[int, bytes] = {}
-        self.newest = 0  # index applied by anybody
+        self.newest_index = 0  # index applied by anybody
         self.commands: list[bytes] = []
         self.tables: bytes | None = None  # with which the present generation began
         self.rows = Rows(world)
-        self.answers = Answers(world)
-        self.crashes = CrashRows(world)
-        self.linear = Linear(world)
-        self.causes = Causes(world)
-        self.views = Views(world)
-        self.statements = Statements(world)
+        self.answers = ResponseChecker(world)
+        self.crashes = CrashTableChecker(world)
+        self.linear = ClientHistory(world)
+        self.causes = CauseChecker(world)
+        self.views = ViewChecker(world)
+        self.statements = AttestationChecker(world)
         self.submissions: dict[Key, list[str]] = defaultdict(list)  # hosts whose engine was asked
         self.granted: dict[Key, set[tuple[Any, ...]]] = defaultdict(set)
         self.pruned: set[str] = set()  # runs that voters had forgotten when a restore brought some of them back
@@ -62,22 +62,22 @@ class Checker:
         self.version = 1  # of the latest command
         self.beside: Counter[str] = Counter()  # what began beside work that counts no more, and why that does not
 
-    def report(self, what: str) -> None:
+    def report(self, message: str) -> None:
         """Note a violation."""
-        self._world.note(f"VIOLATION {what}")
-        self.violations.append(what)
+        self._world.note(f"VIOLATION {message}")
+        self.violations.append(message)
 
-    def expect(self, holds: object, what: str) -> None:
+    def expect(self, condition: object, message: str) -> None:
         """Note a violation unless something holds."""
-        if not holds:
-            self.report(what)
+        if not condition:
+            self.report(message)
 
-    def judge(self, what: object, found: Iterable[str]) -> None:
+    def report_all(self, subject: object, violations: Iterable[str]) -> None:
         """Note what a judge of `tests/promises.py` found."""
-        for broken in found:
-            self.report(f"{what}: {broken}")
+        for violation in violations:
+            self.report(f"{subject}: {violation}")
 
-    def seen(self, row: Row) -> promises.Attempt:
+    def observed_attempt(self, row: Row) -> promises.Attempt:
         """Return an attempt's row with what engines and callers saw of it."""
         key = (row["run_id"], row["n"])
         work, submissions = self._world.work_of(key), len(self.submissions.get(key, ()))
@@ -101,14 +101,14 @@ class Checker:
         """
         self.pruned |= self.rows.forgotten
         newest_token, self.rows = self.rows.newest_token, rows
-        self.digests, self.newest, self.commands, self.tables = {}, TABLES_INDEX, [], db.serialize()
-        self.statements.vouched, self.views = vouched, Views(self._world)
+        self.digests, self.newest_index, self.commands, self.tables = {}, TABLES_INDEX, [], db.serialize()
+        self.statements.vouched, self.views = vouched, ViewChecker(self._world)
         self.rows.restored(db, newest_token)
-        self.linear.moved(set(self.rows.runs))
+        self.linear.record_changes(set(self.rows.runs))
         self.answers.restored(db)
         self.crashes.restored()
 
-    def _is_earlier(self, claim: Claim) -> bool:
+    def _is_earlier_generation(self, claim: Claim) -> bool:
         return claim.binding.generation < self.rows.head.get("generation", 1)
 
     # ---- engines
@@ -117,51 +117,56 @@ class Checker:
         """An engine was asked to run an attempt."""
         key = (claim.binding.run_id, claim.binding.attempt)
         self._world.note("submit", host=host, run=key)
-        self.judge(
-            f"{key} on {host}", promises.of_reach(self._world.reach_of(claim.binding.worker), [claim.binding.namespace])
+        self.report_all(
+            f"{key} on {host}",
+            promises.check_scope(self._world.scope_of(claim.binding.worker), [claim.binding.namespace]),
         )
         self.submissions[key].append(host)
-        if self._is_earlier(claim):  # what its permit was given for is done once, and nobody else knows of it perhaps
+        if self._is_earlier_generation(
+            claim
+        ):  # what its permit was given for is done once, and nobody else knows of it perhaps
             once = len(self.submissions[key]) == len(self.granted[key]) == 1
             self.expect(once, f"{key} is submitted to {self.submissions[key]} with {self.granted[key]}")
             return
-        self.expect(ROTTEN not in getattr(claim.target, "argv", ()), f"{key} runs a command that nobody wrote")
+        self.expect(CORRUPT_COMMAND not in getattr(claim.target, "argv", ()), f"{key} runs a command that nobody wrote")
         row = self.rows.attempts.get(key, {})
         self.expect(row.get("token") == token, f"{key} is submitted with token {token}: {row}")
         if row:
-            self.judge(f"{key} on {self.submissions[key]}", promises.of_attempt(self.seen(row)))
-        self._may_start(key, row)
+            self.report_all(f"{key} on {self.submissions[key]}", promises.check_attempt(self.observed_attempt(row)))
+        self._check_may_start(key, row)
         self.crashes.submitted(key)
 
     def started(self, key: Key) -> None:
         """Work of an attempt began."""
         if self.is_forgotten(key):
             return
-        self._may_start(key, self.rows.attempts.get(key, {}))
+        self._check_may_start(key, self.rows.attempts.get(key, {}))
         run = self.rows.runs[key[0]]
         if run["apart"]:
             return
         alive = Counter([key[0]])
-        for other in self._world.alive_works():
+        for other in self._world.running_jobs():
             if self.is_forgotten(other.key):
                 continue
             its_run = self.rows.runs[other.key[0]]
             if other.key == key or its_run["apart"] or its_run["schedule_id"] != run["schedule_id"]:
                 continue
-            if not self.seen(self.rows.attempts[other.key]).counts:
+            if not self.observed_attempt(self.rows.attempts[other.key]).counts:
                 of = "the same run" if other.key[0] == key[0] else "the same schedule"
                 self.beside[f"{of}, attested {self.statements.vouched.get(other.key, 'by nobody: released')}"] += 1
                 continue
             alive[other.key[0]] += 1
             let = run["beside"] or its_run["beside"]
             self.expect(let, f"{key} starts beside {other.key} of the same schedule")
-        self.judge(f"{key} starts", promises.of_schedule(alive, self.rows.overlaps.most[run["schedule_id"]]))
+        self.report_all(
+            f"{key} starts", promises.check_overlap(alive, self.rows.overlaps.highest_limit[run["schedule_id"]])
+        )
 
     def is_forgotten(self, key: Key) -> bool:
         """Return whether nobody knows of an attempt since a restore, or only that there may have been one."""
         return key not in self.rows.attempts or self.rows.attempts[key]["reason"] == "restored"
 
-    def _may_start(self, key: Key, row: Row) -> None:
+    def _check_may_start(self, key: Key, row: Row) -> None:
         state = row.get("state")
         self.expect(state in MAY_BE_SUBMITTED, f"{key} starts, its attempt is {state} ({row.get('reason')})")
 
@@ -185,11 +190,13 @@ class Checker:
             key = (item["binding"]["run_id"], item["binding"]["attempt"])
             row = self.rows.attempts.get(key, {})
             if call.path == "/v1/permits":
-                self.crashes.asked(key, item["reservation"], answer, reply)
+                self.crashes.on_permit_answered(key, item["reservation"], answer, reply)
             if answer["kind"] == "granted":
                 self.granted[key].add((answer["token"], item["reservation"], principal.name))
                 if row:
-                    self.judge(f"{key} granted to {self.granted[key]}", promises.of_attempt(self.seen(row)))
+                    self.report_all(
+                        f"{key} granted to {self.granted[key]}", promises.check_attempt(self.observed_attempt(row))
+                    )
                 self.expect(row.get("token") == answer["token"], f"{voter.name} grants {key}: {row}")
             if answer["kind"] == "fenced":
                 self.expect(row.get("fenced"), f"{voter.name} answers that {key} is fenced: {row}")
@@ -198,15 +205,17 @@ class Checker:
 
     def applied(self, voter: "Voter", entry: Entry, result: object) -> None:
         """A voter applied an entry: all have the same digest there, and the first one shows the rows."""
-        self.judge("voters", promises.of_voters(self.digests, voter.name, entry.index, voter.checkpoint.digest))
-        if entry.index <= self.newest:
+        self.report_all(
+            "voters", promises.check_digests(self.digests, voter.name, entry.index, voter.checkpoint.digest)
+        )
+        if entry.index <= self.newest_index:
             return
-        self.newest = entry.index
+        self.newest_index = entry.index
         if isinstance(result, CommandResult):
-            self.commands.append(as_present(entry.command[1:]))
-            self._command(voter, msgspec.msgpack.decode(entry.command[1:]), msgspec.to_builtins(result))
+            self.commands.append(as_current_version(entry.command[1:]))
+            self._check_command(voter, msgspec.msgpack.decode(entry.command[1:]), msgspec.to_builtins(result))
 
-    def _command(self, voter: "Voter", command: dict[str, Any], result: dict[str, Any]) -> None:
+    def _check_command(self, voter: "Voter", command: dict[str, Any], result: dict[str, Any]) -> None:
         """Epoch and revision are those expected, or nothing is applied."""
         head, self.version = self.rows.head, command["version"]
         fits = (command["expect_epoch"], command["expect_revision"]) == (head["epoch"], head["revision"])
@@ -215,38 +224,40 @@ class Checker:
         self.crashes.command(command, result, before)
         results = result.get("results", ())
         changed = [name for each in results for name in each.get("changed", ())]
-        self.rows.take(voter.checkpoint._db._db, changed)  # not by the way on which it may die
+        self.rows.observe_command(voter.checkpoint._db._db, changed)  # not by the way on which it may die
         prunes = [op["type"] == "prune" for op in command["ops"]]
         if fits and any(prunes):
             others = (each for each, is_prune in zip(result["results"], prunes, strict=True) if not is_prune)
             moved = {name[4:] for each in others for name in each.get("changed", ()) if name.startswith("run:")}
-            self.rows.pruned(voter.checkpoint._db._db, moved)
+            self.rows.observe_prune(voter.checkpoint._db._db, moved)
         for op, each in zip(command["ops"] if fits else (), results, strict=True):
-            self.statements.taken(op, each)
-            self._within_reach(op, each)
-        self.linear.moved({name.partition(":")[2][:RUN_ID] for name in changed if name[:3] in {"run", "att"}})
+            self.statements.check_operation(op, each)
+            self._check_scope(op, each)
+        self.linear.record_changes(
+            {name.partition(":")[2][:RUN_ID_LENGTH] for name in changed if name[:3] in {"run", "att"}}
+        )
         grown = self.rows.head["revision"] - before["revision"]
         self.expect(grown == (1 if fits else 0), f"the revision grows by {grown} with a command that is {result}")
         self.expect(fits or self.rows.head == before, f"a command of a stale owner changed {before}")
         self.stale += not fits
 
-    def _within_reach(self, op: Row, result: Row) -> None:
+    def _check_scope(self, op: Row, result: Row) -> None:
         """Whoever asked for an operation changed only what is theirs."""
         if "operation" in op:
             who = op["operation"]["principal"]
             touched = [self._namespace(name) for name in result.get("changed", ()) if name[:9] != "operation"]
-            self.judge(f"{op['type']} of {who}", promises.of_reach(self._world.reach_of(who), touched))
+            self.report_all(f"{op['type']} of {who}", promises.check_scope(self._world.scope_of(who), touched))
 
-    def shown(self, who: str, text: str) -> None:
+    def check_visibility(self, who: str, text: str) -> None:
         """Somebody was shown a text: every run that it names is theirs to see."""
         named = [self.rows.runs[each]["namespace"] for each in set(_RUN_IDS.findall(text)) & self.rows.runs.keys()]
-        self.judge(f"shown to {who}", promises.of_reach(self._world.reach_of(who), named))
+        self.report_all(f"shown to {who}", promises.check_scope(self._world.scope_of(who), named))
 
     def _namespace(self, name: str) -> str | None:
         kind, _, key = name.partition(":")
         if kind in {"schedule", "skip"}:
             return self.rows.schedules[key.partition(".")[0]]["namespace"]
-        return self.rows.runs[key[:RUN_ID]]["namespace"] if kind in {"run", "attempt"} else None
+        return self.rows.runs[key[:RUN_ID_LENGTH]]["namespace"] if kind in {"run", "attempt"} else None
 
     def attempt_moved(self, key: Key, before: Row | None, row: Row) -> None:
         """An attempt is in another state: is that what engines saw?"""
@@ -262,7 +273,7 @@ class Checker:
 
     def run_moved(self, run_id: str, before: Row | None, row: Row) -> None:
         """A run is in another state."""
-        attempts = [self.seen(each) for each in self.rows.attempts_of(run_id)]
+        attempts = [self.observed_attempt(each) for each in self.rows.attempts_of(run_id)]
         run = promises.Run(
             row["state"],
             bool(row["cancelled"]),
@@ -271,32 +282,32 @@ class Checker:
             row["endpoint"] is not None,
             row["on_unknown"] == "release",
         )
-        self.judge(run_id, promises.of_run(run, attempts))
+        self.report_all(run_id, promises.check_run(run, attempts))
         if self.version == 1 and run.state == "Cancelled":
             # Version 1 is frozen for rolling upgrades, and it disregards attestations made before a rerun.
             attempts = [each for each in attempts if not (each.state == "Quiesced" and each.n <= run.reopened_after)]
-        self.judge(run_id, promises.of_work(run.state, attempts))
+        self.report_all(run_id, promises.check_run_work(run.state, attempts))
         self.crashes.run_moved(run_id, before, row)
 
     # ---- the end
 
-    def at_end(self) -> None:
+    def check_final_state(self) -> None:
         """Everything is at rest: every voter holds the same, all of it, and what was promised."""
-        for name, voter in self._world.live.items():
-            self.expect(voter.checkpoint.applied_index == self.newest, f"{name} has not applied everything")
+        for name, voter in self._world.live_voters.items():
+            self.expect(voter.checkpoint.applied_index == self.newest_index, f"{name} has not applied everything")
             if voter.checkpoint.entries_in_trial:  # it was not at rest, which is reported already
                 continue
-            voter.node._replica.read(lambda db, name=name: self._whole(name, db))
-        for process in self._world.working.values():
+            voter.node._replica.read(lambda db, name=name: self._check_tables(name, db))
+        for process in self._world.live_workers.values():
             for key in [each for each in self.submissions if each[0] not in self.rows.forgotten | self.pruned]:
                 if self.rows.attempts.get(key, {}).get("ledger") == process.ledger.id:
                     self.expect(process.ledger.row(*key), f"{process.host_name} has forgotten {key}, voters have not")
-        self.crashes.at_end()
+        self.crashes.check_final_state()
         self._world.receivers.check()
-        self.judge("clients", self.linear.findings())
+        self.report_all("clients", self.linear.violations())
 
-    def _whole(self, name: str, db: Any) -> None:
-        for fault in (*self.rows.instants.check(db), *self.rows.following.check(db)):
+    def _check_tables(self, name: str, db: Any) -> None:
+        for fault in (*self.rows.occurrences.check(db), *self.rows.dependencies.check(db)):
             self.report(f"{name}: {fault}")
         self.answers.check(name, db)
         seen = {(run_id, n): state for run_id, n, state in db.execute("SELECT run_id, n, state FROM attempts")}

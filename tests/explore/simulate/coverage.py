@@ -27,18 +27,20 @@ class Coverage:
     def recorded(self) -> Iterator[None]:
         """Look at every step of both tables meanwhile."""
         with (
-            patch.object(attempt, "step", self._seen(attempt.step, self.attempts, _attempt_state)),
-            patch.object(run, "step", self._seen(run.step, self.runs, _run_state)),
+            patch.object(attempt, "step", self._counting(attempt.step, self.attempts, _attempt_state)),
+            patch.object(run, "step", self._counting(run.step, self.runs, _run_state)),
         ):
             yield
 
-    def _seen(self, step: Callable[..., Any], pairs: Counter[Pair], state: Callable[[Any], str]) -> Callable[..., Any]:
-        def stepped(record: Any, command: Any, *args: Any, **options: Any) -> Any:
+    def _counting(
+        self, step: Callable[..., Any], pairs: Counter[Pair], state: Callable[[Any], str]
+    ) -> Callable[..., Any]:
+        def counted_step(record: Any, command: Any, *args: Any, **options: Any) -> Any:
             if self.on:
                 pairs[state(record), type(command).__name__] += 1
             return step(record, command, *args, **options)
 
-        return stepped
+        return counted_step
 
 
 def _attempt_state(record: Any) -> str:

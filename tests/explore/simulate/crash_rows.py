@@ -40,7 +40,7 @@ PERMITTED_AND_LOST: Final = frozenset({"Unknown", "Cancelling", "Quiesced"})
 HAND_OVER_S: Final = 2.5
 
 
-class CrashRows:
+class CrashTableChecker:
     """Notices each row as it happens, and what it led to."""
 
     def __init__(self, world: "World") -> None:
@@ -92,7 +92,7 @@ class CrashRows:
         if keys:
             self._carried[id(reply)] = (reply, "claims", keys)
 
-    def asked(self, key: Key, reservation: str, answer: dict[str, Any], reply: Reply) -> None:
+    def on_permit_answered(self, key: Key, reservation: str, answer: dict[str, Any], reply: Reply) -> None:
         """A permit was asked for and is answered."""
         del reservation
         self._asked.add(key)
@@ -148,7 +148,7 @@ class CrashRows:
         for op in command["ops"]:
             if op["type"] == "acquire":
                 self._acquired_ms = command["now_ms"]
-                if any(voter.runner.is_owner for name, voter in self._world.live.items() if name != op["owner"]):
+                if any(voter.runner.is_owner for name, voter in self._world.live_voters.items() if name != op["owner"]):
                     self._hit(OLD_OWNER)
                 for name, at_s in list(self._stopping.items()):
                     del self._stopping[name]
@@ -173,7 +173,7 @@ class CrashRows:
         if phase is None or not permitted or before is None or row["timeout_ms"] is not None:
             return  # a delivery's try ends with its worker, and is made again
         work = self._world.work_of(key)
-        addressable = work is not None and work.manner.addressable
+        addressable = work is not None and work.behaviour.addressable
         if phase == "reserved" or (phase == "consumed" and not addressable):
             # Its request was under way, or its host was started again.
             fits = state in PERMITTED_AND_LOST or state == "Admitted" or row["reason"] == "proved_quiet"
@@ -182,9 +182,9 @@ class CrashRows:
             self._world.checker.expect(addressable, f"{key} is {state}, nobody saw the end of what a dead worker ran")
             self._hit(OBSERVED_AGAIN)
         if state == "Unknown" and before["state"] != "Unknown":
-            self._left_unknown(key, phase, row)
+            self._count_unknown(key, phase, row)
 
-    def _left_unknown(self, key: Key, phase: str, row: Row) -> None:
+    def _count_unknown(self, key: Key, phase: str, row: Row) -> None:
         work = self._world.work_of(key)
         if row["ledger"] in self.wiped:
             self._hit(DISK_LOST)
@@ -198,7 +198,7 @@ class CrashRows:
     def run_moved(self, run_id: str, before: Row | None, row: Row) -> None:
         """A run is in another state."""
 
-    def at_end(self) -> None:
+    def check_final_state(self) -> None:
         """Nothing that a row promises is still owed."""
         for run_id in self._never_asked:
             state = self._world.checker.rows.runs[run_id]["state"]

@@ -21,9 +21,9 @@ from fencepost.worker.engine.base import (
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, FailureReason, WebhookTarget
 from tests import promises
-from tests.explore.simulate.loop import Life
+from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.receivers import Reception
-from tests.explore.simulate.room import Task, counted
+from tests.explore.simulate.room import SlotDemand, slot_usage
 
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World
@@ -32,40 +32,40 @@ Key = tuple[str, int]
 FOR_EVER_S = 1e6
 OK = 200
 NEVER_ENDS = 0.06  # of the work that is not plain
-OUT_OF_SIGHT_S = 1.5  # after so long a stop that nothing obeys cannot be confirmed
+STOP_DEADLINE_S = 1.5  # after so long a stop that nothing obeys cannot be confirmed
 
 
 @dataclass(frozen=True)
-class Manner:
+class Behaviour:
     """How one piece of work behaves."""
 
     accepts: str = "yes"  # or "refuses", "loses the answer", "loses the request"
     submit_s: float = 0.01
     lasts_s: float = 0.4
     exit_code: int = 0
-    obeys_s: float | None = 0.05  # how long it takes to end once stopped; None: it ends when it would anyway
-    obeys_with: int = -15
+    stop_delay_s: float | None = 0.05  # how long it takes to end once stopped; None: it ends when it would anyway
+    stop_exit_code: int = -15
     dies_with_worker: bool = False
     addressable: bool = False  # a later life of the worker finds it again, as it does a command by its keeper
     reception: Reception | None = None  # of a delivery
 
 
-def draw_manner(random: Random, *, wild: float) -> Manner:
+def draw_behaviour(random: Random, *, wild: float) -> Behaviour:
     """Draw one; the larger `wild`, the less of it is plain."""
     if random.random() >= wild:
-        plain = Manner(lasts_s=0.1 + 0.6 * random.random(), submit_s=0.02 * random.random())
+        plain = Behaviour(lasts_s=0.1 + 0.6 * random.random(), submit_s=0.02 * random.random())
         return replace(plain, addressable=random.random() < 0.3)
-    drawn = Manner(
+    drawn = Behaviour(
         accepts=random.choices(("yes", "refuses", "loses the answer", "loses the request"), (80, 8, 8, 4))[0],
         submit_s=random.choice((0.0, 0.01, 0.1, 0.5)) * random.random(),
         lasts_s=random.choice((0.0, 0.3, 1.0, 3.0, 8.0)) * random.random(),
         exit_code=random.choices((0, 1, 3), (60, 25, 15))[0],
-        obeys_s=random.choice((0.0, 0.05, 0.5, 2.5, None)),
-        obeys_with=random.choice((-15, -9, 0, 1)),
+        stop_delay_s=random.choice((0.0, 0.05, 0.5, 2.5, None)),
+        stop_exit_code=random.choice((-15, -9, 0, 1)),
         **random.choices(({}, {"dies_with_worker": True}, {"addressable": True}), (30, 40, 30))[0],
     )
     if random.random() < NEVER_ENDS:
-        return Manner(lasts_s=FOR_EVER_S, obeys_s=None, addressable=drawn.addressable)
+        return Behaviour(lasts_s=FOR_EVER_S, stop_delay_s=None, addressable=drawn.addressable)
     return drawn
 
 
@@ -74,11 +74,11 @@ class Work:
     """One piece of work on a host, from its submission to its end."""
 
     key: Key
-    task: Task
+    task: SlotDemand
     schedule: str
-    manner: Manner
+    behaviour: Behaviour
     host: str
-    life: Life
+    life: Incarnation
     began_s: float
     started_ms: int
     ended: asyncio.Event = field(default_factory=asyncio.Event)
@@ -101,9 +101,9 @@ class Machine:
         self._world, self.name = world, name
         self.works: dict[Key, Work] = {}
         self.boots = 1
-        self.cgroups: dict[str, Life] = {}
+        self.cgroups: dict[str, Incarnation] = {}
 
-    def own_cgroup(self, life: Life) -> str:
+    def create_cgroup(self, life: Incarnation) -> str:
         """Return the name of a cgroup that a life has to itself."""
         name = f"{self.name}/{len(self.cgroups)}"
         self.cgroups[name] = life
@@ -114,18 +114,18 @@ class Machine:
         life = self.cgroups[cgroup]
         return not life.alive and not any(work.alive and work.life is life for work in self.works.values())
 
-    def start(self, claim: Claim, manner: Manner, life: Life) -> Work:
+    def start(self, claim: Claim, behaviour: Behaviour, life: Incarnation) -> Work:
         """Start work; from here on it lives until it ends by itself, is stopped, or its host goes down."""
         world, key = self._world, (claim.binding.run_id, claim.binding.attempt)
         now_ms = world.clocks[self.name].wall_ms()
-        task = Task(isinstance(claim.target, WebhookTarget), claim.binding.authority)
-        work = Work(key, task, claim.binding.schedule_id, manner, self.name, life, world.loop.now_s, now_ms)
+        task = SlotDemand(isinstance(claim.target, WebhookTarget), claim.binding.authority)
+        work = Work(key, task, claim.binding.schedule_id, behaviour, self.name, life, world.loop.now_s, now_ms)
         self.works[key] = work
         mine = (each.task for each in self.works.values() if each.alive and each.life is life and not each.given_up)
-        world.checker.judge(self.name, promises.of_places(counted(world.plan, mine)))
+        world.checker.report_all(self.name, promises.check_slots(slot_usage(world.plan, mine)))
         world.note("work starts", host=self.name, run=key)
         world.checker.started(key)
-        world.loop.after(manner.lasts_s, None, self.end, work, manner.exit_code)
+        world.loop.after(behaviour.lasts_s, None, self.end, work, behaviour.exit_code)
         return work
 
     def end(self, work: Work, exit_code: int | None) -> None:
@@ -141,16 +141,16 @@ class Machine:
         if not work.stopped:
             work.stopped = True
             self._world.checker.causes.stopped(work.key)
-            if work.manner.obeys_s is not None:
-                self._world.loop.after(work.manner.obeys_s, None, self.end, work, work.manner.obeys_with)
+            if work.behaviour.stop_delay_s is not None:
+                self._world.loop.after(work.behaviour.stop_delay_s, None, self.end, work, work.behaviour.stop_exit_code)
 
-    def worker_died(self, life: Life, *, power: bool) -> None:
+    def worker_died(self, life: Incarnation, *, power: bool) -> None:
         """A worker's process has ended, or its host with all that ran on it."""
         self.boots += power
         for work in self.works.values():
             if work.life is life:
                 work.watched = False
-            if work.alive and (power or (work.life is life and work.manner.dies_with_worker)):
+            if work.alive and (power or (work.life is life and work.behaviour.dies_with_worker)):
                 self.end(work, None)
 
 
@@ -164,7 +164,7 @@ class SimulatedWork:
 
     def stop(self) -> None:
         self._machine.stop(self._work)
-        asyncio.get_running_loop().call_later(OUT_OF_SIGHT_S, self._lost.set)
+        asyncio.get_running_loop().call_later(STOP_DEADLINE_S, self._lost.set)
 
     def release(self) -> None:
         pass
@@ -184,8 +184,8 @@ class SimulatedWork:
 
 
 def _outcome(work: Work, code: int) -> Outcome:
-    if work.manner.reception is not None:
-        status = work.manner.reception.status
+    if work.behaviour.reception is not None:
+        status = work.behaviour.reception.status
         reason: FailureReason | None = None if code == 0 else "no_answer" if status is None else "http"
         return Outcome(code == 0, reason, None, work.ended_ms, http_status=status)
     return Outcome(
@@ -200,7 +200,7 @@ def _outcome(work: Work, code: int) -> Outcome:
 class SimulatedEngine:
     """One process life's way to its host's engine."""
 
-    def __init__(self, world: "World", machine: Machine, life: Life) -> None:
+    def __init__(self, world: "World", machine: Machine, life: Incarnation) -> None:
         self._world, self._machine, self._life = world, machine, life
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> SimulatedWork:
@@ -209,21 +209,21 @@ class SimulatedEngine:
         self._world.checker.submitted(self._machine.name, claim, token)
         if isinstance(claim.target, WebhookTarget):
             return self._send(claim)
-        manner = self._world.manner_of(claim)
-        if manner.accepts == "loses the request":
-            await asyncio.sleep(manner.submit_s)
+        behaviour = self._world.behaviour_of(claim)
+        if behaviour.accepts == "loses the request":
+            await asyncio.sleep(behaviour.submit_s)
             raise SubmissionUnknown("the connection broke")
-        if manner.accepts == "refuses":
-            await asyncio.sleep(manner.submit_s)
+        if behaviour.accepts == "refuses":
+            await asyncio.sleep(behaviour.submit_s)
             raise (TemporarilyRefused if claim.binding.attempt % 2 else Refused)(
                 "no process is left, or no such program"
             )
-        await asyncio.sleep(manner.submit_s / 2)
+        await asyncio.sleep(behaviour.submit_s / 2)
         if self._world.clocks[self._machine.name].mono_s() > capability.expires_at_s:
             raise TemporarilyRefused("its permit is void")
-        work = self._machine.start(claim, manner, self._life)
-        await asyncio.sleep(manner.submit_s / 2)
-        if manner.accepts == "loses the answer":
+        work = self._machine.start(claim, behaviour, self._life)
+        await asyncio.sleep(behaviour.submit_s / 2)
+        if behaviour.accepts == "loses the answer":
             work.given_up = True
             raise SubmissionUnknown("the connection broke")
         return SimulatedWork(self._machine, work)
@@ -232,8 +232,10 @@ class SimulatedEngine:
         """Send a delivery; it ends with this process, and the receiver gets it on the way."""
         world, reception = self._world, self._world.receivers.reception(claim)
         exit_code = 0 if reception.status == OK else 1
-        manner = Manner(lasts_s=reception.lasts_s, exit_code=exit_code, dies_with_worker=True, reception=reception)
-        work = self._machine.start(claim, manner, self._life)
+        behaviour = Behaviour(
+            lasts_s=reception.lasts_s, exit_code=exit_code, dies_with_worker=True, reception=reception
+        )
+        work = self._machine.start(claim, behaviour, self._life)
         if reception.arrives:
             world.loop.after(reception.lasts_s / 2, self._life, world.receivers.receive, claim)
         return SimulatedWork(self._machine, work)
@@ -247,22 +249,22 @@ class SimulatedEngine:
     def delete_files(self, run_id: str, attempt: int) -> None:
         pass
 
-    def reattach(self, trace: WorkRef) -> SimulatedWork | None:
-        work = self._machine.works.get((trace.run_id, trace.attempt))
-        if work is None or not work.manner.addressable:
+    def reattach(self, ref: WorkRef) -> SimulatedWork | None:
+        work = self._machine.works.get((ref.run_id, ref.attempt))
+        if work is None or not work.behaviour.addressable:
             return None
         return SimulatedWork(self._machine, work)
 
-    def late_outcome(self, trace: WorkRef) -> Outcome | None:
-        work = self._machine.works.get((trace.run_id, trace.attempt))
-        if work is None or work.alive or work.exit_code is None or not work.manner.addressable:
+    def late_outcome(self, ref: WorkRef) -> Outcome | None:
+        work = self._machine.works.get((ref.run_id, ref.attempt))
+        if work is None or work.alive or work.exit_code is None or not work.behaviour.addressable:
             return None
         return _outcome(work, work.exit_code)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
         return self._machine.is_empty(cgroup)
 
-    def check_liveness(self, trace: WorkRef) -> Liveness:
-        work = self._machine.works.get((trace.run_id, trace.attempt))
+    def check_liveness(self, ref: WorkRef) -> Liveness:
+        work = self._machine.works.get((ref.run_id, ref.attempt))
         alive = work is not None and work.alive
         return Liveness("it is alive" if alive else "nothing of it is alive", alive)

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 from fencepost.cluster.storage.disk_space import unlimited_space
 from tests.explore.raft_faults.recording import CHECKPOINT
-from tests.explore.simulate.when import When
+from tests.explore.simulate.when import StateTrigger
 
 if TYPE_CHECKING:
-    from tests.explore.simulate.loop import Life
+    from tests.explore.simulate.loop import Incarnation
     from tests.explore.simulate.world import World
 
-ROTTEN = "worm"  # what becomes of the word that every command begins with
+CORRUPT_COMMAND = "worm"  # what becomes of the word that every command begins with
 
 
 class Faults:
@@ -23,130 +23,130 @@ class Faults:
 
     def __init__(self, world: "World") -> None:
         self._world = world
-        self.over = False  # everything is healed, and nothing may go wrong any more
-        self._mends: list[tuple[list[str], float]] = []
+        self.healed = False  # everything is healed, and nothing may go wrong any more
+        self._clock_steps: list[tuple[list[str], float]] = []
 
-    def _later(self, length_s: float, act: Callable[..., object], *args: object) -> None:
-        self._world.loop.after(length_s, None, lambda: None if self.over else act(*args))
+    def _later(self, duration_s: float, callback: Callable[..., object], *args: object) -> None:
+        self._world.loop.after(duration_s, None, lambda: None if self.healed else callback(*args))
 
     def end(self) -> None:
         """Let nothing go wrong any more."""
-        self.over = True
-        while self._mends:
-            self._mend_clocks()
+        self.healed = True
+        while self._clock_steps:
+            self._undo_clock_step()
 
     # ---- processes
 
-    def running(self, name: str) -> str | None:
+    def resolve_host(self, name: str) -> str | None:
         """Return a running host by name; `owner` is the voter that drives, or else any."""
         world = self._world
         if name != "owner":
-            return name if name in world.live or name in world.working else None
-        owners = [each for each, voter in world.live.items() if voter.runner.is_owner]
-        return owners[0] if owners else next(iter(world.live), None)
+            return name if name in world.live_voters or name in world.live_workers else None
+        owners = [each for each, voter in world.live_voters.items() if voter.runner.is_owner]
+        return owners[0] if owners else next(iter(world.live_voters), None)
 
-    def _life(self, name: str) -> "Life | None":
-        process = self._world.live.get(name) or self._world.working.get(name)
+    def _life(self, name: str) -> "Incarnation | None":
+        process = self._world.live_voters.get(name) or self._world.live_workers.get(name)
         return None if process is None else process.life
 
     def kill(self, who: str, how: str, count: int, down_s: float) -> None:
         """Kill now, or so many steps later, or at so manieth place between two acts of its disk."""
-        world, name = self._world, self.running(who)
+        world, name = self._world, self.resolve_host(who)
         if name is None:
             return
-        process = world.live.get(name) or world.working[name]
+        process = world.live_voters.get(name) or world.live_workers[name]
         if how == "now":
-            world.kill(name, power=world.draws_power())
+            world.kill(name, power=world.draw_power_loss())
         elif how == "steps":
-            process.life.fuse = count
+            process.life.step_countdown = count
         else:
-            process.fuse.places = count
-        self.start_again(name, down_s)
+            process.fuse.crash_countdown = count
+        self.restart_after_exit(name, down_s)
 
-    def rot(self, who: str, down_s: float) -> None:
+    def corrupt_tables(self, who: str, down_s: float) -> None:
         """Kill a voter, and change a letter of every command in its tables before it starts again.
 
         One voter in a scenario: against a majority that is wrong no other could help.
         """
-        name = self.running(who)
-        if name in self._world.live:
+        name = self.resolve_host(who)
+        if name in self._world.live_voters:
             self._world.kill(name, power=False)
             with closing(sqlite3.connect(self._world.disks[name].folder / CHECKPOINT, isolation_level=None)) as db:
-                db.execute(f"UPDATE payloads SET target = CAST(replace(target, 'work', '{ROTTEN}') AS BLOB)")
-            self.start_again(name, down_s)
+                db.execute(f"UPDATE payloads SET target = CAST(replace(target, 'work', '{CORRUPT_COMMAND}') AS BLOB)")
+            self.restart_after_exit(name, down_s)
 
-    def start_again(self, name: str, down_s: float) -> None:
+    def restart_after_exit(self, name: str, down_s: float) -> None:
         """Start a process so long after it has died, however long that takes."""
         world = self._world
 
-        def look() -> None:
-            if name in world.live or name in world.working:
-                self._later(0.2, look)
+        def poll() -> None:
+            if name in world.live_voters or name in world.live_workers:
+                self._later(0.2, poll)
             else:
                 self._later(down_s, world.start, name)
 
-        self._later(0.05, look)
+        self._later(0.05, poll)
 
     def stop_voter(self, who: str, down_s: float) -> None:
         """Ask a runner to stop."""
-        name = self.running(who)
+        name = self.resolve_host(who)
         if name is not None:
-            self._world.live[name].stop()
-            self.start_again(name, down_s)
+            self._world.live_voters[name].stop()
+            self.restart_after_exit(name, down_s)
 
     def stop_alone(self, down_s: float) -> None:
         """Ask the owner to stop while so many others are down that nobody can follow it."""
-        world, owner = self._world, self.running("owner")
+        world, owner = self._world, self.resolve_host("owner")
         if owner is not None:
-            for name in [each for each in world.live if each != owner][: len(world.voters) // 2 + 1]:
+            for name in [each for each in world.live_voters if each != owner][: len(world.voters) // 2 + 1]:
                 world.kill(name)
-                self.start_again(name, down_s)
+                self.restart_after_exit(name, down_s)
             self.stop_voter(owner, down_s)
 
     def drain_worker(self, host: str, down_s: float) -> None:
         """Ask a worker to stop."""
-        process = self._world.working.get(host)
+        process = self._world.live_workers.get(host)
         if process is not None:
             self._world.loop.after(0.0, process.life, process.stop)
-            self.start_again(host, down_s)
+            self.restart_after_exit(host, down_s)
 
     def kill_all(self, power: bool, down_s: float) -> None:
         """End everything at once."""
         world = self._world
-        for name in [*world.live, *world.working]:
+        for name in [*world.live_voters, *world.live_workers]:
             world.kill(name, power=power and world.plan.power)
-            self.start_again(name, down_s * world.random.random())
+            self.restart_after_exit(name, down_s * world.random.random())
 
-    def outage(self, length_s: float) -> None:
+    def outage(self, duration_s: float) -> None:
         """Everything is down for long, also what would have been started again meanwhile."""
         world = self._world
-        world.dark_until_s = max(world.dark_until_s, world.loop.now_s + length_s)
+        world.outage_until_s = max(world.outage_until_s, world.loop.now_s + duration_s)
         for name in (*world.voters, *world.workers):
             world.kill(name, power=False)
-            self._later(length_s, world.start, name)
-        world.pause_s = max(world.pause_s, length_s)
+            self._later(duration_s, world.start, name)
+        world.pause_s = max(world.pause_s, duration_s)
 
     def wipe(self, host: str, down_s: float) -> None:
         """A worker's host is lost with its disk, and put up anew."""
-        world, process = self._world, self._world.working.get(host)
+        world, process = self._world, self._world.live_workers.get(host)
         if process is None:
             return
         world.checker.crashes.wiped.add(process.ledger.id)
         world.kill(host, power=True)
-        self._later(down_s, self._put_up_anew, host)
+        self._later(down_s, self._reinstall, host)
 
-    def _put_up_anew(self, host: str) -> None:
-        if host not in self._world.working:
+    def _reinstall(self, host: str) -> None:
+        if host not in self._world.live_workers:
             shutil.rmtree(self._world.folder_of(host))
             self._world.start(host)
 
-    def clone(self, host: str, length_s: float) -> None:
+    def clone(self, host: str, duration_s: float) -> None:
         """Somebody starts a second worker under one name, on another host, and ends it later."""
         world, clone = self._world, f"{host}b"
         world.start(clone)
-        self._later(length_s, world.kill, clone)
+        self._later(duration_s, world.kill, clone)
 
-    def when(self, state: str, worker: str, delay_s: float, what: str, down_s: float) -> None:
+    def on_attempt_state(self, state: str, worker: str, delay_s: float, what: str, down_s: float) -> None:
         """Do something to a process as soon as an attempt comes into a state."""
         acts: dict[str, Callable[[], object]] = {
             "kill worker": lambda: self.kill(worker, "now", 0, down_s),
@@ -156,13 +156,15 @@ class Faults:
             "stall owner": lambda: self.stall("owner", down_s),
         }
         whose = "" if what.endswith("owner") else worker
-        self._world.whens.append(When(state, whose, delay_s, lambda: None if self.over else acts[what]()))
+        self._world.state_triggers.append(
+            StateTrigger(state, whose, delay_s, lambda: None if self.healed else acts[what]())
+        )
 
     # ---- network
 
-    def part(self, who: str, way: str, width: str, length_s: float, salt: int) -> None:
+    def partition(self, who: str, direction: str, width: str, duration_s: float, salt: int) -> None:
         """Cut a host off from others, in one direction or both."""
-        world, name = self._world, who if who == "desk" else self.running(who)
+        world, name = self._world, who if who == "desk" else self.resolve_host(who)
         if name is None:
             return
         others = [each for each in (*world.voters, *(world.workers if width == "all" else ())) if each != name]
@@ -171,71 +173,71 @@ class Faults:
             others = drawn.sample(others, 1 if width == "one" else drawn.randint(1, len(others)))
         for other in others:
             for pair, ways in (((name, other), {"both", "out"}), ((other, name), {"both", "in"})):
-                if way in ways:
+                if direction in ways:
                     world.network.block(*pair)
-                    self._later(length_s, world.network.unblock, *pair)
+                    self._later(duration_s, world.network.unblock, *pair)
 
-    def loss(self, share: float, length_s: float) -> None:
+    def set_loss_rate(self, share: float, duration_s: float) -> None:
         """Let some of the calls lose their request or their reply."""
         self._world.network.loss = share
-        self._later(length_s, setattr, self._world.network, "loss", 0.0)
+        self._later(duration_s, setattr, self._world.network, "loss", 0.0)
 
-    def lose(self, path: str, count: int) -> None:
+    def drop_replies(self, path: str, count: int) -> None:
         """Let the next replies to workers on a path be lost, of those that say something new."""
         self._world.network.losing[path] = count
 
-    def slow(self, who: str, whom: str, delay_s: float, length_s: float) -> None:
+    def add_latency(self, who: str, peer: str, delay_s: float, duration_s: float) -> None:
         """Let messages between two hosts take long."""
-        network, pair = self._world.network, (self.running(who), self.running(whom))
+        network, pair = self._world.network, (self.resolve_host(who), self.resolve_host(peer))
         if None not in pair:
             for each in (pair, pair[::-1]):
                 network.slow[each] = delay_s
-                self._later(length_s, network.slow.pop, each, None)
+                self._later(duration_s, network.slow.pop, each, None)
 
     def cut(self, who: str, salt: int) -> None:
         """Break a link between two voters; they dial anew."""
-        name = self.running(who)
+        name = self.resolve_host(who)
         others = [each for each in self._world.voters if each != name]
         if name is not None:
             self._world.network.cut(name, Random(salt).choice(others))
 
     # ---- hosts
 
-    def stall(self, who: str, length_s: float) -> None:
+    def stall(self, who: str, duration_s: float) -> None:
         """Pause a process."""
-        name = self.running(who)
+        name = self.resolve_host(who)
         life = None if name is None else self._life(name)
         if life is not None:
-            self._world.note("stalls", host=name, for_s=length_s)
-            self._world.loop.stall(life, length_s)
+            self._world.note("stalls", host=name, for_s=duration_s)
+            self._world.loop.stall(life, duration_s)
 
-    def clock(self, who: str, step_s: float, length_s: float | None = None) -> None:
+    def step_clock(self, who: str, step_s: float, duration_s: float | None = None) -> None:
         """Set a host's wall clock, or everybody's, off by so much; for a while, if a length is given."""
         clocks = self._world.clocks
-        named = list(clocks) if who == "all" else [name for name in (self.running(who),) if name is not None]
+        named = list(clocks) if who == "all" else [name for name in (self.resolve_host(who),) if name is not None]
         for name in named:
             clocks[name].skew_s += step_s
-        if length_s is not None:
-            self._mends.append((named, step_s))
-            self._later(length_s, self._mend_clocks)
+        if duration_s is not None:
+            self._clock_steps.append((named, step_s))
+            self._later(duration_s, self._undo_clock_step)
 
-    def _mend_clocks(self) -> None:
+    def _undo_clock_step(self) -> None:
         """Set right what leapt first; once all is healed, whatever did."""
-        named, step_s = self._mends.pop(0)
+        named, step_s = self._clock_steps.pop(0)
         for name in named:
             self._world.clocks[name].skew_s -= step_s
 
-    def fill(self, who: str, length_s: float) -> None:
+    def fill_disk(self, who: str, duration_s: float) -> None:
         """A voter's disk is full for a while."""
-        name, free = self.running(who), self._world.free
+        name, free = self.resolve_host(who), self._world.free
         if name is not None:
             free[name] = 0
-            self._later(length_s, free.__setitem__, name, unlimited_space())
+            self._later(duration_s, free.__setitem__, name, unlimited_space())
 
-    def flaw(self, who: str, acts: int, down_s: float) -> None:
+    def fail_disk(self, who: str, operations: int, down_s: float) -> None:
         """A disk fails after so many acts: its process must end."""
-        name = self.running(who)
-        process = None if name is None else self._world.live.get(name) or self._world.working.get(name)
+        name = self.resolve_host(who)
+        process = None if name is None else self._world.live_voters.get(name) or self._world.live_workers.get(name)
         if process is not None:
-            process.fuse.flaw = acts
-            self.start_again(name, down_s)
+            process.fuse.disk_error_countdown = operations
+            self.restart_after_exit(name, down_s)

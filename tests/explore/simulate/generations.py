@@ -27,7 +27,7 @@ REPEATED = 4
 """Changes that people ask for once more after a restore, with the same key."""
 
 
-class Known(NamedTuple):
+class CheckerSnapshot(NamedTuple):
     """What the judges knew when a backup was taken: the newest rows, and for whose quiet a human answered."""
 
     rows: Rows
@@ -39,42 +39,42 @@ class Generations:
 
     def __init__(self, world: "World") -> None:
         self._world = world
-        self._known: dict[tuple[str, int], Known] = {}
-        self._kept: list[tuple[bytes, Known]] = []
+        self._snapshots: dict[tuple[str, int], CheckerSnapshot] = {}
+        self._kept: list[tuple[bytes, CheckerSnapshot]] = []
         self._generation = 1
         self._random = Random(f"{world.plan.seed} restores")
 
     @property
-    def later(self) -> bool:
+    def has_restored(self) -> bool:
         """Whether a backup was restored."""
         return self._generation > 1
 
-    def know(self, voter: str, index: int) -> None:
+    def snapshot_checker(self, voter: str, index: int) -> None:
         """A voter begins to copy its tables: if nobody has applied more, the judges know just what is in them."""
         checker = self._world.checker
-        if index == checker.newest:
+        if index == checker.newest_index:
             rows = copy.deepcopy(checker.rows, {id(self._world): self._world})
-            self._known[voter, index] = Known(rows, dict(checker.statements.vouched))
+            self._snapshots[voter, index] = CheckerSnapshot(rows, dict(checker.statements.vouched))
 
     def keep(self, backup: "Backup") -> None:
         """Somebody has made a backup of a copy."""
-        known = self._known.get((backup.origin.voter, backup.origin.applied_index))
+        known = self._snapshots.get((backup.origin.voter, backup.origin.applied_index))
         if known is not None:
             self._kept.append((backup.content, known))
 
     def _back_up(self) -> None:
         """Take one at once, from a voter that has applied all that anybody has; at some moments there is none."""
-        for name, voter in self._world.live.items():
+        for name, voter in self._world.live_voters.items():
             store = voter.checkpoint
-            if store is None or store.applied_index != self._world.checker.newest or store.entries_in_trial:
+            if store is None or store.applied_index != self._world.checker.newest_index or store.entries_in_trial:
                 continue
-            with voter.fuse.spared():
+            with voter.fuse.suspended():
                 store.commit()
-            self.know(name, store.applied_index)
+            self.snapshot_checker(name, store.applied_index)
             written = BytesIO()
             with closing(open_reader(store.path)) as db:
                 image.write(db, written, voter=name, taken_ms=voter.clock.wall_ms())
-            self._kept.append((written.getvalue(), self._known[name, store.applied_index]))
+            self._kept.append((written.getvalue(), self._snapshots[name, store.applied_index]))
             return
 
     def restore(self) -> list[str]:
@@ -85,7 +85,7 @@ class Generations:
         if not self._kept:
             return []
         content, known = self._random.choice(self._kept)
-        for name in list(world.live):
+        for name in list(world.live_voters):
             world.kill_voter(name, power=False)
         self._generation += 1
         minted_ms = [uuid7_ms(each.key) or 0 for each in world.checker.answers.changes]

@@ -14,55 +14,55 @@ if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
 OK = 200
-STRANGER = 401
-NOT_NOW = frozenset({503, 429})
+UNAUTHORIZED = 401
+RETRYABLE = frozenset({503, 429})
 
 
 class Guests:
     """Those who let them in, and the guests themselves."""
 
-    def __init__(self, world: "World", people: "Operators") -> None:
-        self._world, self._people = world, people
+    def __init__(self, world: "World", operators: "Operators") -> None:
+        self._world, self._operators = world, operators
         self._random = Random(f"{world.plan.seed} guests at work")
 
-    async def visit(self, number: int, renews: bool, stay_s: float) -> None:
+    async def visit(self, number: int, rotates: bool, stay_s: float) -> None:
         """Let a guest in, and out again; what is asked after that is not done."""
         world, name = self._world, f"guest{number}"
         world.principals[name] = Principal(name, "operator")
         invited = {"name": name, "role": "operator", "invitation": _digest(f"invitation of {name}")}
-        if not _is_done(await self._people.change("/v1/credentials/add", invited)):
+        if not _is_done(await self._operators.change("/v1/credentials/add", invited)):
             return
         if not await self._join(name, f"invitation of {name}", f"first-value-of-{name}"):
             return
-        await self._work(name)
-        if renews:
+        await self._trigger_as(name)
+        if rotates:
             again = {"name": name, "invitation": _digest(f"renewal of {name}")}
-            if _is_done(await self._people.change("/v1/credentials/rotate", again)):
+            if _is_done(await self._operators.change("/v1/credentials/rotate", again)):
                 await self._join(name, f"renewal of {name}", f"second-value-of-{name}")
         await asyncio.sleep(stay_s)
-        await self._work(name)
-        if _is_done(await self._people.change("/v1/credentials/revoke", {"name": name})):
+        await self._trigger_as(name)
+        if _is_done(await self._operators.change("/v1/credentials/revoke", {"name": name})):
             for value in (f"first-value-of-{name}", f"second-value-of-{name}"):
                 world.tokens[name] = value.encode()
-                reply = await self._work(name)
-                refused = reply is None or reply.status in {STRANGER, *NOT_NOW}
+                reply = await self._trigger_as(name)
+                refused = reply is None or reply.status in {UNAUTHORIZED, *RETRYABLE}
                 world.checker.expect(refused, f"{name} was revoked and is answered {reply}")
 
     async def _join(self, name: str, invitation: str, value: str) -> bool:
         """Take an invitation up, and let another host try the same."""
         world = self._world
         world.tokens[name] = invitation.replace(" ", "-").encode()
-        reply = await self._people.change("/v1/join", {"digest": _digest(value), "host": name}, name)
+        reply = await self._operators.change("/v1/join", {"digest": _digest(value), "host": name}, name)
         joined = _is_done(reply)
         if joined:
-            late = await self._people.change("/v1/join", {"digest": _digest("x"), "host": "thief"}, name)
+            late = await self._operators.change("/v1/join", {"digest": _digest("x"), "host": "thief"}, name)
             world.checker.expect(not _is_done(late), f"two hosts took the invitation of {name} up")
         world.tokens[name] = value.encode()
         return joined
 
-    async def _work(self, name: str) -> Reply | None:
+    async def _trigger_as(self, name: str) -> Reply | None:
         body = {"namespace": HOME, "name": self._random.choice("ab")}
-        return await self._people.change("/v1/trigger", body, name)
+        return await self._operators.change("/v1/trigger", body, name)
 
 
 def _is_done(reply: Reply | None) -> bool:

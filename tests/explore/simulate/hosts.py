@@ -5,7 +5,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from typing import Any
 
-from tests.explore.simulate.loop import Life, Loop
+from tests.explore.simulate.loop import Incarnation, Loop
 from tests.rigs.executor import ManualExecutor
 
 EPOCH_MS = 1_700_000_000_000  # wall clock at virtual second 0
@@ -32,7 +32,7 @@ class HostClock:
 class HostExecutor(ManualExecutor):
     """Does jobs a little later, one at a time, unless its process has ended."""
 
-    def __init__(self, loop: Loop, life: Life, delay_s: Callable[[], float]) -> None:
+    def __init__(self, loop: Loop, life: Incarnation, delay_s: Callable[[], float]) -> None:
         super().__init__()
         self._loop, self._life, self._delay_s = loop, life, delay_s
 
@@ -42,38 +42,41 @@ class HostExecutor(ManualExecutor):
         return future
 
 
-class Fuse:
+class CrashInjector:
     """Counts places where a process may die, and acts of its disk that may fail."""
 
     def __init__(self, die: Callable[[], None], alive: Callable[[], bool]) -> None:
         self._die, self._alive = die, alive
-        self.places: int | None = None  # how many more it passes
-        self.flaw: int | None = None  # how many more acts of its disk succeed
+        self.crash_countdown: int | None = None  # how many more it passes
+        self.disk_error_countdown: int | None = None  # how many more acts of its disk succeed
 
     @contextmanager
-    def spared(self) -> Iterator[None]:
+    def suspended(self) -> Iterator[None]:
         """Let nothing fail meanwhile."""
-        meant, (self.places, self.flaw) = (self.places, self.flaw), (None, None)
+        saved, (self.crash_countdown, self.disk_error_countdown) = (
+            (self.crash_countdown, self.disk_error_countdown),
+            (None, None),
+        )
         try:
             yield
         finally:
-            self.places, self.flaw = meant
+            self.crash_countdown, self.disk_error_countdown = saved
 
-    def point(self) -> None:
+    def crash_point(self) -> None:
         """Die here, if this is the place; raises Killed, and in a process that has ended always."""
         if not self._alive():
             raise Killed
-        if self.places is not None:
-            self.places -= 1
-            if self.places <= 0:
-                self.places = None
+        if self.crash_countdown is not None:
+            self.crash_countdown -= 1
+            if self.crash_countdown <= 0:
+                self.crash_countdown = None
                 self._die()
                 raise Killed
 
-    def at_disk(self, fault: Exception) -> None:
+    def disk_operation(self, fault: Exception) -> None:
         """The same, before an act of the disk, which may fail."""
-        self.point()
-        if self.flaw is not None:
-            self.flaw -= 1
-            if self.flaw <= 0:
+        self.crash_point()
+        if self.disk_error_countdown is not None:
+            self.disk_error_countdown -= 1
+            if self.disk_error_countdown <= 0:
                 raise fault

@@ -10,22 +10,22 @@ Row = dict[str, Any]
 MINUTE_MS = 60_000
 
 
-class Instants:
+class OccurrenceChecker:
     """Planned instants up to each watermark, by schedule; those of them that fell due in shadow; those seen as runs."""
 
     def __init__(self) -> None:
         self.planned: dict[str, list[int]] = defaultdict(list)
         self.shadow: dict[str, list[int]] = defaultdict(list)
         self.runs: dict[str, set[int]] = defaultdict(set)
-        self.twice: list[str] = []
+        self.duplicates: list[str] = []
 
-    def moved(self, before: Row, after: Row) -> None:
+    def on_watermark_moved(self, before: Row, after: Row) -> None:
         """A watermark moved; what lies between was planned by the definition before."""
         if before["spec"]["trigger"]["type"] in {"after", "news"}:
             return  # it has no calendar: `following.py` knows what one owes that runs after another
         if before["enabled"] and not before.get("deleted_ms"):
             span = (before["watermark_ms"], after["watermark_ms"])
-            planned = list(_between(before, *span))
+            planned = list(_occurrences_between(before, *span))
             self.planned[before["schedule_id"]] += planned
             self.shadow[before["schedule_id"]] += planned if before["spec"].get("shadow") else []
 
@@ -33,15 +33,15 @@ class Instants:
         """A run of a planned instant was made; nothing up to the floor may be, since it may have been forgotten."""
         schedule_id, at_ms = run["schedule_id"], run["scheduled_for_ms"]
         if at_ms in self.runs[schedule_id]:
-            self.twice.append(f"{schedule_id} has two runs for {at_ms}")
+            self.duplicates.append(f"{schedule_id} has two runs for {at_ms}")
         if at_ms <= floor_ms:
-            self.twice.append(f"{schedule_id} materialises {at_ms}, which lies before what was pruned")
+            self.duplicates.append(f"{schedule_id} materialises {at_ms}, which lies before what was pruned")
         self.runs[schedule_id].add(at_ms)
 
     def check(self, db: sqlite3.Connection) -> list[str]:
         """Return what a checkpoint has too much or too little of."""
-        found = list(self.twice)
-        pruned = _pruned(db)
+        found = list(self.duplicates)
+        pruned = _prune_times(db)
         for schedule_id, planned in self.planned.items():
             floor_ms = pruned.get(schedule_id) or 0
             wanted = [at_ms for at_ms in planned if at_ms > floor_ms]
@@ -54,14 +54,14 @@ class Instants:
                 (schedule_id, floor_ms),
             )
             broken = [
-                *promises.of_instants(wanted, [at_ms for (at_ms,) in runs], ranges, floor_ms),
-                *promises.of_shadow(self.shadow[schedule_id], self.runs[schedule_id]),
+                *promises.check_occurrences(wanted, [at_ms for (at_ms,) in runs], ranges, floor_ms),
+                *promises.check_shadow(self.shadow[schedule_id], self.runs[schedule_id]),
             ]
             found += [f"{schedule_id}: {each}" for each in broken]
         return found
 
 
-def _between(schedule: Row, after_ms: int, until_ms: int) -> range:
+def _occurrences_between(schedule: Row, after_ms: int, until_ms: int) -> range:
     trigger = schedule["spec"]["trigger"]
     if trigger["type"] == "every":
         step_ms, anchor_ms = trigger["interval_s"] * 1000, schedule["anchor_ms"]
@@ -71,7 +71,7 @@ def _between(schedule: Row, after_ms: int, until_ms: int) -> range:
     return range(after_ms // MINUTE_MS * MINUTE_MS + MINUTE_MS, until_ms + 1, MINUTE_MS)
 
 
-def _pruned(db: sqlite3.Connection) -> dict[str, int]:
+def _prune_times(db: sqlite3.Connection) -> dict[str, int]:
     columns = [row[1] for row in db.execute("PRAGMA table_info(schedules)")]
     if "pruned_before_ms" not in columns:
         return {}

@@ -19,7 +19,7 @@ Key = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class RequestPermit:
     """Ask for the permit under a reservation."""
 
     reservation: str
@@ -37,14 +37,14 @@ class Seen:
     what: str
 
 
-class Permit:
+class PermitModel:
     """The one permit of an attempt, or its fence."""
 
     initial = None
 
-    def step(self, state: Hashable, call: Ask | Fence | Seen) -> tuple[Hashable, object]:
+    def step(self, state: Hashable, call: RequestPermit | Fence | Seen) -> tuple[Hashable, object]:
         match call:
-            case Ask(reservation):
+            case RequestPermit(reservation):
                 after = state or ("permit", reservation)
                 return after, "granted" if after == ("permit", reservation) else "denied"
             case Fence():
@@ -58,7 +58,7 @@ class Permit:
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class RunSnapshot:
     """A run as commands left it: its state, whether a cancel is committed, the newest revision of its attempts."""
 
     state: str
@@ -70,12 +70,12 @@ class Standing:
 class Advance:
     """A command changed the run."""
 
-    before: Standing | None
-    after: Standing
+    before: RunSnapshot | None
+    after: RunSnapshot
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class Observation:
     """Somebody was told something of the run; what is None was not said."""
 
     state: str | None = None
@@ -83,12 +83,12 @@ class Told:
     revision: int | None = None
 
 
-class Life:
+class RunModel:
     """A run from its making to its end."""
 
     initial = None
 
-    def step(self, state: Standing | None, call: Advance | Told) -> tuple[Standing | None, object]:
+    def step(self, state: RunSnapshot | None, call: Advance | Observation) -> tuple[RunSnapshot | None, object]:
         if isinstance(call, Advance):
             return (call.after, True) if state == call.before else (state, False)
         if state is None:
@@ -97,7 +97,7 @@ class Life:
         return state, fits and call.cancelled in {None, state.cancelled}
 
     def observes(self, call: object, result: object) -> bool:
-        return isinstance(call, Told) or result is False
+        return isinstance(call, Observation) or result is False
 
 
 @dataclass
@@ -113,31 +113,31 @@ class Pending:
         """Note its answer, and what it makes of the call: one that changed nothing has only seen something."""
         self.call, self.outcome = call, Done(result, at)
 
-    def nothing(self) -> None:
+    def mark_not_done(self) -> None:
         """Note that it left no trace."""
         self.outcome = NotDone()
 
 
-class Linear:
+class ClientHistory:
     """The histories of one scenario."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
         self._permits: list[Pending] = []
-        self._told: list[Pending] = []
+        self._observations: list[Pending] = []
         self._advances: dict[str, list[Pending]] = {}
-        self._standing: dict[str, Standing] = {}
+        self._snapshots: dict[str, RunSnapshot] = {}
         self._applied_s = 0.0
 
     # ---- attempts
 
-    def asked(self, path: str, items: list[dict[str, Any]]) -> list[Pending]:
+    def record_requests(self, path: str, items: list[dict[str, Any]]) -> list[Pending]:
         """A worker sends requests for permits or fences."""
         now_s = self._world.loop.now_s
         sent = [
             Pending(
                 (item["binding"]["run_id"], item["binding"]["attempt"]),
-                Ask(item["reservation"]) if path == "/v1/permits" else Fence(),
+                RequestPermit(item["reservation"]) if path == "/v1/permits" else Fence(),
                 now_s,
             )
             for item in items
@@ -145,7 +145,7 @@ class Linear:
         self._permits += sent
         return sent
 
-    def answered(self, sent: list[Pending], answers: list[dict[str, Any]]) -> None:
+    def record_answers(self, sent: list[Pending], answers: list[dict[str, Any]]) -> None:
         """They were answered."""
         now_s = self._world.loop.now_s
         for pending, answer in zip(sent, answers, strict=True):
@@ -153,16 +153,16 @@ class Linear:
                 case ("granted" | "fenced") as kind, _:
                     pending.done(pending.call, kind, now_s)
                 case ("permit_exists", _) | ("denied", "already_permitted"):
-                    if self._may_only_be(pending.key):
-                        pending.nothing()
+                    if self._is_permit_uncertain(pending.key):
+                        pending.mark_not_done()
                     else:
                         pending.done(Seen("permit"), result=True, at=now_s)
                 case "denied", "fenced":
                     pending.done(Seen("fence"), result=True, at=now_s)
                 case _:
-                    pending.nothing()
+                    pending.mark_not_done()
 
-    def _may_only_be(self, key: Hashable) -> bool:
+    def _is_permit_uncertain(self, key: Hashable) -> bool:
         """Whether a restore left it open if there ever was a permit: then such an answer tells of none."""
         row = self._world.checker.rows.attempts.get(key)
         if row is None:
@@ -171,38 +171,42 @@ class Linear:
 
     # ---- runs
 
-    def moved(self, run_ids: set[str]) -> None:
+    def record_changes(self, run_ids: set[str]) -> None:
         """A command was applied that changed runs."""
         rows, now_s = self._world.checker.rows, self._world.loop.now_s
         for run_id in sorted(run_ids & rows.runs.keys()):
             run = rows.runs[run_id]
             revision = max((each["revision"] for each in rows.attempts_of(run_id)), default=0)
-            after = Standing(run["state"], bool(run["cancelled"]), revision)
-            before = self._standing.get(run_id)
+            after = RunSnapshot(run["state"], bool(run["cancelled"]), revision)
+            before = self._snapshots.get(run_id)
             if after != before:
                 pending = Pending(run_id, Advance(before, after), self._applied_s, Done(result=True, answered=now_s))
                 self._advances.setdefault(run_id, []).append(pending)
-                self._standing[run_id] = after
+                self._snapshots[run_id] = after
         self._applied_s = now_s
 
-    def told(self, run_id: str, called_s: float, told: Told) -> None:
+    def record_observation(self, run_id: str, called_s: float, observation: Observation) -> None:
         """Somebody was told something of a run."""
-        self._told.append(Pending(run_id, told, called_s, Done(result=True, answered=self._world.loop.now_s)))
+        self._observations.append(
+            Pending(run_id, observation, called_s, Done(result=True, answered=self._world.loop.now_s))
+        )
 
     # ---- the end
 
-    def findings(self) -> list[str]:
+    def violations(self) -> list[str]:
         """Return what no order of operations explains."""
         asked = [_operation(each) for each in self._permits]
         unasked = [Operation(key, Fence(), 0.0, Unknown()) for key in {each.key for each in asked}]
-        named = {str(each.key) for each in self._told}
+        named = {str(each.key) for each in self._observations}
         runs = [_operation(each) for run_id in named for each in self._advances.get(run_id, ())]
-        permits = promises.of_clients([*asked, *unasked], Permit())
-        return permits + promises.of_clients([*runs, *(_operation(each) for each in self._told)], Life())
+        permits = promises.check_linearizable([*asked, *unasked], PermitModel())
+        return permits + promises.check_linearizable(
+            [*runs, *(_operation(each) for each in self._observations)], RunModel()
+        )
 
     def count(self) -> int:
         """Return how many operations of clients there are."""
-        return len(self._permits) + len(self._told)
+        return len(self._permits) + len(self._observations)
 
 
 def _operation(pending: Pending) -> Operation:

@@ -13,8 +13,8 @@ from collections.abc import Callable, Coroutine
 from itertools import count
 from typing import Any
 
-LIFE: contextvars.ContextVar["Life | None"] = contextvars.ContextVar("life", default=None)
-MOST_AT_ONCE = 100_000  # steps without time going by: something spins
+INCARNATION: contextvars.ContextVar["Incarnation | None"] = contextvars.ContextVar("life", default=None)
+MAX_STEPS_WITHOUT_TIME = 100_000  # steps without time going by: something spins
 
 
 class Stuck(Exception):
@@ -34,11 +34,11 @@ class Task(asyncio.Task):
         return self.serial
 
 
-class Life:
+class Incarnation:
     """One life of one process: whether it still runs, and all tasks that it ever had.
 
     Attributes:
-        fuse: how many more of its steps it takes before it dies, None for no such end.
+        step_countdown: how many more of its steps it takes before it dies, None for no such end.
         died: called once, when its fuse has burnt down.
     """
 
@@ -47,12 +47,12 @@ class Life:
         self.alive = True
         self.stalled_until_s = 0.0
         self.held: deque[asyncio.Handle] = deque()
-        self.fuse: int | None = None
+        self.step_countdown: int | None = None
         self.died: Callable[[], None] = lambda: None
         self.tasks: list[Task] = []
         self._kept = 64
         self.context = contextvars.Context()
-        self.context.run(LIFE.set, self)
+        self.context.run(INCARNATION.set, self)
 
     def own(self, task: Task) -> None:
         """Keep a task: what is collected runs its `finally`, and a dead process runs nothing."""
@@ -71,31 +71,33 @@ class Loop(asyncio.BaseEventLoop):
         self.slow_callback_duration = 1e9
         self.steps = 0
         self._at_once = 0
-        self.set_task_factory(_own_task)
+        self.set_task_factory(_create_task)
         self.set_exception_handler(lambda *_: None)  # whoever runs a process looks how its parts end
 
     def time(self) -> float:
         return self.now_s
 
-    def spawn(self, life: Life, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+    def spawn(self, life: Incarnation, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Start a task of a process."""
         return self.create_task(coroutine, context=life.context.copy())
 
-    def at(self, when_s: float, life: Life | None, callback: Callable[..., object], *args: object) -> None:
+    def at(self, when_s: float, life: Incarnation | None, callback: Callable[..., object], *args: object) -> None:
         """Call back at an instant, as a step of a process, or of the world."""
         context = contextvars.Context() if life is None else life.context
         self.call_at(when_s, callback, *args, context=context)
 
-    def after(self, length_s: float, life: Life | None, callback: Callable[..., object], *args: object) -> None:
+    def after(
+        self, duration_s: float, life: Incarnation | None, callback: Callable[..., object], *args: object
+    ) -> None:
         """Call back so much later."""
-        self.at(self.now_s + length_s, life, callback, *args)
+        self.at(self.now_s + duration_s, life, callback, *args)
 
-    def stall(self, life: Life, length_s: float) -> None:
+    def stall(self, life: Incarnation, duration_s: float) -> None:
         """Pause a process: it takes no step until then."""
-        life.stalled_until_s = max(life.stalled_until_s, self.now_s + length_s)
-        self.at(life.stalled_until_s, None, self._go_on, life)
+        life.stalled_until_s = max(life.stalled_until_s, self.now_s + duration_s)
+        self.at(life.stalled_until_s, None, self._resume, life)
 
-    def _go_on(self, life: Life) -> None:
+    def _resume(self, life: Incarnation) -> None:
         if life.stalled_until_s <= self.now_s:
             self._ready.extend(life.held)
             life.held.clear()
@@ -115,8 +117,8 @@ class Loop(asyncio.BaseEventLoop):
             if not timer._cancelled:
                 ready.append(timer)
         self._at_once += len(ready)
-        if self._at_once > MOST_AT_ONCE:
-            raise Stuck(f"{MOST_AT_ONCE} steps and no time goes by; next: {ready[0]!r}")
+        if self._at_once > MAX_STEPS_WITHOUT_TIME:
+            raise Stuck(f"{MAX_STEPS_WITHOUT_TIME} steps and no time goes by; next: {ready[0]!r}")
         for _ in range(len(ready)):
             handle = ready.popleft()
             if not handle._cancelled and self._may_run(handle):
@@ -124,16 +126,16 @@ class Loop(asyncio.BaseEventLoop):
                 handle._run()
 
     def _may_run(self, handle: asyncio.Handle) -> bool:
-        life = handle._context.get(LIFE)
+        life = handle._context.get(INCARNATION)
         if life is None:
             return True
         if life.alive and life.stalled_until_s > self.now_s:
             life.held.append(handle)
             return False
-        if life.alive and life.fuse is not None:
-            life.fuse -= 1
-            if life.fuse <= 0:
-                life.fuse = None
+        if life.alive and life.step_countdown is not None:
+            life.step_countdown -= 1
+            if life.step_countdown <= 0:
+                life.step_countdown = None
                 life.died()
         return life.alive
 
@@ -147,16 +149,16 @@ class Loop(asyncio.BaseEventLoop):
         """An asynchronous generator of a dead process is not closed by anybody."""
 
 
-def _own_task(loop: Loop, coroutine: Coroutine[Any, Any, Any], **options: Any) -> Task:
+def _create_task(loop: Loop, coroutine: Coroutine[Any, Any, Any], **options: Any) -> Task:
     task = Task(coroutine, loop=loop, **options)
     context = options.get("context")
-    life = LIFE.get() if context is None else context.get(LIFE)
+    life = INCARNATION.get() if context is None else context.get(INCARNATION)
     if life is not None:
         life.own(task)
     return task
 
 
-def bury(life: Life) -> None:
+def close_tasks(life: Incarnation) -> None:
     """Take a dead process's tasks apart once the simulation is over; whatever their `finally` tries, nothing acts."""
     for task in life.tasks:
         task._log_destroy_pending = False

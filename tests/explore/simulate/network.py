@@ -13,7 +13,7 @@ from random import Random
 from typing import Protocol
 
 from fencepost.cluster.http.listener import Reply
-from tests.explore.simulate.loop import Life, Loop
+from tests.explore.simulate.loop import Incarnation, Loop
 
 DELAY_S = 0.004  # longest way of a message, unless a link is slow
 PING_S = 2.0  # half-open links are given up after this to half of it more
@@ -25,16 +25,16 @@ class NoConnection(Exception):
     """The request was never sent."""
 
 
-class Lost(Exception):
+class ResponseLost(Exception):
     """The request may have been handled; no reply came."""
 
 
 class Linked(Protocol):
     """A voter as its links see it."""
 
-    def connected(self, link: "End") -> None: ...
-    def received(self, link: "End", frame: bytes) -> None: ...
-    def disconnected(self, link: "End") -> None: ...
+    def connected(self, link: "LinkEnd") -> None: ...
+    def received(self, link: "LinkEnd", frame: bytes) -> None: ...
+    def disconnected(self, link: "LinkEnd") -> None: ...
     def on_connection_refused(self, peer: str) -> None: ...
 
 
@@ -43,7 +43,7 @@ class Host:
     """A machine: what runs on it now, if anything, and what that serves."""
 
     name: str
-    life: Life | None = None
+    life: Incarnation | None = None
     powered: bool = True
     node: Linked | None = None
     disk_id: str = ""
@@ -62,16 +62,16 @@ class Call:
     body: bytes
 
 
-class End:
+class LinkEnd:
     """One end of a link between two voters."""
 
-    def __init__(self, network: "Network", life: Life, host: Host, peer: Host, session: str) -> None:
+    def __init__(self, network: "Network", life: Incarnation, host: Host, peer: Host, session: str) -> None:
         self._network, self.life, self.host, self.peer_host, self.session = network, life, host, peer, session
         self.peer, self.disk_id = peer.name, peer.disk_id
         self.open = True
-        self.other: End
+        self.other: LinkEnd
         self.last_s = 0.0  # when the newest frame towards `other` comes in
-        self.dammed: deque[bytes] = deque()  # sent while nothing got through
+        self.buffered: deque[bytes] = deque()  # sent while nothing got through
 
     def send(self, frame: bytes) -> None:
         if self.life.alive and self.open:
@@ -92,12 +92,12 @@ class Network:
         self.blocked: set[tuple[str, str]] = set()
         self.slow: dict[tuple[str, str], float] = {}
         self.loss = 0.0  # of a call's request or reply
-        self._links: dict[frozenset[str], tuple[End, End]] = {}
+        self._links: dict[frozenset[str], tuple[LinkEnd, LinkEnd]] = {}
         self._sessions = 0
         self.losing: dict[str, int] = {}  # how many of the next replies that matter are lost, by path
         self.matters: Callable[[Reply], bool] = bool
         self.reply_lost: Callable[[Reply], object] = bool
-        self._serving: dict[Life, list[tuple[str, asyncio.Future[Reply]]]] = {}
+        self._serving: dict[Incarnation, list[tuple[str, asyncio.Future[Reply]]]] = {}
 
     # ---- what the seed does to it
 
@@ -106,15 +106,15 @@ class Network:
         self.blocked.add((source, target))
         ends = self._links.get(frozenset((source, target)))
         if ends:
-            self._loop.after(PING_S * (1 + 0.5 * self._random.random()), None, self._give_up, ends)
+            self._loop.after(PING_S * (1 + 0.5 * self._random.random()), None, self._cut_if_blocked, ends)
 
     def unblock(self, source: str, target: str) -> None:
         """Let messages through again; what was sent on links meanwhile comes late, as TCP repeats it."""
         self.blocked.discard((source, target))
         for end in self._links.get(frozenset((source, target)), ()):
             if end.host.name == source:
-                while end.dammed:
-                    self._deliver_later(end, end.dammed.popleft())
+                while end.buffered:
+                    self._deliver_later(end, end.buffered.popleft())
 
     def heal(self) -> None:
         """Let everything through."""
@@ -124,7 +124,7 @@ class Network:
         self.losing.clear()
         self.loss = 0.0
 
-    def _give_up(self, ends: tuple[End, End]) -> None:
+    def _cut_if_blocked(self, ends: tuple[LinkEnd, LinkEnd]) -> None:
         one, two = ends[0].host.name, ends[1].host.name
         if self._links.get(frozenset((one, two))) is ends and {(one, two), (two, one)} & self.blocked:
             self.cut(one, two)
@@ -146,7 +146,7 @@ class Network:
             return
         self._sessions += 1
         session = f"s{self._sessions}"
-        ends = tuple(End(self, a.life, a, b, session) for a, b in (hosts, hosts[::-1]))
+        ends = tuple(LinkEnd(self, a.life, a, b, session) for a, b in (hosts, hosts[::-1]))
         ends[0].other, ends[1].other = ends[1], ends[0]
         self._links[key] = ends
         for end in ends:
@@ -164,46 +164,46 @@ class Network:
             if end.life.alive:
                 self._loop.after(0.001, end.life, end.host.node.disconnected, end)
 
-    def sent(self, end: End, frame: bytes) -> None:
+    def sent(self, end: LinkEnd, frame: bytes) -> None:
         if (end.host.name, end.peer) in self.blocked:
-            end.dammed.append(frame)
+            end.buffered.append(frame)
         else:
             self._deliver_later(end, frame)
 
-    def _deliver_later(self, end: End, frame: bytes) -> None:
+    def _deliver_later(self, end: LinkEnd, frame: bytes) -> None:
         """Deliver a frame after those before it; the loop keeps no order among callbacks of one instant."""
         earliest_s = math.nextafter(end.last_s, math.inf)
         end.last_s = max(earliest_s, self._loop.now_s + self._delay_s(end.host.name, end.peer))
         self._loop.at(end.last_s, end.other.life, self._deliver, end, frame)
 
-    def _deliver(self, end: End, frame: bytes) -> None:
+    def _deliver(self, end: LinkEnd, frame: bytes) -> None:
         if end.open or self._random.random() < 0.5:
             end.peer_host.node.received(end.other, frame)
         else:
-            end.dammed.clear()
+            end.buffered.clear()
 
     def _delay_s(self, source: str, target: str) -> float:
         return self.slow.get((source, target), DELAY_S) * self._random.random()
 
     # ---- death
 
-    def died(self, host: Host, life: Life, *, power: bool) -> None:
+    def died(self, host: Host, life: Incarnation, *, power: bool) -> None:
         """A process has ended; its kernel resets its connections, unless that is gone too."""
         for (one, two), ends in [(tuple(sorted(key)), ends) for key, ends in self._links.items()]:
             if host.name not in {one, two}:
                 continue
             peer = two if one == host.name else one
             if power:
-                self._loop.after(PING_S * (1 + 0.5 * self._random.random()), None, self._cut_if, ends)
+                self._loop.after(PING_S * (1 + 0.5 * self._random.random()), None, self._cut_if_current, ends)
             else:
                 self.cut(one, two)
                 if (peer, host.name) not in self.blocked:
                     self._loop.after(0.05 * self._random.random(), None, self._refuse, peer, host.name)
         for source, reply in self._serving.pop(life, ()):
             if not power and (host.name, source) not in self.blocked and not reply.done():
-                reply.set_exception(Lost(f"{host.name} reset the connection"))
+                reply.set_exception(ResponseLost(f"{host.name} reset the connection"))
 
-    def _cut_if(self, ends: tuple[End, End]) -> None:
+    def _cut_if_current(self, ends: tuple[LinkEnd, LinkEnd]) -> None:
         one, two = ends[0].host.name, ends[1].host.name
         if self._links.get(frozenset((one, two))) is ends:
             self.cut(one, two)
@@ -235,8 +235,8 @@ class Network:
             await asyncio.sleep(CONNECT_S)
             raise NoConnection(f"{target} cannot be connected to")
         reply: asyncio.Future[Reply] = self._loop.create_future()
-        reply.add_done_callback(_looked_at)
-        if not there and not self._loses():
+        reply.add_done_callback(_retrieve_exception)
+        if not there and not self._draw_loss():
             delay_s = self._delay_s(source, target)
             self._serving.setdefault(host.life, []).append((source, reply))
             self._loop.after(delay_s, host.life, self._serve, host, host.life, call, reply)
@@ -244,40 +244,40 @@ class Network:
             async with asyncio.timeout(within_s):
                 return await reply
         except TimeoutError:
-            raise Lost(f"{target} did not answer within {within_s:g} s") from None
+            raise ResponseLost(f"{target} did not answer within {within_s:g} s") from None
 
-    def _serve(self, host: Host, life: Life, call: Call, reply: "asyncio.Future[Reply]") -> None:
+    def _serve(self, host: Host, life: Incarnation, call: Call, reply: "asyncio.Future[Reply]") -> None:
         self._loop.spawn(life, self._answer(host, life, call, reply))
 
-    async def _answer(self, host: Host, life: Life, call: Call, reply: "asyncio.Future[Reply]") -> None:
+    async def _answer(self, host: Host, life: Incarnation, call: Call, reply: "asyncio.Future[Reply]") -> None:
         answer = await host.serve(call)
         entry = (call.source, reply)
         if entry in self._serving.get(life, ()):
             self._serving[life].remove(entry)
-        lost = self._loses() or self._loses_next(call.path, answer)
+        lost = self._draw_loss() or self._take_planned_loss(call.path, answer)
         if lost or (host.name, call.source) in self.blocked:
             self.reply_lost(answer)
         else:
-            self._loop.after(self._delay_s(host.name, call.source), None, self._give, reply, answer)
+            self._loop.after(self._delay_s(host.name, call.source), None, self._deliver_reply, reply, answer)
 
-    def _give(self, reply: "asyncio.Future[Reply]", answer: Reply) -> None:
+    def _deliver_reply(self, reply: "asyncio.Future[Reply]", answer: Reply) -> None:
         if reply.done():
             self.reply_lost(answer)
         else:
             reply.set_result(answer)
 
-    def _loses_next(self, path: str, answer: Reply) -> bool:
+    def _take_planned_loss(self, path: str, answer: Reply) -> bool:
         """Whether this is one of the next replies of a kind that the plan wants lost."""
         if self.losing.get(path, 0) <= 0 or not self.matters(answer):
             return False
         self.losing[path] -= 1
         return True
 
-    def _loses(self) -> bool:
+    def _draw_loss(self) -> bool:
         return self.loss > 0 and self._random.random() < self.loss
 
 
-def _looked_at(reply: "asyncio.Future[Reply]") -> None:
+def _retrieve_exception(reply: "asyncio.Future[Reply]") -> None:
     """Nobody may be left to look at it."""
     if not reply.cancelled():
         reply.exception()

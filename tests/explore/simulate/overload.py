@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.worker.protocol import Answers, PermitRequest, PollReply, Reports
 from tests import promises
-from tests.explore.simulate.quiet import quieted
+from tests.explore.simulate.quiet import logs_silenced
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, operation, running, tick, voter
 
@@ -59,7 +59,7 @@ class OverloadScenario:
 
     def run(self):
         """Run the scenario on virtual time, fill `violations` and return itself."""
-        with quieted():
+        with logs_silenced():
             simulate(self._run)
         return self
 
@@ -158,7 +158,7 @@ class OverloadScenario:
         for key, anchor_ms, watermark_ms in self._rows("SELECT schedule_id, anchor_ms, watermark_ms FROM schedules"):
             runs = [at_ms for (at_ms,) in self._rows("SELECT scheduled_for_ms FROM runs WHERE schedule_id = ?", key)]
             skips = self._rows("SELECT first_ms, last_ms, count FROM skips WHERE schedule_id = ?", key)
-            yield from promises.of_instants(list(range(anchor_ms + 1_000, watermark_ms + 1, 1_000)), runs, skips)
+            yield from promises.check_occurrences(list(range(anchor_ms + 1_000, watermark_ms + 1, 1_000)), runs, skips)
 
 
 def _charge_per_operation(node):

@@ -13,7 +13,7 @@ from fencepost.cluster.ports import Identity, StateMachine
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.wal_flush import WalFlush
-from tests.explore.raft_faults.disk import Mortal
+from tests.explore.raft_faults.disk import CrashingConnection
 from tests.explore.raft_faults.recording import CHECKPOINT, RAFT
 
 
@@ -38,7 +38,7 @@ class Flush(WalFlush):
 class Checkpoint(CheckpointStore):
     """The real store on connections that can die."""
 
-    def __init__(self, folder: Path, wrap: Callable[[sqlite3.Connection], Mortal], *rest: Any) -> None:
+    def __init__(self, folder: Path, wrap: Callable[[sqlite3.Connection], CrashingConnection], *rest: Any) -> None:
         self._wrap = wrap
         super().__init__(folder / CHECKPOINT, *rest)
 
@@ -60,9 +60,9 @@ class PlainDisk:
     ) -> tuple[LogStore, CheckpointStore]:
         """Open both stores."""
 
-        def wrap(db: sqlite3.Connection) -> Mortal:
+        def wrap(db: sqlite3.Connection) -> CrashingConnection:
             self._open.append(db)
-            return Mortal(db, point, has_space)
+            return CrashingConnection(db, point, has_space)
 
         path = self.folder / RAFT
         log = LogStore(path)

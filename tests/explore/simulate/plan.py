@@ -8,15 +8,15 @@ from typing import Any
 
 FAULTY_S = 9.0  # how long faults and operators act
 VOTERS = (3, 3, 3, 5)  # by seed
-INSISTS = 0.3  # of the people who are shown that they err
-DELIVERING = 0.3  # of the clusters send webhooks from the start
-FOLLOWING = 0.5  # of the clusters have schedules that run after each other
-GUESTS = 0.5  # of the clusters let people in, and out again
-RENEWS = 0.5  # of them get a new value in between
-ROTS = 0.3  # of the clusters have a disk that changes what it holds
-SHARED = 0.5  # of the clusters have a second tenant
-UPGRADING = 0.2  # of the clusters start at version 1
-APART = 0.5  # of the clusters have workers with places for webhooks, or for a pool
+P_OVERRIDE = 0.3  # of the people who are shown that they err
+P_WEBHOOKS = 0.3  # of the clusters send webhooks from the start
+P_DEPENDENCIES = 0.5  # of the clusters have schedules that run after each other
+P_GUESTS = 0.5  # of the clusters let people in, and out again
+P_ROTATION = 0.5  # of them get a new value in between
+P_CORRUPTION = 0.3  # of the clusters have a disk that changes what it holds
+P_SECOND_TENANT = 0.5  # of the clusters have a second tenant
+P_VERSION_1 = 0.2  # of the clusters start at version 1
+P_DEDICATED_SLOTS = 0.5  # of the clusters have workers with places for webhooks, or for a pool
 
 
 @dataclass(frozen=True)
@@ -88,16 +88,17 @@ def draw(seed: int) -> Plan:
     random = Random(f"{seed} plan")
     plan = Plan(
         seed=seed,
-        version=1 if Random(f"{seed} version").random() < UPGRADING else None,
+        version=1 if Random(f"{seed} version").random() < P_VERSION_1 else None,
         voters=VOTERS[seed % len(VOTERS)],
         workers=random.choice((1, 1, 2, 2, 3)),
         slots=random.choice((1, 2, 4)),
         wild=random.choice((0.1, 0.4, 0.8)),
         power=random.random() < 0.3,
-        tenants=Random(f"{seed} tenants").random() < SHARED,  # a source of its own: what others draw stays as it is
+        tenants=Random(f"{seed} tenants").random()
+        < P_SECOND_TENANT,  # a source of its own: what others draw stays as it is
     )
     places = Random(f"{seed} places")
-    if places.random() < APART:
+    if places.random() < P_DEDICATED_SLOTS:
         plan = replace(plan, webhooks=places.choice((0, 1, 2)), small=places.choice((0, 1)))
     return replace(plan, actions=tuple(_actions(random, plan)))
 
@@ -107,14 +108,14 @@ def _actions(random: Random, plan: Plan) -> list[Action]:
     drawn = [Action(0.8, "apply", (0,))]
     if plan.tenants:
         drawn.append(Action(0.9, "neighbour", ("apply", 0)))
-    if Random(f"{plan.seed} delivers").random() < DELIVERING:
+    if Random(f"{plan.seed} delivers").random() < P_WEBHOOKS:
         drawn.append(Action(0.95, "deliver"))
-    drawn += _links(Random(f"{plan.seed} follows"))
-    drawn += _guests(Random(f"{plan.seed} guests"))
+    drawn += _dependency_actions(Random(f"{plan.seed} follows"))
+    drawn += _guest_actions(Random(f"{plan.seed} guests"))
     rots = Random(f"{plan.seed} rots")
-    if rots.random() < ROTS:
+    if rots.random() < P_CORRUPTION:
         drawn.append(
-            Action(round(rots.uniform(2.0, FAULTY_S), 3), "rot", (_voter(rots, plan), _some_s(rots, 0.5, 2.0)))
+            Action(round(rots.uniform(2.0, FAULTY_S), 3), "rot", (_voter(rots, plan), _duration_s(rots, 0.5, 2.0)))
         )
     backups = Random(f"{plan.seed} backups")
     drawn += [Action(round(backups.uniform(1.0, FAULTY_S), 3), "backup") for _ in range(backups.choice((0, 1, 2, 3)))]
@@ -124,9 +125,9 @@ def _actions(random: Random, plan: Plan) -> list[Action]:
     return sorted(drawn, key=lambda action: action.at_s)
 
 
-def _links(random: Random) -> list[Action]:
+def _dependency_actions(random: Random) -> list[Action]:
     """Draw, for some of the clusters, schedules that run after each other, and what people do to them."""
-    if random.random() >= FOLLOWING:
+    if random.random() >= P_DEPENDENCIES:
         return []
     drawn = [Action(0.97, "follow", (0,))]
     acts: tuple[tuple[str, Callable[[], Args]], ...] = (
@@ -141,14 +142,14 @@ def _links(random: Random) -> list[Action]:
     return drawn
 
 
-def _guests(random: Random) -> list[Action]:
+def _guest_actions(random: Random) -> list[Action]:
     """Draw, for some of the clusters, people who are let in and out again."""
-    many = random.choice((1, 2, 3)) if random.random() < GUESTS else 0
+    many = random.choice((1, 2, 3)) if random.random() < P_GUESTS else 0
     return [
         Action(
             round(random.uniform(1.0, FAULTY_S - 2.0), 3),
             "guest",
-            (number, random.random() < RENEWS, round(2 * random.random(), 3)),
+            (number, random.random() < P_ROTATION, round(2 * random.random(), 3)),
         )
         for number in range(many)
     ]
@@ -162,8 +163,8 @@ def _count(random: Random, rate: float) -> int:
 Args = tuple[Any, ...]
 
 
-def _some_s(random: Random, *lengths_s: float) -> float:
-    return round(random.choice(lengths_s) * random.random(), 3)
+def _duration_s(random: Random, *limits_s: float) -> float:
+    return round(random.choice(limits_s) * random.random(), 3)
 
 
 def _voter(random: Random, plan: Plan) -> str:
@@ -183,21 +184,21 @@ LEAP_S = 35 * 86_400.0
 
 def _kill_voter(random: Random, plan: Plan) -> Args:
     how = random.choice(("now", "steps", "places", "places"))
-    return _voter(random, plan), how, random.randint(1, 150), _some_s(random, 0.1, 0.5, 1.5, 3.0)
+    return _voter(random, plan), how, random.randint(1, 150), _duration_s(random, 0.1, 0.5, 1.5, 3.0)
 
 
 def _kill_worker(random: Random, plan: Plan) -> Args:
     how = random.choice(("now", "steps", "places", "places"))
-    return _worker(random, plan), how, random.randint(1, 40), _some_s(random, 0.1, 0.5, 1.5, 3.0)
+    return _worker(random, plan), how, random.randint(1, 40), _duration_s(random, 0.1, 0.5, 1.5, 3.0)
 
 
-def _part(random: Random, plan: Plan) -> Args:
+def _partition(random: Random, plan: Plan) -> Args:
     """One host from some others: in, out, or both ways."""
     return (
         random.choice((_host(random, plan), _voter(random, plan), "desk")),
         random.choice(("both", "both", "in", "out")),
         random.choice(("all", "voters", "some", "one")),
-        _some_s(random, 0.3, 1.0, 3.0, 6.0),
+        _duration_s(random, 0.3, 1.0, 3.0, 6.0),
         random.randrange(1 << 16),
     )
 
@@ -205,7 +206,7 @@ def _part(random: Random, plan: Plan) -> Args:
 def _slow(random: Random, plan: Plan) -> Args:
     return (
         *(_host(random, plan), _voter(random, plan), random.choice((0.05, 0.3, 1.0))),
-        _some_s(random, 1.0, 4.0),
+        _duration_s(random, 1.0, 4.0),
     )
 
 
@@ -213,26 +214,32 @@ def _when(random: Random, plan: Plan) -> Args:
     """Strike just when an attempt has come into a state."""
     state = random.choice(("Claimed", "Admitted", "Admitted", "Accepted", "Cancelling", "Succeeded", "Unknown"))
     what = random.choice(("kill worker", "kill worker", "drain worker", "stall worker", "kill owner", "stall owner"))
-    return state, _worker(random, plan), round(random.choice((0, 0, 0.003, 0.02)), 3), what, _some_s(random, 0.5, 3.0)
+    return (
+        state,
+        _worker(random, plan),
+        round(random.choice((0, 0, 0.003, 0.02)), 3),
+        what,
+        _duration_s(random, 0.5, 3.0),
+    )
 
 
 def _stall(random: Random, plan: Plan) -> Args:
-    return _host(random, plan), _some_s(random, 0.3, 1.0, 2.0, 4.0)
+    return _host(random, plan), _duration_s(random, 0.3, 1.0, 2.0, 4.0)
 
 
 def _clock(random: Random, plan: Plan) -> Args:
     who = random.choice((_host(random, plan), _voter(random, plan), "all"))
     step_s = random.choice((0.5, -0.5, 3.0, -3.0, 90.0, -90.0, 4_000.0, LEAP_S, LEAP_S))
-    return (who, step_s, _some_s(random, 1.0, 4.0)) if step_s == LEAP_S else (who, step_s)
+    return (who, step_s, _duration_s(random, 1.0, 4.0)) if step_s == LEAP_S else (who, step_s)
 
 
-def _unseen(random: Random, _: Plan) -> Args:
+def _unverified_attestation(random: Random, _: Plan) -> Args:
     """Which attempt, how old the page is, and whether they insist."""
-    return random.randrange(100), _some_s(random, 0.0, 0.0, 1.0, 3.0), random.random() < INSISTS
+    return random.randrange(100), _duration_s(random, 0.0, 0.0, 1.0, 3.0), random.random() < P_OVERRIDE
 
 
 def _rerun(random: Random, _: Plan) -> Args:
-    return random.randrange(100), random.random() < INSISTS, random.random() < INSISTS
+    return random.randrange(100), random.random() < P_OVERRIDE, random.random() < P_OVERRIDE
 
 
 def _neighbour(random: Random, plan: Plan) -> Args:
@@ -240,54 +247,54 @@ def _neighbour(random: Random, plan: Plan) -> Args:
         ("apply", lambda random, _: (random.randrange(5),)),
         ("trigger", lambda random, _: (random.choice("ab"),)),
         ("cancel", lambda random, _: (random.randrange(100),)),
-        ("attest", _unseen),
-        ("attest host", lambda random, plan: (_worker(random, plan), random.random() < INSISTS)),
+        ("attest", _unverified_attestation),
+        ("attest host", lambda random, plan: (_worker(random, plan), random.random() < P_OVERRIDE)),
         ("rerun", _rerun),
-        ("reach over", lambda random, _: (random.choice(_OTHERS), random.randrange(100))),
+        ("reach over", lambda random, _: (random.choice(_CROSS_TENANT_ACTIONS), random.randrange(100))),
     )
     what, args = random.choice(acts)
     return what, *args(random, plan)
 
 
-_OTHERS = ("show", "attest", "cancel", "rerun", "freeze", "trigger", "disable", "delete")
+_CROSS_TENANT_ACTIONS = ("show", "attest", "cancel", "rerun", "freeze", "trigger", "disable", "delete")
 _PATHS = ("/v1/poll", "/v1/permits", "/v1/reports")
 _KINDS: tuple[tuple[float, str, Callable[[Random, Plan], Args]], ...] = (
     (1.0, "kill voter", _kill_voter),
     (1.5, "kill worker", _kill_worker),
-    (0.4, "stop voter", lambda random, plan: (_voter(random, plan), _some_s(random, 0.5, 2.0))),
-    (0.4, "drain worker", lambda random, plan: (_worker(random, plan), _some_s(random, 0.5, 2.0))),
-    (0.2, "kill all", lambda random, _: (random.random() < 0.5, _some_s(random, 0.5, 2.0))),
+    (0.4, "stop voter", lambda random, plan: (_voter(random, plan), _duration_s(random, 0.5, 2.0))),
+    (0.4, "drain worker", lambda random, plan: (_worker(random, plan), _duration_s(random, 0.5, 2.0))),
+    (0.2, "kill all", lambda random, _: (random.random() < 0.5, _duration_s(random, 0.5, 2.0))),
     (0.1, "outage", lambda random, _: (round(random.choice((30, 65, 90, 3700)) * (1 + random.random()), 3),)),
-    (1.0, "part", _part),
-    (0.6, "loss", lambda random, _: (random.choice((0.05, 0.2, 0.5)), _some_s(random, 1.0, 4.0))),
+    (1.0, "part", _partition),
+    (0.6, "loss", lambda random, _: (random.choice((0.05, 0.2, 0.5)), _duration_s(random, 1.0, 4.0))),
     (0.8, "lose", lambda random, _: (random.choice(_PATHS), random.choice((1, 1, 3, 20)))),
     (1.5, "when", _when),
     (0.6, "slow", _slow),
     (0.6, "cut", lambda random, plan: (_voter(random, plan), random.randrange(1 << 16))),
     (0.8, "stall", _stall),
     (0.3, "clock", _clock),
-    (0.2, "fill", lambda random, plan: (_voter(random, plan), _some_s(random, 1.0, 3.0))),
-    (0.3, "flaw", lambda random, plan: (_host(random, plan), random.randint(1, 60), _some_s(random, 0.5, 2.0))),
-    (0.15, "wipe", lambda random, plan: (_worker(random, plan), _some_s(random, 0.1, 1.0))),
-    (0.15, "clone", lambda random, plan: (_worker(random, plan), _some_s(random, 1.0, 6.0))),
+    (0.2, "fill", lambda random, plan: (_voter(random, plan), _duration_s(random, 1.0, 3.0))),
+    (0.3, "flaw", lambda random, plan: (_host(random, plan), random.randint(1, 60), _duration_s(random, 0.5, 2.0))),
+    (0.15, "wipe", lambda random, plan: (_worker(random, plan), _duration_s(random, 0.1, 1.0))),
+    (0.15, "clone", lambda random, plan: (_worker(random, plan), _duration_s(random, 1.0, 6.0))),
     (1.5, "trigger", lambda random, _: (random.choice("abcd"),)),
     (2.0, "cancel", lambda random, _: (random.randrange(100),)),
     (0.7, "apply", lambda random, _: (random.randrange(1, 5),)),
     (0.7, "enable", lambda random, _: (random.choice("abc"), random.random() < 0.6)),
     (0.5, "attest host", lambda random, plan: (_worker(random, plan),)),
-    (0.25, "freeze", lambda random, _: (_some_s(random, 0.5, 3.0),)),
+    (0.25, "freeze", lambda random, _: (_duration_s(random, 0.5, 3.0),)),
     (0.12, "restore", lambda *_: ()),
     (0.4, "deliver", lambda *_: ()),
     (0.4, "redeliver", lambda random, _: (random.randrange(100),)),
     (0.3, "delete", lambda random, _: (random.choice("abc"),)),
     (3.0, "attest", lambda random, _: (random.randrange(100),)),
     (1.5, "show", lambda random, _: (random.randrange(100),)),
-    (0.15, "stop alone", lambda random, _: (_some_s(random, 1.0, 4.0),)),
+    (0.15, "stop alone", lambda random, _: (_duration_s(random, 1.0, 4.0),)),
     (1.5, "overlap", lambda random, _: (random.randrange(8),)),
     (0.7, "trigger", lambda *_: ("e",)),
     (0.7, "beside", lambda random, _: (random.choice("ae"),)),
-    (3.0, "attest unseen", _unseen),
-    (0.4, "attest host unseen", lambda random, plan: (_worker(random, plan), random.random() < INSISTS)),
+    (3.0, "attest unseen", _unverified_attestation),
+    (0.4, "attest host unseen", lambda random, plan: (_worker(random, plan), random.random() < P_OVERRIDE)),
     (1.5, "rerun", _rerun),
     (1.0, "next", lambda random, _: (random.choice("abcde"),)),
     (6.0, "neighbour", _neighbour),  # the last one: nobody draws after it

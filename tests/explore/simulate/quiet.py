@@ -12,7 +12,7 @@ def quiet() -> None:
 
 
 @contextmanager
-def quieted() -> Iterator[None]:
+def logs_silenced() -> Iterator[None]:
     """Let nothing of the product log meanwhile."""
     before = structlog.get_config()
     quiet()

@@ -5,10 +5,10 @@ import sqlite3
 from typing import TYPE_CHECKING, Any
 
 from tests import promises
-from tests.explore.simulate.following import Following, after_of
-from tests.explore.simulate.instants import Instants
-from tests.explore.simulate.overlaps import Overlaps
-from tests.explore.simulate.rules import Rules
+from tests.explore.simulate.following import DependencyChecker, upstream_of
+from tests.explore.simulate.instants import OccurrenceChecker
+from tests.explore.simulate.overlaps import OverlapChecker
+from tests.explore.simulate.rules import AttemptRules
 from tests.promises import ENDED, ENDED_RUN
 
 if TYPE_CHECKING:
@@ -31,12 +31,12 @@ class Rows:
         self.runs: dict[str, Row] = {}
         self.schedules: dict[str, Row] = {}
         self.pools: dict[str, int] = {}
-        self.instants = Instants()
-        self.following = Following()
+        self.occurrences = OccurrenceChecker()
+        self.dependencies = DependencyChecker()
         self._defined: dict[str, Row] = {}  # schedules before the command
-        self._rules = Rules(self)
-        self.overlaps = Overlaps(self)
-        self._born: list[str] = []
+        self._rules = AttemptRules(self)
+        self.overlaps = OverlapChecker(self)
+        self._created: list[str] = []
         self._launched: list[str] = []
         self.head: Row = {"epoch": 0, "revision": 0}
         self.tokens: dict[int, Key] = {}
@@ -47,8 +47,8 @@ class Rows:
         self._frozen = False  # before the command, and after it
         self._floors: dict[str, int] = {}  # up to where schedules that the command changed were pruned before it
 
-    def _expect(self, holds: object, what: str) -> None:
-        self._world.checker.expect(holds, what)
+    def _expect(self, condition: object, message: str) -> None:
+        self._world.checker.expect(condition, message)
 
     def attempts_of(self, run_id: str) -> list[Row]:
         """Return a run's attempts, oldest first."""
@@ -57,7 +57,7 @@ class Rows:
     def restored(self, db: sqlite3.Connection, newest_token: int) -> None:
         """Take in what the beginning of a generation has changed; its tokens outgrow all that there ever were."""
         self.newest_token = newest_token
-        revision = _one(db, "SELECT revision FROM head")["revision"]
+        revision = _fetch_row(db, "SELECT revision FROM head")["revision"]
         changed = [
             f"{kind}:{name}"
             for kind, sql in (
@@ -67,17 +67,17 @@ class Rows:
             )
             for (name,) in db.execute(f"{sql} WHERE revision = ?", (revision,))
         ]
-        self.take(db, changed)
+        self.observe_command(db, changed)
 
     # ---- taking a command in
 
-    def take(self, db: sqlite3.Connection, changed: list[str]) -> None:
+    def observe_command(self, db: sqlite3.Connection, changed: list[str]) -> None:
         """Look at every row that a command says it changed."""
         before = self.head
-        self.overlaps.begin()
-        self._born, self._launched, self._floors = [], [], {}
+        self.overlaps.before_command()
+        self._created, self._launched, self._floors = [], [], {}
         self._defined = dict(self.schedules)
-        self.head = _one(db, "SELECT * FROM head")
+        self.head = _fetch_row(db, "SELECT * FROM head")
         self._generation = before.get("generation", 1)
         self._frozen = bool(before.get("frozen") and self.head.get("frozen"))
         if self.head["frozen"] and not before.get("frozen"):
@@ -87,40 +87,44 @@ class Rows:
             kind, _, key = name.partition(":")
             fresh.setdefault(kind, []).append(key)
         for name in fresh.get("pool", ()):
-            row = _one(db, "SELECT * FROM pools WHERE name = ?", name)
+            row = _fetch_row(db, "SELECT * FROM pools WHERE name = ?", name)
             self.pools[name] = row["capacity"]
         for schedule_id in dict.fromkeys(fresh.get("schedule", ())):
-            self._schedule(schedule_id, _one(db, "SELECT * FROM schedules WHERE schedule_id = ?", schedule_id))
+            self._observe_schedule(
+                schedule_id, _fetch_row(db, "SELECT * FROM schedules WHERE schedule_id = ?", schedule_id)
+            )
         attempts = [(name.rpartition(".")[0], int(name.rpartition(".")[2])) for name in fresh.get("attempt", ())]
         for key in dict.fromkeys(attempts):
-            self._attempt(key, _one(db, "SELECT * FROM attempts WHERE run_id = ? AND n = ?", *key))
+            self._observe_attempt(key, _fetch_row(db, "SELECT * FROM attempts WHERE run_id = ? AND n = ?", *key))
         for run_id in dict.fromkeys(fresh.get("run", ())):
-            self._run(run_id, _one(db, "SELECT * FROM runs WHERE run_id = ?", run_id))
-        planned = [self.runs[run_id] for run_id in self._born if self.runs[run_id]["scheduled_for_ms"] is not None]
-        follow = (run for run in planned if after_of(self.schedules[run["schedule_id"]]) is not None)
-        self._world.checker.judge("a schedule that runs after another one", self.following.born(follow))
+            self._observe_run(run_id, _fetch_row(db, "SELECT * FROM runs WHERE run_id = ?", run_id))
+        planned = [self.runs[run_id] for run_id in self._created if self.runs[run_id]["scheduled_for_ms"] is not None]
+        follow = (run for run in planned if upstream_of(self.schedules[run["schedule_id"]]) is not None)
+        self._world.checker.report_all(
+            "a schedule that runs after another one", self.dependencies.check_new_runs(follow)
+        )
         for life in fresh.get("incarnation", ()):
             worker, _, incarnation = life.partition("/")
             self._rules.retired(worker, incarnation)
-        self.overlaps.end(self._born, self._launched)
+        self.overlaps.after_command(self._created, self._launched)
         for key in dict.fromkeys(attempts):
-            self._capacity(key)
+            self._check_capacity(key)
 
-    def _schedule(self, schedule_id: str, row: Row) -> None:
+    def _observe_schedule(self, schedule_id: str, row: Row) -> None:
         before = self.schedules.get(schedule_id)
         if row:
             row["spec"] = json.loads(row["spec"] or b"{}")
             self.schedules[schedule_id] = row
             self.overlaps.defined(row)
-            self.following.defined(before, row, self.head["now_ms"])
+            self.dependencies.defined(before, row, self.head["now_ms"])
             if before is not None:
                 self._floors[schedule_id] = before["pruned_before_ms"] or 0
                 self._expect(row["watermark_ms"] >= before["watermark_ms"], f"watermark of {schedule_id} goes back")
-                self.instants.moved(before, row)
-                self._world.checker.causes.schedule(before, row)
+                self.occurrences.on_watermark_moved(before, row)
+                self._world.checker.causes.on_schedule_written(before, row)
                 self._world.checker.views.edited(before, row)
 
-    def pruned(self, db: sqlite3.Connection, moved: set[str]) -> None:
+    def observe_prune(self, db: sqlite3.Connection, moved: set[str]) -> None:
         """Something was forgotten: only what has ended, and is old, or has as many newer ones as its schedule keeps.
 
         Args:
@@ -135,7 +139,7 @@ class Rows:
             if run_id not in moved:
                 over = self.is_over(row) and row["state"] != "Cancelling"
                 self._expect(over, f"run {run_id} is forgotten while {row['state']}")
-                self._expect(self._is_past(row, moved), f"run {run_id} is forgotten too early: {row}")
+                self._expect(self._is_prunable(row, moved), f"run {run_id} is forgotten too early: {row}")
                 loose = [
                     each["n"]
                     for each in self.attempts_of(run_id)
@@ -146,7 +150,7 @@ class Rows:
         left = [name for name in known if name.rpartition(".")[0] not in kept]
         self._expect(not left, f"attempts {left[:3]} of forgotten runs are left")
 
-    def _is_past(self, row: Row, moved: set[str]) -> bool:
+    def _is_prunable(self, row: Row, moved: set[str]) -> bool:
         spec = self.schedules[row["schedule_id"]]["spec"]
         if row["ended_ms"] <= self.head["now_ms"] - spec["retention_s"] * 1_000:
             return True
@@ -163,18 +167,18 @@ class Rows:
 
     # ---- attempts
 
-    def _attempt(self, key: Key, row: Row) -> None:
+    def _observe_attempt(self, key: Key, row: Row) -> None:
         before = self.attempts.get(key)
         if not row:  # pruned
             return
         self.attempts[key] = row
         if before is None:
             self._numbers[key[0]] = sorted((*self._numbers.get(key[0], ()), key[1]))
-        self._world.checker.judge(key, promises.of_attempt(self._world.checker.seen(row)))
-        self._permit(key, before, row)
+        self._world.checker.report_all(key, promises.check_attempt(self._world.checker.observed_attempt(row)))
+        self._check_permit(key, before, row)
         self._rules.attempt(key, before, row)
         if before is None:
-            self._first_seen(key)
+            self._check_new_attempt(key)
         else:
             same = all(row[column] == before[column] for column in BOUND)
             self._expect(same, f"attempt {key} is bound anew: {before} to {row}")
@@ -191,7 +195,7 @@ class Rows:
             self._world.note("attempt", run=key, state=row["state"], why=why)
             self._world.checker.attempt_moved(key, before, row)
 
-    def _permit(self, key: Key, before: Row | None, row: Row) -> None:
+    def _check_permit(self, key: Key, before: Row | None, row: Row) -> None:
         if before is not None:
             had = before["token"]
             self._expect(had is None or had == row["token"], f"the permit of {key} changed: {had}, {row['token']}")
@@ -201,18 +205,20 @@ class Rows:
             self._expect(token not in self.tokens, f"{key} and {self.tokens.get(token)} have one token")
             self._expect(token > self.newest_token, f"the token of {key} is not larger than those before")
             self._expect(before is not None and before["state"] == "Claimed", f"{key} is permitted while {before}")
-            self._expect(self._may_go(key), f"{key} is permitted while everything is frozen")
+            self._expect(self._freeze_allows(key), f"{key} is permitted while everything is frozen")
             self.tokens[token], self.newest_token = key, max(token, self.newest_token)
 
-    def _first_seen(self, key: Key) -> None:
-        self._expect(self.attempts[key]["state"] != "Claimed" or self._may_go(key), f"{key} is claimed while frozen")
+    def _check_new_attempt(self, key: Key) -> None:
+        self._expect(
+            self.attempts[key]["state"] != "Claimed" or self._freeze_allows(key), f"{key} is claimed while frozen"
+        )
 
-    def _may_go(self, key: Key) -> bool:
+    def _freeze_allows(self, key: Key) -> bool:
         """Return whether an attempt may begin: a freeze stops all but notices."""
         run = self.runs.get(key[0])
-        return not self._frozen or (run is not None and _is_notice(run))
+        return not self._frozen or (run is not None and _is_notification(run))
 
-    def _capacity(self, key: Key) -> None:
+    def _check_capacity(self, key: Key) -> None:
         """A claim is taken only where its pool has room, and only one run of a schedule is under way."""
         row = self.attempts[key]
         if row["state"] == "Claimed" and row["revision"] == self.head["revision"]:
@@ -225,22 +231,22 @@ class Rows:
 
     # ---- runs
 
-    def _run(self, run_id: str, row: Row) -> None:
+    def _observe_run(self, run_id: str, row: Row) -> None:
         before = self.runs.get(run_id)
         if not row:  # pruned
             return
         self.runs[run_id] = row
-        self._world.checker.causes.run(before, row)
+        self._world.checker.causes.on_run_written(before, row)
         if before is not None and before["state"] == "Pending" and row["state"] == "Active":
             self._launched.append(run_id)
         if before is None:
-            self._born.append(run_id)
+            self._created.append(run_id)
             self._expect(
-                not self._frozen or row["state"] == "Skipped" or _is_notice(row) or self._follows(row),
+                not self._frozen or row["state"] == "Skipped" or _is_notification(row) or self._is_dependent(row),
                 f"{run_id} is made while everything is frozen",
             )
             if row["scheduled_for_ms"] is not None:
-                self.instants.materialised(row, self._floors.get(row["schedule_id"], 0))
+                self.occurrences.materialised(row, self._floors.get(row["schedule_id"], 0))
         elif before["state"] in ENDED_RUN and row["state"] != before["state"]:
             delivers = row["endpoint"] is not None
             self._expect(
@@ -252,18 +258,22 @@ class Rows:
             and row["scheduled_for_ms"]
             and (before is None or before["state"] != "Succeeded")
         ):
-            self.following.ended(row, self._defined)
-        if row["state"] == "Unknown" and (before is None or before["state"] != "Unknown") and self._listens(row):
+            self.dependencies.record_success(row, self._defined)
+        if (
+            row["state"] == "Unknown"
+            and (before is None or before["state"] != "Unknown")
+            and self._has_notification_rule(row)
+        ):
             self.lost.add(run_id)
         if before is None or before["state"] != row["state"]:
             self._world.note("run", run=run_id, state=row["state"], why=row["reason"])
-            self._overlap(row)
+            self._check_overlap(row)
             self._world.checker.run_moved(run_id, before, row)
 
-    def _follows(self, run: Row) -> bool:
-        return after_of(self.schedules[run["schedule_id"]]) is not None
+    def _is_dependent(self, run: Row) -> bool:
+        return upstream_of(self.schedules[run["schedule_id"]]) is not None
 
-    def _listens(self, run: Row) -> bool:
+    def _has_notification_rule(self, run: Row) -> bool:
         """Whether a rule of the run's namespace was there before this command."""
         return any(
             each["listens"] and each["enabled"] and each["deleted_ms"] is None
@@ -277,7 +287,7 @@ class Rows:
             return run["state"] in ENDED_RUN
         return all(each["released"] for each in self.attempts_of(run["run_id"]) if each["state"] not in ENDED)
 
-    def _overlap(self, row: Row) -> None:
+    def _check_overlap(self, row: Row) -> None:
         if row["beside"] or row["state"] not in {"Active", "Unknown", "Cancelling"}:
             return
         under_way = [
@@ -292,11 +302,11 @@ class Rows:
         self._expect(len(under_way) <= 1, f"{len(under_way)} runs of {row['schedule']} are under way: {under_way}")
 
 
-def _one(db: sqlite3.Connection, sql: str, *values: object) -> Row:
+def _fetch_row(db: sqlite3.Connection, sql: str, *values: object) -> Row:
     cursor = db.execute(sql, values)
     found = cursor.fetchone()
     return {} if found is None else dict(zip((column[0] for column in cursor.description), found, strict=True))
 
 
-def _is_notice(run: Row) -> bool:
+def _is_notification(run: Row) -> bool:
     return bool(run["occurrence"].startswith("notice/"))

@@ -9,7 +9,7 @@ Key = tuple[str, int]
 Row = dict[str, Any]
 
 
-class Rules:
+class AttemptRules:
     """Names what is against a rule."""
 
     def __init__(self, rows: "Rows") -> None:
@@ -19,18 +19,18 @@ class Rules:
     def attempt(self, key: Key, before: Row | None, row: Row) -> None:
         """An attempt's row was written."""
         if before is None:
-            self._first_seen(key, row)
+            self._check_new_attempt(key, row)
         elif before["state"] != row["state"]:
-            self._moved(key, before, row)
+            self._check_transition(key, before, row)
 
     def retired(self, worker: str, incarnation: str) -> None:
         """A human attested all that a lost life had left."""
         self._attested.add((worker, incarnation))
 
-    def _first_seen(self, key: Key, row: Row) -> None:
+    def _check_new_attempt(self, key: Key, row: Row) -> None:
         self._expect((row["worker"], row["incarnation"]) not in self._attested, f"{key} is claimed for a retired life")
 
-    def _moved(self, key: Key, before: Row, row: Row) -> None:
+    def _check_transition(self, key: Key, before: Row, row: Row) -> None:
         was, state = before["state"], row["state"]
         life = (row["worker"], row["incarnation"])
         if state == "Admitted":
@@ -46,5 +46,5 @@ class Rules:
         if row["timeout_ms"] is not None:
             self._expect(state not in {"Unknown", "Quiesced"}, f"{key} is a delivery's, and waits for a human")
 
-    def _expect(self, holds: object, what: str) -> None:
-        self._rows._expect(holds, what)
+    def _expect(self, condition: object, message: str) -> None:
+        self._rows._expect(condition, message)

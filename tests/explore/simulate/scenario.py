@@ -10,7 +10,7 @@ from itertools import count
 from pathlib import Path
 
 from tests.explore.raft_faults.recording import files_watched
-from tests.explore.simulate.acting import Acting
+from tests.explore.simulate.acting import ActionRunner
 from tests.explore.simulate.healing import Healing
 from tests.explore.simulate.jobs.scenario import JobScenario, draw_jobs
 from tests.explore.simulate.loop import Stuck, Task
@@ -18,7 +18,7 @@ from tests.explore.simulate.operations.plans import draw_operations
 from tests.explore.simulate.operations.scenario import Scenario
 from tests.explore.simulate.plan import FAULTY_S, Plan, draw
 from tests.explore.simulate.timings import permits_expire_early
-from tests.explore.simulate.twins import difference
+from tests.explore.simulate.twins import find_divergence
 from tests.explore.simulate.world import CLUSTER_ID, World
 
 MEMORY = Path("/dev/shm")
@@ -26,7 +26,7 @@ DRAW = {"operations": draw_operations, "faults": draw, "jobs": draw_jobs}
 
 
 @dataclass(frozen=True)
-class Ended:
+class ScenarioResult:
     """How a scenario ended."""
 
     plan: Plan
@@ -35,7 +35,7 @@ class Ended:
     world: World
 
 
-def run_plan(plan: Plan) -> Ended | Scenario:
+def run_plan(plan: Plan) -> ScenarioResult | Scenario:
     """Run a plan of any kind. All results have `plan`, `violations` and `transcript`."""
     if plan.kind == "operations":
         return Scenario(plan).run()
@@ -44,29 +44,29 @@ def run_plan(plan: Plan) -> Ended | Scenario:
     Task.serials = count()
     memory = MEMORY if MEMORY.is_dir() else None
     short = permits_expire_early()
-    with short, files_watched(), tempfile.TemporaryDirectory(dir=memory) as home, _collecting_nothing():
+    with short, files_watched(), tempfile.TemporaryDirectory(dir=memory) as home, _gc_disabled():
         world = World(plan, Path(home))
         try:
             with world.coverage.recorded():
-                world.loop.run_until_complete(_live(world))
+                world.loop.run_until_complete(_run_world(world))
         except Stuck as stuck:
             world.checker.report(f"stuck: {stuck}")
         world.close()
         if (
             not world.checker.violations
-            and (found := difference(CLUSTER_ID, world.checker.commands, tables=world.checker.tables)) is not None
+            and (found := find_divergence(CLUSTER_ID, world.checker.commands, tables=world.checker.tables)) is not None
         ):
             world.checker.report(found)
-        return Ended(plan, world.checker.violations, world.transcript, world)
+        return ScenarioResult(plan, world.checker.violations, world.transcript, world)
 
 
-def run_seed(seed: int) -> Ended:
+def run_seed(seed: int) -> ScenarioResult:
     """Run a seed."""
     return run_plan(draw(seed))
 
 
 @contextmanager
-def _collecting_nothing() -> Iterator[None]:
+def _gc_disabled() -> Iterator[None]:
     """Let no garbage be collected meanwhile: when it is depends on all that ran before."""
     gc.collect()
     gc.disable()
@@ -76,13 +76,13 @@ def _collecting_nothing() -> Iterator[None]:
         gc.enable()
 
 
-async def _live(world: World) -> None:
-    acting = Acting(world)
+async def _run_world(world: World) -> None:
+    acting = ActionRunner(world)
     world.network.keep_linked()
     for name in (*world.voters, *world.workers):
         world.start(name)
     for action in world.plan.actions:
-        world.loop.after(action.at_s, None, acting.act, action)
+        world.loop.after(action.at_s, None, acting.perform, action)
     began_s = world.loop.now_s
     while world.loop.now_s < began_s + FAULTY_S + 0.5 + world.pause_s and not world.checker.violations:  # noqa: ASYNC110 - it looks from outside
         await asyncio.sleep(0.1)

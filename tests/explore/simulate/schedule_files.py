@@ -14,10 +14,10 @@ RETRIES: tuple[dict[str, Any], ...] = (
 )
 DELIVERY = "delivery"
 DEADLINE_S = 600
-"""Time enough for a delivery to arrive after all faults; what an outage leaves to send must be sent in `REST_S`."""
-MEETING = "e"
-NEWS = "news"
-LINKS = "fghi"
+"""Time enough for a delivery to arrive after all faults; what an outage leaves to send must be sent in `SETTLE_S`."""
+OVERLAPPING = "e"
+NOTIFICATION_RULE = "news"
+DEPENDENCY_CHAIN = "fghi"
 """Schedules that run after each other, and those with a calendar, of which one may be in shadow."""
 
 
@@ -43,15 +43,20 @@ def delivery_file(seed: int) -> dict[str, Any]:
         "webhook": {"endpoint": "hook", "body": str(seed)},
     }
     keep = random.choice((None, 1, 3))
-    rule = {"namespace": HOME, "name": NEWS, "on": ["failed", "missed", "recovered", "unknown"], "body": "events"}
+    rule = {
+        "namespace": HOME,
+        "name": NOTIFICATION_RULE,
+        "on": ["failed", "missed", "recovered", "unknown"],
+        "body": "events",
+    }
     return {
-        "endpoints": [endpoint | {"places": random.choice((1, 3, 10))}, endpoint | {"name": NEWS}],
-        "notify": [rule | {"endpoint": NEWS}],
+        "endpoints": [endpoint | {"places": random.choice((1, 3, 10))}, endpoint | {"name": NOTIFICATION_RULE}],
+        "notify": [rule | {"endpoint": NOTIFICATION_RULE}],
         "schedules": [schedule | ({} if keep is None else {"keep": keep})],
     }
 
 
-def meeting_schedule(seed: int, variant: int) -> dict[str, Any]:
+def overlapping_schedule(seed: int, variant: int) -> dict[str, Any]:
     """Return a schedule whose runs meet: a policy, its limits, jitter and catch-up, drawn from seed and variant."""
     random = Random(f"{seed} meeting {variant}")
     overlap = random.choice(("queue_one", "queue_all", "allow", "allow", "skip", "cancel_previous"))
@@ -61,32 +66,32 @@ def meeting_schedule(seed: int, variant: int) -> dict[str, Any]:
     }
     return {
         "namespace": HOME,
-        "name": MEETING,
+        "name": OVERLAPPING,
         "every_s": random.choice((1, 1, 2)),
         "overlap": overlap,
         "jitter_ms": random.choice((0, 0, 700)),
         "catch_up": {"policy": random.choice(("latest", "all", "none")), "limit": random.choice((2, 5))},
         "retry": random.choice(RETRIES),
-        "command": {"argv": ["work", MEETING, str(variant)]},
+        "command": {"argv": ["work", OVERLAPPING, str(variant)]},
         **limits.get(overlap, {}),
     }
 
 
-def following_file(seed: int, variant: int) -> dict[str, Any]:
+def dependency_file(seed: int, variant: int) -> dict[str, Any]:
     """Return the body of an apply: `g` after `f` after a schedule with a calendar, and `h` in shadow or not."""
     random = Random(f"{seed} following {variant}")
 
-    def drawn(name: str, **trigger: Any) -> dict[str, Any]:
+    def draw_schedule(name: str, **trigger: Any) -> dict[str, Any]:
         overlap = random.choice(("skip", "queue_all", "cancel_previous", "allow"))
         of = {"namespace": HOME, "name": name, "overlap": overlap, "retry": random.choice(RETRIES)}
         kept = {"keep": random.choice((1, 3))} if random.randrange(4) == 0 else {}
         return {**of, **trigger, **kept, "command": {"argv": ["work", name, str(variant)]}}
 
     schedules = [
-        drawn("f", after=random.choice("hhi")),
-        drawn("g", after="f"),
-        drawn("h", every_s=random.choice((1, 2)), shadow=random.randrange(3) == 0),
-        drawn("i", every_s=random.choice((2, 3))),
+        draw_schedule("f", after=random.choice("hhi")),
+        draw_schedule("g", after="f"),
+        draw_schedule("h", every_s=random.choice((1, 2)), shadow=random.randrange(3) == 0),
+        draw_schedule("i", every_s=random.choice((2, 3))),
     ]
     random.shuffle(schedules)
     return {"schedules": schedules}

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.scenario import run_plan
 
-MOST_RUNS = 80
+MAX_RUNS = 80
 _VARYING = re.compile(r"[0-9a-f]{8}-[0-9a-f-]{27}|\d+(\.\d+)?|node\w*|worker\w*")
 
 
@@ -23,11 +23,11 @@ def shrink(plan: Plan, kind: str, fails: Callable[[Plan, str], bool] | None = No
         kind: as `kind_of` says of its first violation.
         fails: whether a plan finds it too; runs it by default.
     """
-    fails = fails or found_by_running
+    fails = fails or reproduces
     kept, width, runs = list(range(len(plan.actions))), max(1, len(plan.actions) // 2), 0
-    while width and runs < MOST_RUNS:
+    while width and runs < MAX_RUNS:
         at = 0
-        while at < len(kept) and runs < MOST_RUNS:
+        while at < len(kept) and runs < MAX_RUNS:
             fewer = kept[:at] + kept[at + width :]
             runs += 1
             if fails(plan.only(fewer), kind):
@@ -38,6 +38,6 @@ def shrink(plan: Plan, kind: str, fails: Callable[[Plan, str], bool] | None = No
     return plan.only(kept)
 
 
-def found_by_running(plan: Plan, kind: str) -> bool:
+def reproduces(plan: Plan, kind: str) -> bool:
     """Run a plan; whether it finds a violation of this kind."""
     return kind in map(kind_of, run_plan(plan).violations)

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.explore.simulate import coverage, crash_rows
-from tests.explore.simulate.quiet import quieted
+from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import DRAW, run_plan
 
 PROGRESS_S = 20.0
@@ -18,7 +18,7 @@ REGRESSIONS = Path(__file__).parent / "regressions"
 
 def run_one(kind, seed):
     """Return a seed's plan, its violations and its coverage counters."""
-    with quieted():
+    with logs_silenced():
         result = run_plan(DRAW[kind](seed))
     if kind in {"operations", "jobs"}:
         counters = {"totals": result.oracle.counts + Counter(launches=len(result.oracle.launches()))}

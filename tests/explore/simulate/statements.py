@@ -9,12 +9,12 @@ if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
 Key = tuple[str, int]
-INSISTED = "against what was heard"
-UNSEEN = "where nobody who sees it was heard"
+OVERRIDDEN = "against what was heard"
+UNCONTRADICTED = "where nobody who sees it was heard"
 Row = dict[str, Any]
 
 
-class Statements:
+class AttestationChecker:
     """Judges every statement that is taken, by what workers had said before it was made.
 
     Attributes:
@@ -25,7 +25,7 @@ class Statements:
     def __init__(self, world: "World") -> None:
         self._world = world
         self._polled_s: dict[Key, float] = {}  # when an owner last had a poll with living work that is not reported yet
-        self._taken_back_s: dict[Key, float] = {}  # when what was heard of it last lost its weight
+        self._cleared_s: dict[Key, float] = {}  # when what was heard of it last lost its weight
         self._reported: set[Key] = set()
         self._alive: set[Key] = set()  # the last report of its worker says so
         self.vouched: dict[Key, str] = {}
@@ -38,7 +38,7 @@ class Statements:
         for held in poll["held"]:
             key = (held["run_id"], held["attempt"])
             telling = held["observable"] or key not in self._reported  # else its worker only missed the answer
-            if telling and self._lives(key) == "alive" and at_s > self._taken_back_s.get(key, 0.0):
+            if telling and self._work_state(key) == "alive" and at_s > self._cleared_s.get(key, 0.0):
                 self._polled_s[key] = max(at_s, self._polled_s.get(key, 0.0))
 
     def reported(self, item: Row) -> None:
@@ -49,11 +49,11 @@ class Statements:
         if item["kind"] != "accept":
             self._reported.add(key)
         if item["kind"] != "accept" and not item.get("alive"):
-            self._answered_for(key)
+            self._clear_liveness(key)
 
     # ---- what people say
 
-    def taken(self, op: Row, result: Row) -> None:
+    def check_operation(self, op: Row, result: Row) -> None:
         """An operation was applied: if it states that something is quiet, was that for nobody to contradict?"""
         if (
             op["type"] not in {"attest", "attest_incarnation", "rerun"}
@@ -68,26 +68,28 @@ class Statements:
         else:
             keys = [(each["run_id"], each["attempt"]) for each in op["attempts"]]
             self.retired.add((op["worker"], op["incarnation"]))
-        asked_s = self._world.checker.answers.asked_s(op["operation"]["key"])
+        asked_s = self._world.checker.answers.requested_at_s(op["operation"]["key"])
         for key in keys:
             insists = op.get("despite") is not None
-            found = promises.of_statement(self._lives(key), heard=self._is_heard(key, asked_s), insists=insists)
-            self._world.checker.judge(f"{op['type']} of {key}", found)
-            if self.vouched.get(key) != INSISTED:
-                self.vouched[key] = INSISTED if insists else UNSEEN
-            self._answered_for(key)
+            found = promises.check_attestation(
+                self._work_state(key), heard=self._is_reported_alive(key, asked_s), insists=insists
+            )
+            self._world.checker.report_all(f"{op['type']} of {key}", found)
+            if self.vouched.get(key) != OVERRIDDEN:
+                self.vouched[key] = OVERRIDDEN if insists else UNCONTRADICTED
+            self._clear_liveness(key)
 
-    def _answered_for(self, key: Key) -> None:
+    def _clear_liveness(self, key: Key) -> None:
         """Whatever was heard before counts no more: its worker took it back, or a human overruled it."""
         self._alive.discard(key)
         self._polled_s.pop(key, None)
-        self._taken_back_s[key] = self._world.loop.now_s
+        self._cleared_s[key] = self._world.loop.now_s
 
-    def _is_heard(self, key: Key, asked_s: float) -> bool:
+    def _is_reported_alive(self, key: Key, asked_s: float) -> bool:
         """Whether somebody who asks now could be told that the work lives: its worker spoke before, and not long ago."""
         lately_s = self._world.loop.now_s - self._world.timing.owner.contact_s
         return key in self._alive or lately_s < self._polled_s.get(key, 0.0) < asked_s
 
-    def _lives(self, key: Key) -> promises.Work:
+    def _work_state(self, key: Key) -> promises.Work:
         work = self._world.work_of(key)
         return "alive" if work is not None and work.alive else "none"

@@ -11,7 +11,7 @@ import pytest
 from tests.explore.simulate import simulate
 from tests.explore.simulate.operations.cluster import Worker
 from tests.explore.simulate.plan import Plan
-from tests.explore.simulate.quiet import quieted
+from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
 ROOT = Path(__file__).parents[3]
@@ -48,5 +48,5 @@ def test_a_violation_fails_the_run_and_saves_a_plan_that_replays(tmp_path, monke
     assert simulate.main(["1", "7", "--kind=operations", "--jobs=1", f"--save={tmp_path}"]) == 1
     saved = (tmp_path / "operations-7.json").read_text()
     assert saved in capsys.readouterr().out
-    with quieted():
+    with logs_silenced():
         assert run_plan(Plan.from_json(saved)).violations[0].startswith("rule 2: launched again")

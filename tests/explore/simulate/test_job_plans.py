@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from tests.explore.simulate.jobs.scenario import draw_jobs
-from tests.explore.simulate.quiet import quieted
+from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
 
@@ -13,7 +13,7 @@ from tests.explore.simulate.scenario import run_plan
 def test_fixed_seeds():
     counts = Counter()
     for seed in range(12):
-        with quieted():
+        with logs_silenced():
             result = run_plan(draw_jobs(seed))
         assert not result.violations, result.plan.to_json()
         counts += result.oracle.counts

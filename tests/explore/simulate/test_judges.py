@@ -6,12 +6,21 @@ from typing import Any
 from tests import promises
 from tests.explore.linearizability.checker import check
 from tests.explore.linearizability.history import Done, Operation, Unknown
-from tests.explore.simulate.following import Following
-from tests.explore.simulate.instants import Instants
-from tests.explore.simulate.linear import Advance, Ask, Fence, Life, Permit, Seen, Standing, Told
-from tests.explore.simulate.overlaps import Overlaps
+from tests.explore.simulate.following import DependencyChecker
+from tests.explore.simulate.instants import OccurrenceChecker
+from tests.explore.simulate.linear import (
+    Advance,
+    Fence,
+    Observation,
+    PermitModel,
+    RequestPermit,
+    RunModel,
+    RunSnapshot,
+    Seen,
+)
+from tests.explore.simulate.overlaps import OverlapChecker
 from tests.explore.simulate.plan import Plan
-from tests.explore.simulate.room import Task, counted, left
+from tests.explore.simulate.room import SlotDemand, free_slots, slot_usage
 from tests.rigs.in_memory import InMemory
 
 
@@ -31,12 +40,12 @@ def checkpoint(runs: list[int], skips: list[tuple[int, int, int]]) -> sqlite3.Co
     return db
 
 
-def instants() -> Instants:
+def instants() -> OccurrenceChecker:
     """Planned: 3, 5, 7, 9 and 11 s; none while it was disabled."""
-    found = Instants()
-    found.moved(schedule(1_000), schedule(7_500))
-    found.moved(schedule(7_500), schedule(11_000, enabled=0))
-    found.moved(schedule(11_000, enabled=0), schedule(15_000))
+    found = OccurrenceChecker()
+    found.on_watermark_moved(schedule(1_000), schedule(7_500))
+    found.on_watermark_moved(schedule(7_500), schedule(11_000, enabled=0))
+    found.on_watermark_moved(schedule(11_000, enabled=0), schedule(15_000))
     return found
 
 
@@ -70,8 +79,8 @@ def test_nothing_that_may_have_been_forgotten_is_made_again() -> None:
 
 
 def test_a_rule_plans_nothing_and_its_row_changes_as_any_other() -> None:
-    found, rule = Instants(), {"spec": {"trigger": {"type": "news"}}}
-    found.moved(schedule(1_000, **rule), schedule(1_000, **rule, troubled_by="failed"))
+    found, rule = OccurrenceChecker(), {"spec": {"trigger": {"type": "news"}}}
+    found.on_watermark_moved(schedule(1_000, **rule), schedule(1_000, **rule, troubled_by="failed"))
     assert found.check(checkpoint([], [])) == []
 
 
@@ -81,22 +90,29 @@ def asked(call: object, result: object, called: float, answered: float) -> Opera
 
 def test_a_permit_is_granted_to_one_reservation_or_fenced() -> None:
     hidden = Operation("a", Fence(), 0.0, Unknown())
-    again = [asked(Ask("x"), "granted", 1, 2), asked(Ask("x"), "granted", 3, 4), asked(Seen("permit"), True, 5, 6)]
-    assert not check([*again, hidden], Permit())
-    assert not check([asked(Seen("fence"), True, 3, 4), hidden], Permit())
-    assert check([*again, asked(Ask("y"), "granted", 7, 8)], Permit())
-    assert check([*again, asked(Seen("fence"), True, 7, 8), hidden], Permit())
-    assert check([asked(Fence(), "fenced", 1, 2), asked(Ask("x"), "granted", 3, 4)], Permit())
+    again = [
+        asked(RequestPermit("x"), "granted", 1, 2),
+        asked(RequestPermit("x"), "granted", 3, 4),
+        asked(Seen("permit"), True, 5, 6),
+    ]
+    assert not check([*again, hidden], PermitModel())
+    assert not check([asked(Seen("fence"), True, 3, 4), hidden], PermitModel())
+    assert check([*again, asked(RequestPermit("y"), "granted", 7, 8)], PermitModel())
+    assert check([*again, asked(Seen("fence"), True, 7, 8), hidden], PermitModel())
+    assert check([asked(Fence(), "fenced", 1, 2), asked(RequestPermit("x"), "granted", 3, 4)], PermitModel())
 
 
 def test_what_is_told_of_a_run_was_so_between_question_and_answer() -> None:
-    pending, active = Standing("Pending", cancelled=False, revision=0), Standing("Active", cancelled=False, revision=7)
+    pending, active = (
+        RunSnapshot("Pending", cancelled=False, revision=0),
+        RunSnapshot("Active", cancelled=False, revision=7),
+    )
     moves = [asked(Advance(None, pending), True, 1, 2), asked(Advance(pending, active), True, 5, 6)]
-    assert not check([*moves, asked(Told(state="Pending"), True, 4, 8)], Life())
-    assert not check([*moves, asked(Told(state="Active", revision=7), True, 4, 8)], Life())
-    assert check([*moves, asked(Told(state="Pending"), True, 7, 8)], Life()), "a stale read"
-    assert check([*moves, asked(Told(cancelled=True), True, 7, 8)], Life()), "a cancel that was lost"
-    assert check([*moves, asked(Told(state="Active"), True, 2, 4)], Life()), "before it was so"
+    assert not check([*moves, asked(Observation(state="Pending"), True, 4, 8)], RunModel())
+    assert not check([*moves, asked(Observation(state="Active", revision=7), True, 4, 8)], RunModel())
+    assert check([*moves, asked(Observation(state="Pending"), True, 7, 8)], RunModel()), "a stale read"
+    assert check([*moves, asked(Observation(cancelled=True), True, 7, 8)], RunModel()), "a cancel that was lost"
+    assert check([*moves, asked(Observation(state="Active"), True, 2, 4)], RunModel()), "before it was so"
 
 
 class Open:
@@ -105,7 +121,7 @@ class Open:
     def __init__(self, **spec: Any) -> None:
         self.found: list[str] = []
         self.runs: dict[str, dict[str, Any]] = {}
-        self.overlaps = Overlaps(self)  # type: ignore[arg-type]  # the few members that it asks for
+        self.overlaps = OverlapChecker(self)  # type: ignore[arg-type]  # the few members that it asks for
         self.schedules: dict[str, dict[str, Any]] = {}
         self.define(1, **spec)
 
@@ -117,14 +133,14 @@ class Open:
     def command(self, *born: str, beside: int = 0, launched: tuple[str, ...] = ()) -> list[str]:
         """Let runs be born or launched, and return what is wrong with that."""
         self.found.clear()
-        self.overlaps.begin()
+        self.overlaps.before_command()
         for run_id in born:
             revision = self.schedules["s"]["definition_revision"]
             row = {"run_id": run_id, "schedule_id": "s", "schedule": "e", "schedule_revision": revision, "apart": 0}
             self.runs[run_id] = {**row, "state": "Pending", "beside": beside, "trigger_id": None}
         for run_id in launched:
             self.runs[run_id] = {**self.runs[run_id], "state": "Active"}
-        self.overlaps.end(list(born), list(launched))
+        self.overlaps.after_command(list(born), list(launched))
         return self.found
 
     def is_over(self, run: dict[str, Any]) -> bool:
@@ -167,22 +183,22 @@ def test_a_success_is_followed_by_what_was_there_before_the_edits_of_its_command
     row = {"schedule_id": "s", "namespace": "acme", "spec": after, "enabled": 1, "deleted_ms": None}
     run = {"schedule_id": "s", "scheduled_for_ms": 2_000}
     for enabled, right in ((1, True), (0, False)):
-        found, before = Following(), {**row, "enabled": enabled}
+        found, before = DependencyChecker(), {**row, "enabled": enabled}
         found.defined(None, before, 1_000)
-        assert list(found.born([])) == []
+        assert list(found.check_new_runs([])) == []
         found.defined(before, {**row, "enabled": 1 - enabled}, 3_000)
-        found.ended({"namespace": "acme", "schedule": "load", "scheduled_for_ms": 2_000}, {"s": before})
-        assert (list(found.born([run])) == []) is right
+        found.record_success({"namespace": "acme", "schedule": "load", "scheduled_for_ms": 2_000}, {"s": before})
+        assert (list(found.check_new_runs([run])) == []) is right
 
 
 def test_a_worker_has_no_more_at_work_than_there_are_places() -> None:
     """Two for commands, one for webhooks, and of each kind one that the pool `small` has for itself."""
     plan = Plan(seed=0, slots=2, webhooks=1, small=1)
-    command, sent, small = Task(False, "default"), Task(True, "default"), Task(False, "small")
+    command, sent, small = SlotDemand(False, "default"), SlotDemand(True, "default"), SlotDemand(False, "small")
     for right in ([command, small, sent], [sent], []):
-        assert not [*promises.of_places(counted(plan, right))], right
+        assert not [*promises.check_slots(slot_usage(plan, right))], right
     for wrong in ([command, command], [small, small], [sent, sent], [command, small, command]):
-        assert [*promises.of_places(counted(plan, wrong))], wrong
-    assert [left(plan, [command], each) for each in (command, small, sent)] == [0, 1, 1]
-    assert not [*promises.of_places(counted(Plan(seed=0, slots=2), [command, sent]))]
-    assert [*promises.of_places(counted(Plan(seed=0, slots=2), [command, sent, small]))]
+        assert [*promises.check_slots(slot_usage(plan, wrong))], wrong
+    assert [free_slots(plan, [command], each) for each in (command, small, sent)] == [0, 1, 1]
+    assert not [*promises.check_slots(slot_usage(Plan(seed=0, slots=2), [command, sent]))]
+    assert [*promises.check_slots(slot_usage(Plan(seed=0, slots=2), [command, sent, small]))]

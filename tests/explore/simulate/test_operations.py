@@ -7,7 +7,7 @@ import pytest
 from tests.explore.simulate.operations import oracle, timetable
 from tests.explore.simulate.operations.plans import draw_operations, held_at_version_1
 from tests.explore.simulate.plan import Plan
-from tests.explore.simulate.quiet import quieted
+from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
 
@@ -28,7 +28,7 @@ VERSION_1_DEFECTS = {
 
 @pytest.mark.parametrize("seed", range(5))
 def test_fixed_seed(seed):
-    with quieted():
+    with logs_silenced():
         result = run_plan(draw_operations(seed))
     assert not result.violations, result.plan.to_json()
     assert result.oracle.launches()
@@ -37,7 +37,7 @@ def test_fixed_seed(seed):
 @pytest.mark.parametrize("name", VERSION_1_DEFECTS)
 def test_oracle_detects_defect_of_version_1(name):
     plan = Plan.from_json((REGRESSIONS / f"{name}.json").read_text())
-    with quieted():
+    with logs_silenced():
         violations = run_plan(held_at_version_1(plan)).violations
     assert "\n".join(violations).startswith(VERSION_1_DEFECTS[name])
 
@@ -45,7 +45,7 @@ def test_oracle_detects_defect_of_version_1(name):
 @pytest.mark.slow
 def test_saved_plan_replays_exactly():
     plan = draw_operations(5)
-    with quieted():
+    with logs_silenced():
         assert run_plan(plan).transcript == run_plan(Plan.from_json(plan.to_json())).transcript
 
 

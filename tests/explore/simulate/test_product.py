@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.explore.simulate.plan import Plan, draw
-from tests.explore.simulate.quiet import quieted
+from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
 
@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[3]
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_nothing_happens_twice_and_nothing_is_forgotten(seed: int) -> None:
-    with quieted():
+    with logs_silenced():
         ended = run_plan(draw(seed))
     assert not ended.violations, ended.plan.to_json()
     assert ended.world.checker.submissions, "nothing was launched: this shows nothing"
@@ -35,7 +35,7 @@ def saved_plans():
 @pytest.mark.parametrize("path", list(saved_plans()))
 @pytest.mark.slow
 def test_what_was_found_once_stays_repaired(path: Path) -> None:
-    with quieted():
+    with logs_silenced():
         ended = run_plan(Plan.from_json(path.read_text(encoding="utf-8")))
     assert not ended.violations, f"{path}: {ended.violations[:3]}"
 

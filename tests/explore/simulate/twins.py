@@ -10,7 +10,7 @@ from msgspec.structs import astuple
 
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 
-LOOKS: Final = 50
+FULLY_COMPARED_COMMANDS: Final = 50
 """After so many commands the rows are compared less and less often, so that a long story costs what it is long."""
 
 Rows = list[list[tuple[object, ...]]]
@@ -41,12 +41,12 @@ class Twin:
 
     def rows(self) -> Rows:
         """Return all tables, and what polls and turns are told out of memory."""
-        told = [each for of_worker in self.machine.open_attempts(self.db).values() for each in of_worker.values()]
+        cached = [each for of_worker in self.machine.open_attempts(self.db).values() for each in of_worker.values()]
         tables = [self.db.execute(f"SELECT * FROM {table}").fetchall() for table in TABLES]
-        return [*tables, sorted(map(astuple, told))]
+        return [*tables, sorted(map(astuple, cached))]
 
 
-class Forgetful(Twin):
+class Uncached(Twin):
     """It has nothing but its tables at each command."""
 
     def apply(self, command: bytes) -> object:
@@ -65,7 +65,7 @@ class Lazy(Twin):
         return super().rows()
 
 
-class Shaken(Twin):
+class RollingBack(Twin):
     """Before some commands it tries others that are taken back, or gets its state as a copy."""
 
     def __init__(self, cluster_id: str, tables: bytes | None, commands: Sequence[bytes], random: Random) -> None:
@@ -75,7 +75,7 @@ class Shaken(Twin):
     def apply(self, command: bytes) -> object:
         self._next += 1
         if self._random.random() < 0.2:
-            self._try(self._commands[self._next - 1 : self._next + self._random.randrange(3)])
+            self._apply_and_roll_back(self._commands[self._next - 1 : self._next + self._random.randrange(3)])
         if self._random.random() < 0.1:
             copy = sqlite3.connect(":memory:", isolation_level=None)
             self.db.backup(copy)
@@ -84,7 +84,7 @@ class Shaken(Twin):
             self.machine.clear_caches()
         return super().apply(command)
 
-    def _try(self, commands: Sequence[bytes]) -> None:
+    def _apply_and_roll_back(self, commands: Sequence[bytes]) -> None:
         """Apply some, write them or not, and take everything back."""
         self.db.execute("BEGIN")
         for each in commands:
@@ -95,22 +95,24 @@ class Shaken(Twin):
         self.machine.clear_caches()
 
 
-def difference(cluster_id: str, commands: Sequence[bytes], seed: int = 0, tables: bytes | None = None) -> str | None:
+def find_divergence(
+    cluster_id: str, commands: Sequence[bytes], seed: int = 0, tables: bytes | None = None
+) -> str | None:
     """Apply commands to a twin of each kind; return where their results or rows are first seen to differ, or None.
 
     Args:
         tables: a database that they begin with; None for a new one.
     """
     random, start = Random(seed), (cluster_id, tables)
-    kinds = (Forgetful(*start), Twin(*start), Shaken(*start, commands, random), Lazy(*start))
+    kinds = (Uncached(*start), Twin(*start), RollingBack(*start, commands, random), Lazy(*start))
     with ExitStack() as stack:
-        true, *others = (stack.enter_context(closing(twin)) for twin in kinds)
+        reference, *others = (stack.enter_context(closing(twin)) for twin in kinds)
         for n, command in enumerate(commands, 1):
-            result, told = true.apply(command), [twin.apply(command) for twin in others]
+            result, results = reference.apply(command), [twin.apply(command) for twin in others]
             last = n == len(commands)
-            rows = true.rows() if last or random.random() < LOOKS / n else None
-            for twin, answer in zip(others, told, strict=True):
-                looked_at = rows is not None and (last or not isinstance(twin, Lazy) or random.random() < 0.2)
-                if answer != result or (looked_at and twin.rows() != rows):
+            rows = reference.rows() if last or random.random() < FULLY_COMPARED_COMMANDS / n else None
+            for twin, answer in zip(others, results, strict=True):
+                compares_rows = rows is not None and (last or not isinstance(twin, Lazy) or random.random() < 0.2)
+                if answer != result or (compares_rows and twin.rows() != rows):
                     return f"command {n} is not applied alike by a {type(twin).__name__} voter: {command!r}"
     return None

@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.results import CommandResult
 
-PRESENT = ops.VERSION
+CURRENT_VERSION = ops.VERSION
 UPGRADED: Final = 0.6
 """How often a voter that starts is one of the next version."""
 
@@ -25,7 +25,7 @@ class Releases:
     """Which version the voters run."""
 
     def __init__(self, seed: int, voters: Iterable[str], version: int | None) -> None:
-        self._old = version or PRESENT
+        self._old = version or CURRENT_VERSION
         self._random = Random(f"{seed} upgrades")
         self._running = dict.fromkeys(voters, self._old)
 
@@ -36,7 +36,7 @@ class Releases:
         return self._running[voter]
 
 
-class Program(Checkpoint):
+class VersionedCheckpoint(Checkpoint):
     """The state machine under the number of a version."""
 
     def __init__(self, cluster_id: str, version: int) -> None:
@@ -45,12 +45,12 @@ class Program(Checkpoint):
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> CommandResult:
         """Apply a command; one of a later version stops this voter, as it does a real one."""
-        if (said := ops._decoder.decode(command).version) > self.version:
-            raise FailStop(f"a command has version {said}, and this voter runs {self.version}")
-        return super().apply(db, as_present(command))
+        if (version := ops._decoder.decode(command).version) > self.version:
+            raise FailStop(f"a command has version {version}, and this voter runs {self.version}")
+        return super().apply(db, as_current_version(command))
 
 
-def as_present(command: bytes) -> bytes:
+def as_current_version(command: bytes) -> bytes:
     """Return a command of the next version as the present program reads it."""
-    said = ops._decoder.decode(command)
-    return command if said.version <= PRESENT else ops.encode(replace(said, version=PRESENT))
+    decoded = ops._decoder.decode(command)
+    return command if decoded.version <= CURRENT_VERSION else ops.encode(replace(decoded, version=CURRENT_VERSION))

@@ -20,45 +20,45 @@ _REVISION = re.compile(r"^fencepost_revision ([0-9.e+]+)$", re.MULTILINE)
 _RUNS = re.compile(r'^fencepost_runs\{state="(\w+)"\} ([0-9.e+]+)$', re.MULTILINE)
 
 
-class Views:
+class ViewChecker:
     """Holds answers against each other, and forecasts against what came."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
-        self._foretold: dict[str, list[tuple[float, list[int]]]] = defaultdict(list)
+        self._forecasts: dict[str, list[tuple[float, list[int]]]] = defaultdict(list)
         self._edited_s: dict[str, float] = {}
 
-    def foretold(self, path: str, form: list[Row], called_s: float) -> None:
+    def record_forecast(self, path: str, form: list[Row], called_s: float) -> None:
         """Somebody was told when a schedule runs next."""
         asked = dict(parse_qsl(path.partition("?")[2]))
         for schedule_id, row in self._world.checker.rows.schedules.items():
             if (row["namespace"], row["name"]) == (asked["namespace"], asked["name"]):
                 due = [each["at"] for each in form if each.get("skipped") != "disabled"]
                 at = [round(datetime.fromisoformat(each).timestamp() * 1_000) for each in due]
-                self._foretold[schedule_id].append((called_s, at))
+                self._forecasts[schedule_id].append((called_s, at))
 
     def edited(self, before: Row, row: Row) -> None:
         """A schedule's row was written: a forecast holds until the schedule is changed."""
         if any(before[part] != row[part] for part in ("definition_revision", "enabled", "deleted_ms")):
-            self._came_true(row)
+            self._check_forecasts(row)
             self._edited_s[row["schedule_id"]] = self._world.loop.now_s
 
-    def _came_true(self, row: Row) -> None:
+    def _check_forecasts(self, row: Row) -> None:
         schedule_id, until_ms = row["schedule_id"], row["watermark_ms"]
-        for called_s, told in self._foretold.pop(schedule_id, ()):
-            due = [at_ms for at_ms in told if at_ms <= until_ms]
+        for called_s, forecast in self._forecasts.pop(schedule_id, ()):
+            due = [at_ms for at_ms in forecast if at_ms <= until_ms]
             if due and called_s > self._edited_s.get(schedule_id, 0.0):
                 planned = [
-                    at for at in self._world.checker.rows.instants.planned[schedule_id] if due[0] <= at <= due[-1]
+                    at for at in self._world.checker.rows.occurrences.planned[schedule_id] if due[0] <= at <= due[-1]
                 ]
-                self._world.checker.judge(
-                    f"next of {row['name']}", promises.of_views({"next": due, "planned": planned})
+                self._world.checker.report_all(
+                    f"next of {row['name']}", promises.check_views({"next": due, "planned": planned})
                 )
 
     async def compare(self, read: Read) -> None:
         """Ask everything that tells of runs, until nothing changed meanwhile."""
         for row in self._world.checker.rows.schedules.values():
-            self._came_true(row)
+            self._check_forecasts(row)
         for _ in range(ROUNDS):
             before = await read("/v1/status")
             metrics, runs = await read("/metrics"), await read(f"/v1/runs?limit={PAGE}")
@@ -71,11 +71,11 @@ class Views:
             if not before["revision"] == seen == after["revision"]:
                 continue
             if len(runs) < PAGE:  # else it tells of some alone
-                self._agree(before, metrics, runs, unknown)
+                self._check_agreement(before, metrics, runs, unknown)
             return
 
-    def _agree(self, status: Row, metrics: str, runs: list[Row], unknown: list[Row]) -> None:
-        judge = self._world.checker.judge
+    def _check_agreement(self, status: Row, metrics: str, runs: list[Row], unknown: list[Row]) -> None:
+        report_all = self._world.checker.report_all
         counted: Counter[str] = Counter()
         for row in runs:
             counted[row["state"]] += row.get("count", 1)
@@ -84,7 +84,7 @@ class Views:
             "metrics": {state: int(float(count)) for state, count in _RUNS.findall(metrics) if float(count)},
             "runs": dict(counted),
         }
-        judge("runs by state", promises.of_views(by_state))
+        report_all("runs by state", promises.check_views(by_state))
         open_ends = {row["run_id"] for row in runs if row["state"] == "Unknown"}
         listed = {each["run_id"] for each in unknown if each["run_state"] == "Unknown"}
-        judge("what is Unknown", promises.of_views({"runs": open_ends, "unknown": listed}))
+        report_all("what is Unknown", promises.check_views({"runs": open_ends, "unknown": listed}))

@@ -32,10 +32,10 @@ from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import join_route, management_routes, relay_handler
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.runner import Runner
-from tests.explore.simulate.hosts import Fuse, HostExecutor, Killed
-from tests.explore.simulate.loop import Life
-from tests.explore.simulate.network import Call, Lost, NoConnection
-from tests.explore.simulate.upgrades import Program
+from tests.explore.simulate.hosts import CrashInjector, HostExecutor, Killed
+from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.network import Call, NoConnection, ResponseLost
+from tests.explore.simulate.upgrades import VersionedCheckpoint
 
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World
@@ -51,10 +51,10 @@ class Voter:
     def __init__(self, world: "World", name: str) -> None:
         """Make it; nothing happens before `start`."""
         self.name, self.world = name, world
-        self.life = Life(name)
-        self.life.died = lambda: world.kill_voter(name, power=world.draws_power())
-        self.fuse = Fuse(self.life.died, lambda: self.life.alive)
-        self.random = Random(f"{world.plan.seed} {name} {world.count_life(name)}")
+        self.life = Incarnation(name)
+        self.life.died = lambda: world.kill_voter(name, power=world.draw_power_loss())
+        self.fuse = CrashInjector(self.life.died, lambda: self.life.alive)
+        self.random = Random(f"{world.plan.seed} {name} {world.next_incarnation(name)}")
         self.log = self.checkpoint = None
         self.version = world.releases.start(name)
         self.host = world.network.hosts[name]
@@ -74,17 +74,17 @@ class Voter:
             voters=len(world.voters),
             timing=world.timing.owner,
         )
-        self._wire()
+        self._build_routes()
         for part in (self.node.run(), self.runner.run(), self.shared.run()):
-            world.loop.spawn(self.life, self._part(part))
+            world.loop.spawn(self.life, self._run_component(part))
 
     def _open(self) -> Node:
         world, name, disk = self.world, self.name, self.world.disks[self.name]
         identity = read_identity(disk.folder)
         self.host.disk_id = identity.disk_id
         self.starting = True
-        self.machine = Program(identity.cluster_id, self.version)
-        log, checkpoint = disk.open(identity, self.machine, self._at_disk, self._has_space)
+        self.machine = VersionedCheckpoint(identity.cluster_id, self.version)
+        log, checkpoint = disk.open(identity, self.machine, self._disk_operation, self._has_space)
         self.log, self.checkpoint = log, checkpoint
         apply, trial = checkpoint.apply, checkpoint.trial
 
@@ -100,7 +100,7 @@ class Voter:
 
         def observed(entry: Entry) -> object:
             result = apply(entry)
-            if entry.index > world.checker.newest:
+            if entry.index > world.checker.newest_index:
                 self.machine.flush(checkpoint._db)  # its rows are looked at
             world.checker.applied(self, entry, result)
             return result
@@ -122,20 +122,20 @@ class Voter:
 
         def copying() -> "Future[OpenCopy]":
             job = copy()
-            world.backups.copying(name, checkpoint, job)
+            world.backups.on_copy_started(name, checkpoint, job)
             return job
 
         replica.copy = copying
         self.starting = False
         return Node(replica, FolderLock(-1), executor, self.clock)
 
-    def _at_disk(self) -> None:
-        self.fuse.at_disk(sqlite3.OperationalError(IO_ERROR))
+    def _disk_operation(self) -> None:
+        self.fuse.disk_operation(sqlite3.OperationalError(IO_ERROR))
 
     def _has_space(self) -> bool:
         return self.starting or self.world.free[self.name] >= RESERVE_BYTES
 
-    def _wire(self) -> None:
+    def _build_routes(self) -> None:
         world = self.world
         self.bearers = Authenticator(world.credentials)
         self.shared = CredentialSync(node=self.node, memory=self.machine, clock=self.clock, bearers=self.bearers)
@@ -168,13 +168,13 @@ class Voter:
             listener: RouteTable((each.method, each.path, each) for each in own) for listener, own in routes.items()
         }
 
-    async def _part(self, part: object) -> None:
+    async def _run_component(self, part: object) -> None:
         """Run a part of the process; however it ends, the process ends with it."""
         why = "ended by itself"
         try:
             await part
         except (FailStop, BaseExceptionGroup, Exception) as fault:  # noqa: BLE001 - whatever it is, the process ends
-            why = f"{type(fault).__name__}: {_leaf(fault)}"
+            why = f"{type(fault).__name__}: {_first_leaf_exception(fault)}"
         self.world.voter_ended(self, why)
 
     # ---- listeners
@@ -238,12 +238,12 @@ class Voter:
             return await self.world.network.call(voter, call, RELAY_S)
         except NoConnection as fault:
             raise Unreachable(str(fault)) from None
-        except Lost as fault:
+        except ResponseLost as fault:
             raise ReplyLost(str(fault)) from None
 
     def stop(self) -> None:
         """Stop in order, as at SIGTERM."""
-        others = [each for each in self.world.live.values() if each is not self]
+        others = [each for each in self.world.live_voters.values() if each is not self]
         healthy = 2 * len(others) > len(self.world.voters)
         self.world.checker.crashes.stopping(self, healthy=healthy)
         self.world.loop.spawn(self.life, self._stand_down(healthy=healthy))
@@ -265,7 +265,7 @@ def _relay_request(call: Call) -> RelayRequest:
     )
 
 
-def _leaf(fault: BaseException) -> BaseException:
+def _first_leaf_exception(fault: BaseException) -> BaseException:
     while isinstance(fault, BaseExceptionGroup):
         fault = fault.exceptions[0]
     return fault

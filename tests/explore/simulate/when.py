@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 
 @dataclass(eq=False)
-class When:
+class StateTrigger:
     """Something that a plan wants done when an attempt comes into a state; of any worker, if none is named."""
 
     state: str

@@ -18,9 +18,9 @@ from fencepost.worker.protocol.slots import Places
 from fencepost.worker.worker import Worker
 from tests import promises
 from tests.explore.simulate.engine import SimulatedEngine
-from tests.explore.simulate.hosts import Fuse
-from tests.explore.simulate.loop import Life
-from tests.explore.simulate.network import Call, Lost, NoConnection
+from tests.explore.simulate.hosts import CrashInjector
+from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.network import Call, NoConnection, ResponseLost
 from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.room import SMALL
 
@@ -34,22 +34,22 @@ _log = structlog.get_logger("simulation.worker")
 class LedgerFile:
     """The ledger's connection with a place to die, or to fail, before and after every statement."""
 
-    def __init__(self, db: sqlite3.Connection, fuse: Fuse) -> None:
+    def __init__(self, db: sqlite3.Connection, fuse: CrashInjector) -> None:
         self._db, self._fuse = db, fuse
 
     def execute(self, sql: str, *args: Any) -> sqlite3.Cursor:
         reads = sql.startswith("SELECT")
         if reads:
-            self._fuse.point()
+            self._fuse.crash_point()
         else:
-            self._fuse.at_disk(sqlite3.OperationalError("disk I/O error"))
+            self._fuse.disk_operation(sqlite3.OperationalError("disk I/O error"))
         cursor = self._db.execute(sql, *args)
         if not reads:
-            self._fuse.point()
+            self._fuse.crash_point()
         return cursor
 
     def executemany(self, sql: str, rows: Iterable[Any]) -> sqlite3.Cursor:
-        self._fuse.at_disk(sqlite3.OperationalError("disk I/O error"))
+        self._fuse.disk_operation(sqlite3.OperationalError("disk I/O error"))
         return self._db.executemany(sql, rows)
 
     def close(self) -> None:
@@ -68,23 +68,23 @@ class SimulatedHttp(HttpAdmission):
         headers = {"authorization": self._bearer}
         call = Call(process.host_name, "admission", "POST", path, headers, body)
         linear, asks = process.world.checker.linear, path in {"/v1/permits", "/v1/fences"}
-        sent = linear.asked(path, msgspec.json.decode(body)["items"]) if asks else []
+        sent = linear.record_requests(path, msgspec.json.decode(body)["items"]) if asks else []
         timing = process.world.timing
         limit_s = min(within_s, timing.reply_s + (timing.worker.poll_wait_s if path == "/v1/poll" else 0.0))
         try:
             reply = await process.world.network.call(url.removeprefix("http://"), call, limit_s)
         except NoConnection as fault:
             for pending in sent:
-                pending.nothing()
+                pending.mark_not_done()
             self._route.demote(url)
             raise Unreachable(str(fault)) from None
-        except Lost as fault:
+        except ResponseLost as fault:
             raise ReplyLost(str(fault)) from None
         if reply.status == 200 and asks:
-            linear.answered(sent, msgspec.json.decode(reply.body)["items"])
+            linear.record_answers(sent, msgspec.json.decode(reply.body)["items"])
         elif reply.status == 421 or b'"unknown"' not in reply.body:
             for pending in sent:
-                pending.nothing()
+                pending.mark_not_done()
         return self._decode_response(url, reply.status, reply.headers, reply.body, form)
 
 
@@ -101,18 +101,18 @@ class WorkerProcess:
 
     def __init__(self, world: "World", host_name: str, name: str, folder: Path) -> None:
         self.world, self.host_name, self.name, self.folder = world, host_name, name, folder
-        self.life = Life(host_name)
-        self.asked_to_end = False
-        self.life.died = lambda: world.kill_worker(host_name, power=world.draws_power())
-        self.fuse = Fuse(self.life.died, lambda: self.life.alive)
-        self.random = Random(f"{world.plan.seed} {host_name} {world.count_life(host_name)}")
+        self.life = Incarnation(host_name)
+        self.stop_requested = False
+        self.life.died = lambda: world.kill_worker(host_name, power=world.draw_power_loss())
+        self.fuse = CrashInjector(self.life.died, lambda: self.life.alive)
+        self.random = Random(f"{world.plan.seed} {host_name} {world.next_incarnation(host_name)}")
         clock = world.clocks[host_name]
         self.ledger = Ledger.open(folder, worker=name, clock=clock, randomness=self.random)
         self._db = self.ledger._db
         self.ledger._db = LedgerFile(self._db, self.fuse)
         self.machine = world.machines[host_name]
         self.worker = Worker(
-            places=_places(world.plan),
+            places=_slot_limits(world.plan),
             ledger=self.ledger,
             engine=SimulatedEngine(world, self.machine, self.life),
             admission=SimulatedHttp(self, world.urls, world.tokens[name]),
@@ -127,12 +127,12 @@ class WorkerProcess:
         world.loop.spawn(self.life, self._run())
 
     def _cgroup(self) -> str | None:
-        own = self.machine.own_cgroup(self.life)
+        own = self.machine.create_cgroup(self.life)
         return own if Random(f"{self.world.plan.seed} {own}").random() < OWN_CGROUP else None
 
     def stop(self) -> None:
         """Ask it to end, as at SIGTERM."""
-        self.asked_to_end = True
+        self.stop_requested = True
         self.worker.drain()
 
     async def _run(self) -> None:
@@ -142,17 +142,17 @@ class WorkerProcess:
             await self.worker.run()
         except (LedgerBroken, BaseExceptionGroup, Exception) as fault:  # noqa: BLE001 - whatever it is, the process ends
             why = repr(fault)
-            if self.life.alive and not (isinstance(fault, LedgerBroken) and self.fuse.flaw is not None):
+            if self.life.alive and not (isinstance(fault, LedgerBroken) and self.fuse.disk_error_countdown is not None):
                 self.world.checker.report(f"{self.host_name} failed: {why}")
         if not self.life.alive:
             return
         self.world.note("worker ends", host=self.host_name, why=why)
         given_up = (self.name, self.worker.incarnation) in self.world.checker.statements.retired
-        causes = (self.asked_to_end, given_up, self.fuse.flaw is not None)
-        self.world.checker.judge(self.host_name, promises.of_end(causes))
+        causes = (self.stop_requested, given_up, self.fuse.disk_error_countdown is not None)
+        self.world.checker.report_all(self.host_name, promises.check_stop_cause(causes))
         self.world.kill_worker(self.host_name, power=False)
 
-    def left(self) -> dict[tuple[str, int], str]:
+    def open_ledger_rows(self) -> dict[tuple[str, int], str]:
         """Return what the ledger holds open now that the process is gone; a transaction under way never was."""
         if self._db.in_transaction:
             self._db.execute("ROLLBACK")
@@ -165,7 +165,7 @@ class WorkerProcess:
         self.ledger.close()
 
 
-def _places(plan: Plan) -> Places:
+def _slot_limits(plan: Plan) -> Places:
     return Places(
         plan.slots,
         {"webhook": plan.webhooks} if plan.webhooks else {},

@@ -18,10 +18,10 @@ from tests.explore.raft_faults.recording import History
 from tests.explore.simulate.backups import Backups
 from tests.explore.simulate.checker import Checker
 from tests.explore.simulate.coverage import Coverage
-from tests.explore.simulate.engine import Machine, Manner, Work, draw_manner
+from tests.explore.simulate.engine import Behaviour, Machine, Work, draw_behaviour
 from tests.explore.simulate.generations import Generations
 from tests.explore.simulate.hosts import EPOCH_MS, HostClock, Killed
-from tests.explore.simulate.loop import Life, Loop, bury
+from tests.explore.simulate.loop import Incarnation, Loop, close_tasks
 from tests.explore.simulate.network import Host, Network
 from tests.explore.simulate.operators import FRESH
 from tests.explore.simulate.plain_disk import PlainDisk
@@ -31,7 +31,7 @@ from tests.explore.simulate.tenants import principals
 from tests.explore.simulate.timings import TIMINGS
 from tests.explore.simulate.upgrades import Releases
 from tests.explore.simulate.voter import IO_ERROR, Voter
-from tests.explore.simulate.when import When
+from tests.explore.simulate.when import StateTrigger
 from tests.explore.simulate.worker_life import WorkerProcess
 
 CLUSTER_ID = "00000000-0000-4000-8000-000000000001"
@@ -64,15 +64,15 @@ class World:
         self.tokens = {name: f"{name:-<20}".encode() for name in self.principals}
         self.credentials = [(each, self.tokens[name]) for name, each in self.principals.items()]
         self.releases = Releases(self.plan.seed, self.voters, self.plan.version)
-        self.live: dict[str, Voter] = {}
-        self.working: dict[str, WorkerProcess] = {}
-        self.buried: list[Life] = []
+        self.live_voters: dict[str, Voter] = {}
+        self.live_workers: dict[str, WorkerProcess] = {}
+        self.dead: list[Incarnation] = []
         self.pause_s = 0.0  # by how much the faults last longer
-        self.dark_until_s = 0.0  # before that nothing starts
+        self.outage_until_s = 0.0  # before that nothing starts
         self.free = dict.fromkeys(self.voters, unlimited_space())
         self.network.reply_lost = self.checker.crashes.reply_lost
         self.network.matters = self.checker.crashes.matters
-        self.whens: list[When] = []
+        self.state_triggers: list[StateTrigger] = []
         self._make_hosts()
         self._make_disks()
 
@@ -101,24 +101,24 @@ class World:
 
     # ---- small things
 
-    def count_life(self, name: str) -> int:
+    def next_incarnation(self, name: str) -> int:
         """Count the lives of a host's process; each draws from a source of its own."""
         self._lives[name] += 1
         return self._lives[name]
 
-    def draws_power(self) -> bool:
+    def draw_power_loss(self) -> bool:
         """Draw whether a death is that of the host."""
         return self.plan.power and self.random.random() < 0.4
 
-    def manner_of(self, claim: Claim) -> Manner:
+    def behaviour_of(self, claim: Claim) -> Behaviour:
         """Return how the work of a claim behaves."""
         if claim.schedule == FRESH:
-            return Manner()
+            return Behaviour()
         binding = claim.binding
         what = f"{self.plan.seed} {claim.schedule} {binding.occurrence.partition('/')[0]} {binding.attempt}"
-        return draw_manner(Random(what), wild=self.plan.wild)
+        return draw_behaviour(Random(what), wild=self.plan.wild)
 
-    def reach_of(self, name: str) -> frozenset[str] | None:
+    def scope_of(self, name: str) -> frozenset[str] | None:
         """Return the namespaces that a credential is bound to; None for all."""
         return self.principals[name].namespaces
 
@@ -130,9 +130,9 @@ class World:
     def start(self, name: str) -> None:
         """Start the process of a host, unless it runs or everything is down."""
         if (
-            self.loop.now_s >= self.dark_until_s
+            self.loop.now_s >= self.outage_until_s
             and name in self.network.hosts
-            and name not in {**self.live, **self.working}
+            and name not in {**self.live_voters, **self.live_workers}
         ):
             self._start_voter(name) if name in self.voters else self._start_worker(name)
 
@@ -141,7 +141,7 @@ class World:
         self.kill_voter(name, power=power)
         self.kill_worker(name, power=power)
 
-    def clocks_agree(self) -> None:
+    def synchronize_clocks(self) -> None:
         """Set every wall clock to about the same time; none goes back, and none is behind what is on record."""
         reached_s = (self.checker.rows.head.get("now_ms", 0) - EPOCH_MS) / 1000 - self.loop.now_s
         latest_s = max(reached_s, *(clock.skew_s for clock in self.clocks.values()))
@@ -151,7 +151,7 @@ class World:
     # ---- voters
 
     def _start_voter(self, name: str) -> None:
-        voter = self.live[name] = Voter(self, name)
+        voter = self.live_voters[name] = Voter(self, name)
         self.note("start", host=name, version=voter.version)
         try:
             voter.start()
@@ -162,7 +162,7 @@ class World:
 
     def kill_voter(self, name: str, *, power: bool) -> None:
         """End a process at this instant; nothing of it acts again."""
-        voter = self.live.pop(name, None)
+        voter = self.live_voters.pop(name, None)
         if voter is None or not voter.life.alive:
             return
         self.note("power lost" if power else "killed", host=name)
@@ -171,7 +171,7 @@ class World:
         host.powered, host.serve = not power, None
         self.disks[name].die(power=power)
         self.network.died(host, voter.life, power=power)
-        self.buried.append(voter.life)
+        self.dead.append(voter.life)
         if isinstance(self.disks[name], Disk):
             self.loop.after(0.0, None, _close_stores, voter)
 
@@ -180,7 +180,7 @@ class World:
         if not voter.life.alive:
             return
         self.note("voter ends", host=voter.name, why=why)
-        if voter.fuse.flaw is None or IO_ERROR not in why:
+        if voter.fuse.disk_error_countdown is None or IO_ERROR not in why:
             self.checker.report(f"{voter.name} ended: {why}")
         self.kill_voter(voter.name, power=False)
 
@@ -193,14 +193,14 @@ class World:
     def _start_worker(self, host_name: str) -> None:
         self.note("start", host=host_name)
         process = WorkerProcess(self, host_name, host_name.removesuffix("b"), self.folder_of(host_name))
-        self.working[host_name] = process
+        self.live_workers[host_name] = process
 
-    def is_quiet(self, key: tuple[str, int], incarnation: str) -> bool:
+    def has_stopped(self, key: tuple[str, int], incarnation: str) -> bool:
         """Whether nothing of an attempt is alive anywhere, and nothing of it can start any more."""
         work = self.work_of(key)
         if work is not None and work.alive:
             return False
-        for process in self.working.values():
+        for process in self.live_workers.values():
             if process.worker.incarnation == incarnation:
                 row = process.ledger.row(*key)
                 return row is not None and row.state.value not in {"reserved", "consumed"}
@@ -208,7 +208,7 @@ class World:
 
     def kill_worker(self, host_name: str, *, power: bool) -> None:
         """End a worker's process at this instant."""
-        process = self.working.pop(host_name, None)
+        process = self.live_workers.pop(host_name, None)
         if process is None or not process.life.alive:
             return
         self.note("power lost" if power else "killed", host=host_name)
@@ -217,18 +217,18 @@ class World:
         host.powered = not power
         self.network.died(host, process.life, power=power)
         process.machine.worker_died(process.life, power=power)
-        self.checker.crashes.worker_died(process, process.left())
-        self.buried.append(process.life)
+        self.checker.crashes.worker_died(process, process.open_ledger_rows())
+        self.dead.append(process.life)
         self.loop.after(0.0, None, process.close)
 
     def attempt_moved(self, state: str, worker: str) -> None:
         """An attempt of a worker came into a state: what waits for that is done."""
-        due = [when for when in self.whens if when.state == state and when.worker in {"", worker}]
+        due = [when for when in self.state_triggers if when.state == state and when.worker in {"", worker}]
         for when in due:
-            self.whens.remove(when)
+            self.state_triggers.remove(when)
             self.loop.after(when.delay_s, None, when.act)
 
-    def alive_works(self) -> list[Work]:
+    def running_jobs(self) -> list[Work]:
         """Return all work that is alive anywhere."""
         return [work for machine in self.machines.values() for work in machine.works.values() if work.alive]
 
@@ -241,18 +241,18 @@ class World:
 
     def close(self) -> None:
         """End every process, and take everything apart."""
-        for name in list(self.live):
+        for name in list(self.live_voters):
             self.kill_voter(name, power=False)
-        for name in list(self.working):
+        for name in list(self.live_workers):
             self.kill_worker(name, power=False)
-        self.loop.run_until_complete(_moment())
+        self.loop.run_until_complete(_run_ready_callbacks())
         self.backups.close()
-        for life in self.buried:
-            bury(life)
+        for life in self.dead:
+            close_tasks(life)
         self.loop.close()
 
 
-async def _moment() -> None:
+async def _run_ready_callbacks() -> None:
     """Let what is due now be done."""
 
 

@@ -62,7 +62,7 @@ async def storm(network: str, seed: int, seconds: float, fault: str = "") -> Rep
             await rig.wait_for("a new command", lambda: _goes_on(rig, clients))
             await _read_all(rig, clients)
             await rig.wait_for("equal digests", rig.settled)
-            violations = promises.of_clients(clients.history, Cell())
+            violations = promises.check_linearizable(clients.history, Cell())
             violations += [complaint for voter in rig.voters.values() for complaint in voter.complaints]
             events = Counter({event: rig.told(event) for event in ("role", "link up", "snapshot installed")})
             if violations:

@@ -21,8 +21,8 @@ from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_ide
 from fencepost.config.files import load_node, load_worker
 from fencepost.main import main
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from tests.rigs.cut_off import killed_at_each_name
-from tests.rigs.management import put_schedule, spec
+from tests.rigs.cut_off import kill_at_each_change
+from tests.rigs.management import insert_schedule, spec
 from tests.rigs.processes import ENVIRON, FENCEPOST, free_base_port
 
 pytestmark = pytest.mark.slow
@@ -37,7 +37,7 @@ def lone(folder: Path, *words: str, base: int = 7100) -> Path:
     data = folder / "data" / "node1"
     identity = read_identity(data)
     with closing(sqlite3.connect(fully_applied_tables(data, identity, Checkpoint(identity.cluster_id)).path)) as db:
-        put_schedule(db, spec("billing", "close"))
+        insert_schedule(db, spec("billing", "close"))
         db.commit()
     (data / "checkpoint.sums").unlink()  # so that what was written past the voter is believed
     return folder
@@ -158,7 +158,7 @@ def memory() -> Iterator[Path]:
 def test_killed_at_any_step_it_can_be_repeated_and_never_do_old_and_new_run_both(memory: Path) -> None:
     (memory / "before").mkdir()
     lone(memory / "before" / "c")
-    killed = killed_at_each_name(memory, "grow", "c", *HOSTS)
+    killed = kill_at_each_change(memory, "grow", "c", *HOSTS)
     assert len(killed) > 30
     decided = 0
     for each in killed:

@@ -15,7 +15,7 @@ from fencepost.config.files import load_node, load_worker
 from fencepost.config.tls import read_pem
 from fencepost.errors import Failure
 from fencepost.tls.authority import Authority, parse_certificates
-from tests.rigs.configuration import CLUSTER, layout, numbers
+from tests.rigs.configuration import CLUSTER, layout, secret_generator
 
 NOW_MS = 1_800_000_000_000
 
@@ -25,7 +25,7 @@ def everything_in(folder: Path) -> dict[str, bytes | None]:
 
 
 def test_what_it_makes_is_what_the_processes_read(tmp_path: Path) -> None:
-    init.create(tmp_path / "c", layout(workers=2), numbers())
+    init.create(tmp_path / "c", layout(workers=2), secret_generator())
     nodes = [load_node(tmp_path / "c" / f"node{i}.toml") for i in (1, 2, 3)]
     workers = [load_worker(tmp_path / "c" / name) for name in ("worker.toml", "worker2.toml")]
     assert [node.name for node in nodes] == ["node1", "node2", "node3"]
@@ -57,7 +57,7 @@ def test_what_it_makes_is_what_the_processes_read(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_each_voter_has_a_disk_of_its_own_in_one_cluster(tmp_path: Path, voters: int) -> None:
-    init.create(tmp_path / "c", layout(voters), numbers())
+    init.create(tmp_path / "c", layout(voters), secret_generator())
     disks = [read_identity(tmp_path / "c" / "data" / f"node{i}") for i in range(1, voters + 1)]
     assert [disk.name for disk in disks] == [f"node{i}" for i in range(1, voters + 1)]
     assert all(disk.members == {each.name: each.disk_id for each in disks} for disk in disks)
@@ -68,7 +68,7 @@ def test_each_voter_has_a_disk_of_its_own_in_one_cluster(tmp_path: Path, voters:
 def test_credentials_and_data_are_for_their_owner_only(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
-        init.create(tmp_path / "c", layout(), numbers())
+        init.create(tmp_path / "c", layout(), secret_generator())
     finally:
         os.umask(before)
     modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in (tmp_path / "c" / "credentials").iterdir()}
@@ -77,14 +77,16 @@ def test_credentials_and_data_are_for_their_owner_only(tmp_path: Path) -> None:
 
 
 def test_no_credential_stands_in_a_configuration(tmp_path: Path) -> None:
-    init.create(tmp_path / "c", layout(), numbers())
+    init.create(tmp_path / "c", layout(), secret_generator())
     tokens = [path.read_text().strip() for path in (tmp_path / "c" / "credentials").iterdir()]
     texts = [path.read_text() for path in (tmp_path / "c").glob("*.toml")]
     assert not [token for token in tokens if any(token in text for text in texts)]
 
 
 def test_a_host_is_listened_on_and_called_but_management_stays_on_loopback(tmp_path: Path) -> None:
-    init.create(tmp_path / "c", layout(hosts={"node1": "10.0.0.5", "node2": "fd00::7"}, tls_from_ms=NOW_MS), numbers())
+    init.create(
+        tmp_path / "c", layout(hosts={"node1": "10.0.0.5", "node2": "fd00::7"}, tls_from_ms=NOW_MS), secret_generator()
+    )
     first, second = (load_node(tmp_path / "c" / f"node{i}.toml") for i in (1, 2))
     assert str(first.listen.cluster) == "10.0.0.5:7101"
     assert str(second.listen.admission) == "[fd00::7]:7202"
@@ -95,7 +97,7 @@ def test_a_host_is_listened_on_and_called_but_management_stays_on_loopback(tmp_p
 
 
 def test_hosts_get_an_authority_and_each_worker_a_certificate(tmp_path: Path) -> None:
-    init.create(tmp_path / "c", layout(workers=2, hosts={"node1": "10.0.0.5"}, tls_from_ms=NOW_MS), numbers())
+    init.create(tmp_path / "c", layout(workers=2, hosts={"node1": "10.0.0.5"}, tls_from_ms=NOW_MS), secret_generator())
     nodes = [load_node(tmp_path / "c" / f"node{i}.toml").tls for i in (1, 2, 3)]
     assert nodes[0] is not None
     assert nodes == [nodes[0]] * 3
@@ -113,16 +115,16 @@ def test_hosts_get_an_authority_and_each_worker_a_certificate(tmp_path: Path) ->
 
 
 def test_a_folder_that_holds_anything_is_left_as_it_is(tmp_path: Path) -> None:
-    init.create(tmp_path / "c", layout(), numbers())
+    init.create(tmp_path / "c", layout(), secret_generator())
     before = everything_in(tmp_path)
     with pytest.raises(Failure, match="overwrites nothing"):
-        init.create(tmp_path / "c", layout(5), numbers())
+        init.create(tmp_path / "c", layout(5), secret_generator())
     assert everything_in(tmp_path) == before
 
 
 def test_an_empty_folder_is_taken(tmp_path: Path) -> None:
     (tmp_path / "c").mkdir()
-    init.create(tmp_path / "c", layout(), numbers())
+    init.create(tmp_path / "c", layout(), secret_generator())
     assert (tmp_path / "c" / "node1.toml").is_file()
 
 
@@ -140,14 +142,14 @@ def test_a_file_a_missing_parent_and_the_current_folder_are_refused(
         (Path(), "current folder"),
     ):
         with pytest.raises(Failure, match=words):
-            init.create(place, layout(), numbers())
+            init.create(place, layout(), secret_generator())
     assert everything_in(tmp_path) == before
 
 
 @pytest.mark.parametrize("steps", [1, 3, 5, 7])
 @pytest.mark.parametrize("fault", [OSError(28, "No space left on device"), KeyboardInterrupt()])
 def test_a_failure_on_the_way_leaves_nothing(tmp_path: Path, steps: int, fault: BaseException) -> None:
-    drawn, left = numbers(), itertools.count(steps, -1)
+    drawn, left = secret_generator(), itertools.count(steps, -1)
 
     def failing(length: int) -> str:
         if next(left) == 0:
@@ -167,13 +169,13 @@ def test_a_disk_that_cannot_be_made_leaves_nothing(tmp_path: Path, monkeypatch: 
 
     monkeypatch.setattr(init, "create_disk", third_fails)
     with pytest.raises(Unfit, match="as told"):
-        init.create(tmp_path / "c", layout(), numbers())
+        init.create(tmp_path / "c", layout(), secret_generator())
     assert everything_in(tmp_path) == {}
 
 
 def test_of_two_at_once_the_second_changes_nothing(tmp_path: Path) -> None:
     """The other one finishes after this one looked, and before it renames."""
-    drawn, before = numbers(), {}
+    drawn, before = secret_generator(), {}
 
     def other_first(length: int) -> str:
         if not before:
@@ -190,7 +192,7 @@ def test_of_two_at_once_the_second_changes_nothing(tmp_path: Path) -> None:
 
 
 def test_every_file_is_toml_without_a_surprise(tmp_path: Path) -> None:
-    init.create(tmp_path / "c", layout(1, 0), numbers())
+    init.create(tmp_path / "c", layout(1, 0), secret_generator())
     found = {path.name: sorted(tomllib.loads(path.read_text())) for path in (tmp_path / "c").glob("*.toml")}
     assert found == {
         "node1.toml": ["admission", "cluster_id", "credentials", "data_dir", "listen", "name", "principal", "voters"],

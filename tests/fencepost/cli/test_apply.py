@@ -11,18 +11,26 @@ from fencepost.commands import remote
 from fencepost.main import main
 from fencepost.models.definitions import PreviewForm
 from fencepost.models.schedules import ScheduleForm
-from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, hangs_up, operator, problem, responds
+from tests.rigs.scripted_voter import (
+    Responder,
+    ScriptedVoter,
+    hangs_up,
+    problem,
+    responds,
+    responds_json,
+    write_operator_config,
+)
 
 ONE = '[[schedule]]\nnamespace = "{}"\nname = "{}"\nevery = "1m"\ncommand.argv = ["true"]\n'
-APPLIED = answers(200, {"schedules": []})
+APPLIED = responds_json(200, {"schedules": []})
 
 
-def there(*names: str) -> tuple[Act, Act]:
+def there(*names: str) -> tuple[Responder, Responder]:
     """Return what the cluster has: schedules, and no rules."""
     pairs = (name.split("/") for name in names)
-    return responds(list[ScheduleForm], [{"namespace": namespace, "name": name} for namespace, name in pairs]), answers(
-        200, []
-    )
+    return responds(
+        list[ScheduleForm], [{"namespace": namespace, "name": name} for namespace, name in pairs]
+    ), responds_json(200, [])
 
 
 @pytest.fixture
@@ -33,15 +41,15 @@ def words(tmp_path: Path) -> list[str]:
 
 
 def posted(voter: ScriptedVoter) -> list[tuple[str, Any]]:
-    return [(each.line.split()[1], json.loads(each.body)) for each in voter.heard if each.line.startswith("POST")]
+    return [(each.line.split()[1], json.loads(each.body)) for each in voter.requests if each.line.startswith("POST")]
 
 
 def test_only_what_the_set_leaves_out_of_its_own_namespaces_ends(
     tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     has = there("ops/a", "ops/old", "media/b", "media/older", "billing/close")
-    with ScriptedVoter(*has, APPLIED, answers(200, {}), answers(200, {})) as voter:
-        assert main([*words, "--yes", "--config", operator(tmp_path, voter.url)]) == 0
+    with ScriptedVoter(*has, APPLIED, responds_json(200, {}), responds_json(200, {})) as voter:
+        assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     (first, body), *ended = posted(voter)
     assert first == "/v1/apply"
     assert [each["name"] for each in body["schedules"]] == ["a", "b"]
@@ -55,8 +63,8 @@ def test_only_what_the_set_leaves_out_of_its_own_namespaces_ends(
 def test_a_rule_that_only_sends_through_another_namespace_ends_nothing_there(tmp_path: Path, words: list[str]) -> None:
     rule = '[[notify]]\nname = "trouble"\non = ["no_worker"]\nendpoint = "billing/pager"\n'
     (tmp_path / "b.toml").write_text(rule)
-    with ScriptedVoter(*there("ops/old", "billing/close"), APPLIED, answers(200, {})) as voter:
-        assert main([*words, "--yes", "--config", operator(tmp_path, voter.url)]) == 0
+    with ScriptedVoter(*there("ops/old", "billing/close"), APPLIED, responds_json(200, {})) as voter:
+        assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert posted(voter)[1:] == [("/v1/delete", {"namespace": "ops", "name": "old"})]
 
 
@@ -65,7 +73,7 @@ def test_nothing_is_changed_before_somebody_said_yes(
 ) -> None:
     asked: list[str] = []
     with ScriptedVoter(*there("ops/old"), *there("ops/old"), *there("ops/a"), APPLIED) as voter:
-        words += ["--config", operator(tmp_path, voter.url)]
+        words += ["--config", write_operator_config(tmp_path, voter.url)]
         assert main(words) == 2
         assert "this would delete ops/old; add --yes" in capsys.readouterr().err
         monkeypatch.setattr(remote, "is_terminal", lambda: True)
@@ -79,17 +87,17 @@ def test_nothing_is_changed_before_somebody_said_yes(
 def test_a_dry_run_names_what_would_end(tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     nothing = {"creates": [], "changes": [], "unchanged": ["ops/a", "media/b"], "pools": []}
     with ScriptedVoter(*there("ops/old"), responds(PreviewForm, nothing)) as voter:
-        assert main([*words, "--dry-run", "--config", operator(tmp_path, voter.url)]) == 10
+        assert main([*words, "--dry-run", "--config", write_operator_config(tmp_path, voter.url)]) == 10
     assert "would delete ops/old\n" in capsys.readouterr().out
 
 
 def test_one_that_another_one_needs_ends_after_it_and_what_stays_is_named(
     tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    needed, ended = problem(409, "not_done", "it is needed"), answers(200, {})
+    needed, ended = problem(409, "not_done", "it is needed"), responds_json(200, {})
     has = there("ops/x", "ops/y", "ops/z")
     with ScriptedVoter(*has, APPLIED, needed, ended, needed, ended, needed, needed) as voter:
-        assert main([*words, "--yes", "--config", operator(tmp_path, voter.url)]) == 1
+        assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     said = capsys.readouterr()
     assert said.out.endswith("deleted: ops/y\ndeleted: ops/x\n")
     assert "applied, but ops/z was not deleted: it is needed" in said.err
@@ -99,10 +107,10 @@ def test_a_lost_answer_is_not_known_and_the_same_command_goes_on(
     tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(*there("ops/old"), APPLIED, hangs_up) as voter:
-        assert main([*words, "--yes", "--config", operator(tmp_path, voter.url)]) == 3
+        assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 3
     said = capsys.readouterr().err
     assert "applied, but the deletion of ops/old is unconfirmed" in said
-    assert f"repeat with --key {voter.heard[2].headers['idempotency-key']}" in said, "the key of the apply"
+    assert f"repeat with --key {voter.requests[2].headers['idempotency-key']}" in said, "the key of the apply"
 
 
 def test_a_set_may_come_from_standard_input(
@@ -111,7 +119,7 @@ def test_a_set_may_come_from_standard_input(
     (tmp_path / "b.toml").write_text(ONE.format("media", "b"))
     words = ["apply", "-f", "-", "-f", str(tmp_path / "b.toml")]
     with ScriptedVoter(APPLIED) as voter:
-        config = operator(tmp_path, voter.url)
+        config = write_operator_config(tmp_path, voter.url)
         monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(ONE.format("ops", "a").encode())))
         assert main([*words, "--config", config]) == 0
     ((_, body),) = posted(voter)

@@ -15,7 +15,7 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.recovery import IncarnationAttested
 from fencepost.models.runs import ShowForm, UnknownForm
 from tests.rigs.responses import build, complete
-from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, responds
+from tests.rigs.scripted_voter import ScriptedVoter, hangs_up, responds, responds_json, write_operator_config
 
 WORDS = ["--attester", "Ada", "--statement", "the host burnt", "--evidence", "ticket 7"]
 WHOLE = ["attest", "--worker", "w1", "--incarnation", "a4", *WORDS]
@@ -77,9 +77,9 @@ def test_a_person_at_a_terminal_reads_the_row_before_they_attest_it(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(
-        responds(ShowForm, SHOWN), responds(ShowForm, SHOWN), answers(200, {"state": "Quiesced"})
+        responds(ShowForm, SHOWN), responds(ShowForm, SHOWN), responds_json(200, {"state": "Quiesced"})
     ) as voter:
-        config = operator(tmp_path, voter.url)
+        config = write_operator_config(tmp_path, voter.url)
         at_a_terminal("\n")
         assert main([*ONE, "--config", config]) == 1
         read, wrong = capsys.readouterr()
@@ -87,21 +87,21 @@ def test_a_person_at_a_terminal_reads_the_row_before_they_attest_it(
         assert "nothing was attested" in wrong
         at_a_terminal("y\n")
         assert main([*ONE, "--config", config, "--despite-evidence", "17687 is another program"]) == 0
-    sent = json.loads(voter.heard[-1].body)
+    sent = json.loads(voter.requests[-1].body)
     assert (sent["row_revision"], sent["despite_evidence"]) == (12, "17687 is another program")
 
 
 def test_a_script_without_a_revision_is_warned_and_binds_the_current_one(tmp_path, capsys):
-    refusal = answers(409, {"detail": "Refused: it may be alive", "certainty": "not_done"})
+    refusal = responds_json(409, {"detail": "Refused: it may be alive", "certainty": "not_done"})
     with ScriptedVoter(
-        responds(ShowForm, SHOWN), refusal, answers(200, LISTED), responds(IncarnationAttested, DONE)
+        responds(ShowForm, SHOWN), refusal, responds_json(200, LISTED), responds(IncarnationAttested, DONE)
     ) as voter:
-        config = operator(tmp_path, voter.url)
+        config = write_operator_config(tmp_path, voter.url)
         assert main([*ONE, "--config", config]) == 1
         assert "is deprecated; use --row-revision 12" in capsys.readouterr().err
         assert main([*WHOLE, "--config", config]) == 0
         assert "is deprecated; use --row r1:1:12 --row r2:1:13" in capsys.readouterr().err
-    one, whole = (json.loads(request.body) for request in voter.heard[1::2])
+    one, whole = (json.loads(request.body) for request in voter.requests[1::2])
     assert (one["row_revision"], one.get("despite_evidence")) == (12, None)
     assert [row["row_revision"] for row in whole["attempts"]] == [12, 13]
 
@@ -109,25 +109,25 @@ def test_a_script_without_a_revision_is_warned_and_binds_the_current_one(tmp_pat
 def test_a_script_needs_an_explicit_revision_to_override_evidence(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with ScriptedVoter(responds(ShowForm, SHOWN), answers(200, LISTED)) as voter:
-        config = operator(tmp_path, voter.url)
+    with ScriptedVoter(responds(ShowForm, SHOWN), responds_json(200, LISTED)) as voter:
+        config = write_operator_config(tmp_path, voter.url)
         assert main([*ONE, "--config", config, "--despite-evidence", "x"]) == 2
         assert "alive now: 17687" in (said := capsys.readouterr().err)
         assert "add --row-revision 12" in said
         assert main([*WHOLE, "--config", config, "--despite-evidence", "x"]) == 2
         assert "add --row r1:1:12 --row r2:1:13" in capsys.readouterr().err
-    assert all(request.line.startswith("GET") for request in voter.heard), "nothing was sent"
+    assert all(request.line.startswith("GET") for request in voter.requests), "nothing was sent"
 
 
 def test_what_is_read_is_said_and_exactly_that_is_attested(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     at_a_terminal("yes\n")
-    with ScriptedVoter(answers(200, LISTED), responds(IncarnationAttested, DONE)) as voter:
-        assert main([*WHOLE, "--config", operator(tmp_path, voter.url)]) == 0
-    assert voter.heard[0].line == "GET /v1/unknown?worker=w1&incarnation=a4&limit=1000 HTTP/1.1"
-    assert voter.heard[1].line == "POST /v1/attest/incarnation HTTP/1.1"
-    assert json.loads(voter.heard[1].body) == {
+    with ScriptedVoter(responds_json(200, LISTED), responds(IncarnationAttested, DONE)) as voter:
+        assert main([*WHOLE, "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert voter.requests[0].line == "GET /v1/unknown?worker=w1&incarnation=a4&limit=1000 HTTP/1.1"
+    assert voter.requests[1].line == "POST /v1/attest/incarnation HTTP/1.1"
+    assert json.loads(voter.requests[1].body) == {
         "worker": "w1",
         "incarnation": "a4",
         "attester": "Ada",
@@ -156,23 +156,23 @@ def test_a_lost_reply_is_repeated_as_the_same_request(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     at_a_terminal("y\n")
-    with ScriptedVoter(answers(200, LISTED), hangs_up, responds(IncarnationAttested, DONE)) as voter:
-        config = operator(tmp_path, voter.url)
+    with ScriptedVoter(responds_json(200, LISTED), hangs_up, responds(IncarnationAttested, DONE)) as voter:
+        config = write_operator_config(tmp_path, voter.url)
         assert main([*WHOLE, "--config", config]) == 3
         options = capsys.readouterr().err.strip().rpartition("repeat with ")[2].split()
         assert options[2:] == ["--row", "r1:1:12", "--row", "r2:1:13"]
         assert main([*WHOLE, "--config", config, *options]) == 0
-    _, first, second = voter.heard
+    _, first, second = voter.requests
     assert (first.body, first.headers["idempotency-key"]) == (second.body, second.headers["idempotency-key"])
 
 
 def test_where_nothing_can_be_attested_nothing_is_sent(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(answers(200, []), answers(200, [{"x": 1}])) as voter:
-        assert main([*WHOLE, "--config", operator(tmp_path, voter.url)]) == 1
+    with ScriptedVoter(responds_json(200, []), responds_json(200, [{"x": 1}])) as voter:
+        assert main([*WHOLE, "--config", write_operator_config(tmp_path, voter.url)]) == 1
         assert 'incarnation "a4" of worker "w1" has no attempts' in capsys.readouterr().err
-        assert main([*WHOLE, "--config", operator(tmp_path, voter.url)]) == 1
+        assert main([*WHOLE, "--config", write_operator_config(tmp_path, voter.url)]) == 1
         assert "unexpected response format" in capsys.readouterr().err
-    assert len(voter.heard) == 2
+    assert len(voter.requests) == 2
 
 
 @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ def test_where_nothing_can_be_attested_nothing_is_sent(tmp_path: Path, capsys: p
 def test_one_attempt_or_one_incarnation_is_named_and_not_both(
     words: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main([*words, "--config", operator(tmp_path, "http://127.0.0.1:9")]) == 2
+    assert main([*words, "--config", write_operator_config(tmp_path, "http://127.0.0.1:9")]) == 2
     err = capsys.readouterr().err
     assert "--help`)" in err
     assert err.count("\n") == 1
@@ -217,15 +217,15 @@ def test_unknown_has_one_command_for_all_that_a_lost_process_life_left() -> None
 
 
 def test_unknown_lists_whose_since_when_and_why(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(answers(200, LISTED), answers(200, LISTED)) as voter:
-        config = operator(tmp_path, voter.url)
+    with ScriptedVoter(responds_json(200, LISTED), responds_json(200, LISTED)) as voter:
+        config = write_operator_config(tmp_path, voter.url)
         assert main(["unknown", "--worker", "w1", "--config", config]) == 0
         out = capsys.readouterr().out
         assert "demo/close  r1   1  Unknown     2026-01-01T00:00:00Z  w1      a4           12" in out
         assert "its worker was out of contact" in out
         assert main(["unknown", "--json", "--config", config]) == 0
         assert json.loads(capsys.readouterr().out) == LISTED
-    assert voter.heard[0].line == "GET /v1/unknown?worker=w1&limit=1000 HTTP/1.1"
+    assert voter.requests[0].line == "GET /v1/unknown?worker=w1&limit=1000 HTTP/1.1"
 
 
 @pytest.mark.parametrize(
@@ -237,16 +237,16 @@ def test_unknown_lists_whose_since_when_and_why(tmp_path: Path, capsys: pytest.C
     ],
 )
 def test_empty_unknown_list_warns_after_a_restore(tmp_path, capsys, status, warns):
-    with ScriptedVoter(answers(200, []), status) as voter:
-        assert main(["unknown", "--config", operator(tmp_path, voter.url)]) == 0
+    with ScriptedVoter(responds_json(200, []), status) as voter:
+        assert main(["unknown", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     printed = capsys.readouterr()
     assert "No unconfirmed attempts." in printed.out
     assert ("restored from a backup" in printed.err) == warns
 
 
 def test_attesting_as_operator_names_the_recovery_config(tmp_path, capsys):
-    with ScriptedVoter(answers(403, {"detail": "Wrong role.", "certainty": "not_done"})) as voter:
-        assert main([*WHOLE, "--row", "r1:1:12", "--config", operator(tmp_path, voter.url)]) == 1
+    with ScriptedVoter(responds_json(403, {"detail": "Wrong role.", "certainty": "not_done"})) as voter:
+        assert main([*WHOLE, "--row", "r1:1:12", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     error = capsys.readouterr().err
     assert "Wrong role." in error
     assert error.endswith("/recovery.toml\n")

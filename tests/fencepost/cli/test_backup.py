@@ -17,10 +17,19 @@ from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.main import main
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from tests.rigs.management import FakeNode, put_schedule, spec
-from tests.rigs.node import disk
+from tests.rigs.management import FakeNode, insert_schedule, spec
+from tests.rigs.node import create_data_dir
 from tests.rigs.raft import identity
-from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, hangs_up, operator, problem, raw, sends
+from tests.rigs.scripted_voter import (
+    Responder,
+    ScriptedVoter,
+    hangs_up,
+    problem,
+    responds_json,
+    responds_raw,
+    sends,
+    write_operator_config,
+)
 
 SECRET = "s3cret"  # in the command of `spec()`, and in its environment
 
@@ -30,8 +39,8 @@ def tables(change: str = "") -> bytes:
     db = FakeNode("node1").db
     checkpoint_db_schema.create(db, identity())
     db.execute("UPDATE cluster_applied SET applied_index = 40")
-    put_schedule(db, spec("demo", "tick"))
-    put_schedule(db, spec("billing", "close"))
+    insert_schedule(db, spec("demo", "tick"))
+    insert_schedule(db, spec("billing", "close"))
     if change:
         db.execute(change)
     db.commit()
@@ -41,9 +50,9 @@ def tables(change: str = "") -> bytes:
     return content
 
 
-def gives(content: bytes, **headers: str) -> Act:
+def gives(content: bytes, **headers: str) -> Responder:
     digest = f"sha-256=:{b64encode(sha256(content).digest()).decode()}:"
-    return raw(200, content, **{"Repr_Digest": digest, "Fencepost_Voter": "node1", **headers})
+    return responds_raw(200, content, **{"Repr_Digest": digest, "Fencepost_Voter": "node1", **headers})
 
 
 def told(*words: str, capsys: pytest.CaptureFixture[str]) -> tuple[int, str, str]:
@@ -62,13 +71,15 @@ def test_a_backup_is_written_checked_told_of_and_listed_without_a_secret(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     into = tmp_path / "new"
-    with ScriptedVoter(gives(tables()), answers(200, {"again": False})) as voter:
-        code, out, err = told("backup", "--into", str(into), "--config", operator(tmp_path, voter.url), capsys=capsys)
+    with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
+        code, out, err = told(
+            "backup", "--into", str(into), "--config", write_operator_config(tmp_path, voter.url), capsys=capsys
+        )
     (path,) = taken(into)
     assert (code, err) == (0, "")
     assert out.startswith(f"{path}: verified backup of node1 as of 20")
-    assert [heard.line for heard in voter.heard] == ["GET /v1/backup HTTP/1.1", "POST /v1/backup HTTP/1.1"]
-    assert json.loads(voter.heard[1].body) == {"voter": "node1", "applied_index": 40}
+    assert [heard.line for heard in voter.requests] == ["GET /v1/backup HTTP/1.1", "POST /v1/backup HTTP/1.1"]
+    assert json.loads(voter.requests[1].body) == {"voter": "node1", "applied_index": 40}
     assert (into.stat().st_mode & 0o777, path.stat().st_mode & 0o777) == (0o700, 0o600)
     code, out, _ = told("backup", "verify", str(path), "--json", capsys=capsys)
     (found,) = json.loads(out)
@@ -83,8 +94,15 @@ def test_a_backup_is_written_checked_told_of_and_listed_without_a_secret(
 
 
 def test_it_holds_everything_that_the_voter_had(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(gives(tables()), answers(200, {"again": False})) as voter:
-        told("backup", "--into", str(tmp_path / "new"), "--config", operator(tmp_path, voter.url), capsys=capsys)
+    with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
+        told(
+            "backup",
+            "--into",
+            str(tmp_path / "new"),
+            "--config",
+            write_operator_config(tmp_path, voter.url),
+            capsys=capsys,
+        )
     (path,) = taken(tmp_path / "new")
     loaded, source = sqlite3.connect(":memory:"), sqlite3.connect(":memory:")
     with path.open("rb") as file:
@@ -113,14 +131,14 @@ def test_it_holds_everything_that_the_voter_had(tmp_path: Path, capsys: pytest.C
     ids=["no copy", "forbidden", "silence", "cut off", "altered", "no database", "version", "rotten text", "nobody"],
 )
 def test_where_none_can_be_had_nothing_is_left_and_what_was_there_stays(
-    acts: list[Act], why: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    acts: list[Responder], why: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     into = tmp_path / "kept"
     into.mkdir()
     (into / "fencepost-11111111-20250101T000000.000Z.backup").write_bytes(b"older")
     with ScriptedVoter(*acts) as voter:
         url = voter.url
-        words = ("backup", "--into", str(into), "--keep", "1", "--config", operator(tmp_path, url))
+        words = ("backup", "--into", str(into), "--keep", "1", "--config", write_operator_config(tmp_path, url))
         code, out, err = told(*words, capsys=capsys)
     assert (code, out) == (1, "")
     assert why in err
@@ -151,8 +169,8 @@ def test_the_newest_of_this_cluster_are_kept_and_nothing_else_is_touched(
     os.utime(tmp_path / ".fencepost-old.part", (1, 1))
     link = tmp_path / f"fencepost-{own}-20230101T000000.000Z.backup"
     link.symlink_to("notes.txt")
-    with ScriptedVoter(gives(tables()), answers(200, {"again": False})) as voter:
-        config = operator(tmp_path, voter.url)
+    with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
+        config = write_operator_config(tmp_path, voter.url)
         before = {each.name for each in tmp_path.iterdir()}
         words = ("backup", "--into", str(tmp_path), "--keep", "3", "--config", config)
         assert told(*words, capsys=capsys)[0] == 0
@@ -168,7 +186,7 @@ def test_a_disk_without_room_for_it_is_left_alone(
 ) -> None:
     monkeypatch.setattr(backup_file, "free_space_probe", lambda _: lambda: LOW_BYTES)
     with ScriptedVoter(gives(tables())) as voter:
-        words = ("backup", "--into", str(tmp_path / "new"), "--config", operator(tmp_path, voter.url))
+        words = ("backup", "--into", str(tmp_path / "new"), "--config", write_operator_config(tmp_path, voter.url))
         code, _, err = told(*words, capsys=capsys)
     assert code == 1
     assert "MiB are free in" in err
@@ -183,10 +201,10 @@ def test_a_disk_without_room_for_it_is_left_alone(
     ],
 )
 def test_a_backup_of_which_nobody_can_be_told_is_a_backup(
-    second: Act, said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    second: Responder, said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(gives(tables()), second) as voter:
-        words = ("backup", "--into", str(tmp_path / "new"), "--config", operator(tmp_path, voter.url))
+        words = ("backup", "--into", str(tmp_path / "new"), "--config", write_operator_config(tmp_path, voter.url))
         code, _, err = told(*words, capsys=capsys)
     assert (code, said in err, len(taken(tmp_path / "new"))) == (0, True, 1)
 
@@ -204,9 +222,17 @@ def test_one_of_a_voter_without_a_leader_says_so_and_is_no_news_to_anybody(
 ) -> None:
     better = older_one(tmp_path / "new")
     with ScriptedVoter(gives(tables(), Fencepost_Stale="40")) as voter:
-        words = ("backup", "--into", str(tmp_path / "new"), "--keep", "1", "--config", operator(tmp_path, voter.url))
+        words = (
+            "backup",
+            "--into",
+            str(tmp_path / "new"),
+            "--keep",
+            "1",
+            "--config",
+            write_operator_config(tmp_path, voter.url),
+        )
         code, _, err = told(*words, capsys=capsys)
-    assert (code, len(taken(tmp_path / "new")), len(voter.heard)) == (0, 2, 1)
+    assert (code, len(taken(tmp_path / "new")), len(voter.requests)) == (0, 2, 1)
     assert better.exists()
     assert "has no leader" in err
 
@@ -222,7 +248,11 @@ class Worked(Checkpoint):
 def test_a_stopped_voters_backup_is_no_newer_than_its_newest_change(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    old, into, config = disk(tmp_path), tmp_path / "new", operator(tmp_path, "http://127.0.0.1:1")
+    old, into, config = (
+        create_data_dir(tmp_path),
+        tmp_path / "new",
+        write_operator_config(tmp_path, "http://127.0.0.1:1"),
+    )
     CheckpointStore(old / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
     code, out, _ = told("backup", "--from", str(old), "--into", str(into), "--config", config, capsys=capsys)
     (path,) = taken(into)
@@ -238,13 +268,13 @@ def test_a_stopped_voters_backup_is_no_newer_than_its_newest_change(
 def test_a_stopped_voter_whose_rows_have_changed_on_its_disk_is_read_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    data_dir, into = disk(tmp_path), tmp_path / "new"
+    data_dir, into = create_data_dir(tmp_path), tmp_path / "new"
     CheckpointStore(data_dir / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
     db = sqlite3.connect(data_dir / "checkpoint.db")
     db.execute("UPDATE pools SET capacity = capacity + 1")
     db.commit()
     db.close()
-    better, config = older_one(into), operator(tmp_path, "http://127.0.0.1:1")
+    better, config = older_one(into), write_operator_config(tmp_path, "http://127.0.0.1:1")
     words = ("backup", "--from", str(data_dir), "--into", str(into), "--keep", "1", "--config", config)
     code, _, err = told(*words, capsys=capsys)
     assert (code, "last resort" in err) == (0, True)
@@ -255,14 +285,14 @@ def test_a_stopped_voter_whose_rows_have_changed_on_its_disk_is_read_with_a_warn
 def test_a_stopped_voters_folder_is_read_and_what_speaks_against_it_is_said(
     doubt: str | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    data_dir, into = disk(tmp_path), tmp_path / "new"
+    data_dir, into = create_data_dir(tmp_path), tmp_path / "new"
     log = LogStore(data_dir / "raft.db")
     log.set_corruption(doubt)
     log.sync()
     CheckpointStore(data_dir / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
     log.close()
     before = {each: each.read_bytes() for each in data_dir.iterdir()}
-    config = operator(tmp_path, "http://127.0.0.1:1")
+    config = write_operator_config(tmp_path, "http://127.0.0.1:1")
     code, out, err = told(*("backup", "--from", str(data_dir), "--into", str(into), "--config", config), capsys=capsys)
     assert (code, len(taken(into)), "backup of node1" in out) == (0, 1, True)
     assert ("last resort" in err and str(doubt) in err) is (doubt is not None)
@@ -274,8 +304,15 @@ def test_a_stopped_voters_folder_is_read_and_what_speaks_against_it_is_said(
 def test_what_is_no_whole_backup_is_named_and_the_others_are_listed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with ScriptedVoter(gives(tables()), answers(200, {})) as voter:
-        told("backup", "--into", str(tmp_path / "new"), "--config", operator(tmp_path, voter.url), capsys=capsys)
+    with ScriptedVoter(gives(tables()), responds_json(200, {})) as voter:
+        told(
+            "backup",
+            "--into",
+            str(tmp_path / "new"),
+            "--config",
+            write_operator_config(tmp_path, voter.url),
+            capsys=capsys,
+        )
     (good,) = taken(tmp_path / "new")
     rotten, empty = tmp_path / "rotten", tmp_path / "empty"
     rotten.write_bytes(good.read_bytes().replace(SECRET.encode(), b"S3cret", 1))
@@ -292,8 +329,15 @@ def test_a_whole_backup_with_tables_of_another_version_is_told_in_a_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     changed = tables("ALTER TABLE head RENAME COLUMN now_ms TO now_us")
-    with ScriptedVoter(gives(changed), answers(200, {})) as voter:
-        told("backup", "--into", str(tmp_path / "new"), "--config", operator(tmp_path, voter.url), capsys=capsys)
+    with ScriptedVoter(gives(changed), responds_json(200, {})) as voter:
+        told(
+            "backup",
+            "--into",
+            str(tmp_path / "new"),
+            "--config",
+            write_operator_config(tmp_path, voter.url),
+            capsys=capsys,
+        )
     (path,) = taken(tmp_path / "new")
     code, out, err = told("backup", "verify", str(path), capsys=capsys)
     assert (code, out, err.count("\n")) == (1, "", 1)
@@ -304,6 +348,6 @@ def test_a_whole_backup_with_tables_of_another_version_is_told_in_a_line(
 def test_wrong_usage(
     words: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("FENCEPOST_CONFIG", operator(tmp_path, "http://127.0.0.1:1"))
+    monkeypatch.setenv("FENCEPOST_CONFIG", write_operator_config(tmp_path, "http://127.0.0.1:1"))
     code, _, err = told(*words, capsys=capsys)
     assert (code, err.count("\n")) == (2, 1)

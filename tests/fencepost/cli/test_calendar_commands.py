@@ -13,7 +13,7 @@ from fencepost.main import main
 from fencepost.models.definitions import PreviewForm
 from fencepost.models.schedules import Backfilled, BackfillForm, ScheduleForm
 from tests.rigs.responses import build
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, hangs_up, operator, responds
+from tests.rigs.scripted_voter import KEY, ScriptedVoter, hangs_up, responds, responds_json, write_operator_config
 
 NAME = {"namespace": "demo", "name": "close"}
 SPAN = ["--from", "2026-01-01", "--to", "2026-01-02T12:00:00+02:00"]
@@ -43,12 +43,12 @@ INSTANTS = {"from": "2026-01-01T00:00:00Z", "to": "2026-01-02T10:00:00Z"}
 def test_a_change_is_sent_under_its_key_and_a_lost_reply_is_3(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str], path: str, body: dict[str, Any]
 ) -> None:
-    with ScriptedVoter(answers(200, {"again": False}), hangs_up) as voter:
+    with ScriptedVoter(responds_json(200, {"again": False}), hangs_up) as voter:
         for code in (0, 3):
-            assert main([*words, "--key", KEY, "--config", operator(tmp_path, voter.url)]) == code
-    assert [heard.line for heard in voter.heard] == [f"POST {path} HTTP/1.1"] * 2
-    assert {heard.headers["idempotency-key"] for heard in voter.heard} == {KEY}
-    assert [json.loads(heard.body) for heard in voter.heard] == [body] * 2
+            assert main([*words, "--key", KEY, "--config", write_operator_config(tmp_path, voter.url)]) == code
+    assert [heard.line for heard in voter.requests] == [f"POST {path} HTTP/1.1"] * 2
+    assert {heard.headers["idempotency-key"] for heard in voter.requests} == {KEY}
+    assert [json.loads(heard.body) for heard in voter.requests] == [body] * 2
     assert capsys.readouterr().err.endswith(f"outcome unknown; repeat with --key {KEY}\n")
 
 
@@ -61,8 +61,8 @@ def test_what_a_backfill_did_and_would_do_is_one_line_an_instant(
     ]
     told = {"dry_run": True, "creates": ["2026-01-01T00:00:00Z"], "left": left}
     done = {"schedule_id": "s1", "runs": ["r1"], "left": left, "again": False}
-    with ScriptedVoter(answers(200, told), answers(200, told), responds(Backfilled, done)) as voter:
-        words = ["backfill", "demo/close", *SPAN, "--config", operator(tmp_path, voter.url)]
+    with ScriptedVoter(responds_json(200, told), responds_json(200, told), responds(Backfilled, done)) as voter:
+        words = ["backfill", "demo/close", *SPAN, "--config", write_operator_config(tmp_path, voter.url)]
         assert main([*words, "--dry-run"]) == 0
         assert capsys.readouterr().out.split("\n") == [
             "would create 2026-01-01T00:00:00Z",
@@ -74,16 +74,18 @@ def test_what_a_backfill_did_and_would_do_is_one_line_an_instant(
         assert json.loads(capsys.readouterr().out) == told
         assert main(words) == 0
         assert "runs: r1\nleft: 2026-01-01T01:00:00Z alone (it has a run)\n" in capsys.readouterr().out
-    assert [json.loads(heard.body).get("dry_run", False) for heard in voter.heard] == [True, True, False]
-    assert "idempotency-key" not in voter.heard[0].headers
+    assert [json.loads(heard.body).get("dry_run", False) for heard in voter.requests] == [True, True, False]
+    assert "idempotency-key" not in voter.requests[0].headers
 
 
 def test_next_of_a_schedule_asks_a_voter(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     row = {"at": "2026-01-01T01:00:00Z", "local": "2026-01-01T02:00:00+01:00", "rule": "jitter"}
     explained = row | {"skipped": None, "because": "jitter delays the start by 1 s", "starts": "2026-01-01T01:00:01Z"}
     skipped = row | {"rule": "excluded", "skipped": "excluded", "because": "excluded from …"}
-    with ScriptedVoter(answers(200, [row]), answers(200, [explained, skipped]), answers(200, [])) as voter:
-        config = ["--config", operator(tmp_path, voter.url)]
+    with ScriptedVoter(
+        responds_json(200, [row]), responds_json(200, [explained, skipped]), responds_json(200, [])
+    ) as voter:
+        config = ["--config", write_operator_config(tmp_path, voter.url)]
         assert main(["next", "demo/close", *config]) == 0
         said = capsys.readouterr()
         assert said.out.split("\n")[0].split() == ["AT", "LOCAL", "RULE"]
@@ -103,7 +105,7 @@ def test_next_of_a_schedule_asks_a_voter(tmp_path: Path, capsys: pytest.CaptureF
             said.err
             == "fencepost: no more occurrences; see the trigger, end and max_runs in `fencepost show demo/close`\n"
         )
-    assert [heard.line for heard in voter.heard[:2]] == [
+    assert [heard.line for heard in voter.requests[:2]] == [
         "GET /v1/next?namespace=demo&name=close&n=5 HTTP/1.1",
         "GET /v1/next?namespace=demo&name=close&n=20&after=2026-01-01T00%3A00%3A00Z&explain=true HTTP/1.1",
     ]
@@ -116,8 +118,8 @@ def test_why_asks_a_voter_about_a_span(tmp_path: Path, capsys: pytest.CaptureFix
         "run_id": "r1",
         "says": "run r1 was in the way; it succeeded",
     }
-    with ScriptedVoter(answers(200, [row]), answers(200, [row])) as voter:
-        words = ["why", "demo/close", *SPAN, "--config", operator(tmp_path, voter.url)]
+    with ScriptedVoter(responds_json(200, [row]), responds_json(200, [row])) as voter:
+        words = ["why", "demo/close", *SPAN, "--config", write_operator_config(tmp_path, voter.url)]
         assert main(words) == 0
         assert capsys.readouterr().out.split("\n")[1] == (
             "2026-01-01T01:00:00Z  -      1      overlap  run r1 was in the way; it succeeded"
@@ -125,7 +127,7 @@ def test_why_asks_a_voter_about_a_span(tmp_path: Path, capsys: pytest.CaptureFix
         assert main([*words, "--json"]) == 0
         assert json.loads(capsys.readouterr().out) == [row]
     span = "from=2026-01-01T00%3A00%3A00Z&to=2026-01-02T10%3A00%3A00Z"
-    assert voter.heard[0].line == f"GET /v1/why?namespace=demo&name=close&{span} HTTP/1.1"
+    assert voter.requests[0].line == f"GET /v1/why?namespace=demo&name=close&{span} HTTP/1.1"
 
 
 @pytest.mark.parametrize(
@@ -151,9 +153,9 @@ def test_wrong_usage_is_one_line_and_asks_nobody(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str], said: str
 ) -> None:
     with ScriptedVoter() as voter:
-        assert main([*words, "--config", operator(tmp_path, voter.url)]) == 2
+        assert main([*words, "--config", write_operator_config(tmp_path, voter.url)]) == 2
     assert said in capsys.readouterr().err
-    assert voter.heard == []
+    assert voter.requests == []
 
 
 @pytest.mark.parametrize("what", ["*/5 * * * *", "@daily", "0 9 1/2 * *", "* * * * 1/2", "60"])

@@ -20,4 +20,4 @@ def test_a_host_joins_although_the_first_voter_takes_requests_and_does_not_answe
         assert redeem_invitation(tmp_path / "hers", invitation, patience, lambda: KEY, token_hex).startswith(
             "joined as vera"
         )
-    assert [len(voter.heard) for voter in (hangs, well)] == [1, 1]
+    assert [len(voter.requests) for voter in (hangs, well)] == [1, 1]

@@ -10,7 +10,7 @@ from fencepost_webhooks import verify
 from fencepost.client.api import RunOrRange
 from fencepost.commands import remote
 from fencepost.main import main
-from tests.rigs.scripted_voter import ScriptedVoter, answers, operator, responds
+from tests.rigs.scripted_voter import ScriptedVoter, responds, responds_json, write_operator_config
 
 KEY = "a1" * 32
 
@@ -24,7 +24,7 @@ def run(run_id: str, name: str = "close") -> dict[str, Any]:
 
 
 def definition(**target: object) -> object:
-    return answers(200, {"schedules": [{"namespace": "billing", "name": "close", **target}]})
+    return responds_json(200, {"schedules": [{"namespace": "billing", "name": "close", **target}]})
 
 
 def looks(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
@@ -50,17 +50,17 @@ def test_what_is_new_is_copied_once_and_verifies(
         definition(command={"argv": ["true"]}),
         responds(list[RunOrRange], [run("r3", "backup"), run("r2")]),
     ]
-    with ScriptedVoter(*script) as voter, ScriptedVoter(answers(503, "busy")) as mine:
+    with ScriptedVoter(*script) as voter, ScriptedVoter(responds_json(503, "busy")) as mine:
         words = ["webhook", "listen", "--forward-to", f"{mine.url}/hook?", "--schedule", "billing/close"]
-        assert main([*words, "--config", operator(tmp_path, voter.url)]) == 130
-    (got,) = mine.heard
+        assert main([*words, "--config", write_operator_config(tmp_path, voter.url)]) == 130
+    (got,) = mine.requests
     told = capsys.readouterr().out
     (secret,) = re.findall(r"whsec_\S+", told)
     assert got.line == "POST /hook? HTTP/1.1"
     assert (got.body, verify(got.body, got.headers, secret)) == ('{"a": "ž"}'.encode(), KEY)
     assert (got.headers["x-run-id"], got.headers["x-scheduled-for"]) == ("r2", "2026-12-23T03:00:00Z")
     assert told.endswith("2026-12-23T03:00:00Z  billing/close  503 Scripted\n")
-    assert "schedule=billing%2Fclose" in voter.heard[0].line
+    assert "schedule=billing%2Fclose" in voter.requests[0].line
 
 
 def test_a_program_that_does_not_answer_is_no_reason_to_end_and_a_wrong_url_is(
@@ -69,7 +69,7 @@ def test_a_program_that_does_not_answer_is_no_reason_to_end_and_a_wrong_url_is(
     for url, code, words in (("http://127.0.0.1:1/", 130, "no response"), ("localhost:8000", 2, "--forward-to")):
         looks(monkeypatch, 1)
         webhook = definition(webhook={"endpoint": "ledger"})
-        with ScriptedVoter(answers(200, []), responds(list[RunOrRange], [run("r1")]), webhook) as voter:
-            config = operator(tmp_path, voter.url)
+        with ScriptedVoter(responds_json(200, []), responds(list[RunOrRange], [run("r1")]), webhook) as voter:
+            config = write_operator_config(tmp_path, voter.url)
             assert main(["webhook", "listen", "--forward-to", url, "--config", config]) == code
         assert words in "".join(capsys.readouterr())

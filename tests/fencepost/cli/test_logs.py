@@ -13,12 +13,14 @@ from fencepost.commands import remote
 from fencepost.main import main
 from fencepost.models.runs import ShowForm
 from fencepost.models.schedules import Triggered
-from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem, responds
+from tests.rigs.scripted_voter import ScriptedVoter, hangs_up, problem, responds, responds_json, write_operator_config
 
 
 def piece(data: bytes, offset: int = 0, *, may_grow: bool = False, attempt: int = 2) -> object:
     form = {"run_id": "r1", "attempt": attempt, "worker": "w1", "stream": "out", "offset": offset}
-    return answers(200, form | {"next": offset + len(data), "data": b64encode(data).decode(), "may_grow": may_grow})
+    return responds_json(
+        200, form | {"next": offset + len(data), "data": b64encode(data).decode(), "may_grow": may_grow}
+    )
 
 
 def test_all_pieces_are_one_text_and_what_was_not_kept_is_named(
@@ -27,9 +29,9 @@ def test_all_pieces_are_one_text_and_what_was_not_kept_is_named(
     euro = "\N{EURO SIGN}".encode()
     script = (piece(b"first " + euro[:1]), piece(euro[1:] + b"\n", 7), piece(b"last\n", 100), piece(b"", 105))
     with ScriptedVoter(*script) as voter:
-        assert main(["logs", "r1", "--stdout", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["logs", "r1", "--stdout", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr().out == "first \N{EURO SIGN}\n\n[fencepost: 90 bytes were not kept]\nlast\n"
-    asked = [each.line.split()[1] for each in voter.heard]
+    asked = [each.line.split()[1] for each in voter.requests]
     assert asked[0] == "/v1/runs/r1/output?stream=out&offset=0"
     assert asked[1:] == [f"/v1/runs/r1/output?stream=out&offset={at}&attempt=2" for at in (7, 10, 105)], (
         "the same attempt"
@@ -41,21 +43,21 @@ def test_both_streams_of_one_attempt_go_where_they_were_written_to(
 ) -> None:
     script = (piece(b"starting\n"), piece(b"", 9), piece(b"ValueError: no ledger\n"), piece(b"", 22))
     with ScriptedVoter(*script) as voter:
-        assert main(["logs", "r1", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["logs", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr() == ("starting\n", "ValueError: no ledger\n")
-    assert voter.heard[2].line.split()[1] == "/v1/runs/r1/output?stream=err&offset=0&attempt=2"
+    assert voter.requests[2].line.split()[1] == "/v1/runs/r1/output?stream=err&offset=0&attempt=2"
 
 
 def test_one_stream_alone_is_the_answer(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(piece(b"trouble\n"), piece(b"", 8)) as voter:
-        assert main(["logs", "r1", "--stderr", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["logs", "r1", "--stderr", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr() == ("trouble\n", "")
-    assert "stream=err" in voter.heard[0].line
+    assert "stream=err" in voter.requests[0].line
 
 
 def test_a_program_gets_each_stream_by_its_name(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(piece(b"starting\n"), piece(b"", 9), piece(b"")) as voter:
-        assert main(["logs", "r1", "--json", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["logs", "r1", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     whole = {"run_id": "r1", "attempt": 2, "worker": "w1", "may_grow": False, "stdout": "starting\n", "stderr": ""}
     assert json.loads(capsys.readouterr().out) == whole
 
@@ -76,7 +78,7 @@ def test_following_shows_each_line_when_it_is_whole_and_ends_with_the_command(
         piece(b"", 7),
     )
     with ScriptedVoter(*script) as voter:
-        assert main(["logs", "r1", "-f", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["logs", "r1", "-f", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert shown == ["one\n"]
     assert capsys.readouterr() == ("two\nrest", "trouble"), "a pipe gets no added newline"
 
@@ -101,7 +103,7 @@ def test_an_empty_output_says_why(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], attempt: dict[str, object], says: str
 ) -> None:
     with ScriptedVoter(piece(b""), piece(b""), responds(ShowForm, {"attempts": [attempt]})) as voter:
-        assert main(["logs", "r1", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["logs", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr() == ("", f"fencepost: attempt 2 {says}\n")
 
 
@@ -130,7 +132,7 @@ def test_waiting_shows_both_streams_where_they_were_written_to_or_why_there_is_n
     first = [piece(each) for each in written]
     ends = [piece(b"", len(each)) for each in written if each]
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), run, *first, *ends, run) as voter:
-        done = main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)])
+        done = main(["trigger", "ops/disk", "--wait", "--config", write_operator_config(tmp_path, voter.url)])
     said = capsys.readouterr()
     assert done == (0 if state == "Succeeded" else 1)
     assert said.out == out, "a pipe gets what the command wrote, and nothing else"
@@ -155,11 +157,11 @@ def test_waiting_for_a_rerun_shows_its_new_attempt_alone_and_believes_no_voter_t
         responds(ShowForm, after),
     )
     with ScriptedVoter(*script) as voter:
-        assert main(["rerun", "r1", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["rerun", "r1", "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     said = capsys.readouterr()
     assert said.out == "well\n"
     assert said.err == "done\nrun_id: r1\nstate: Pending\nfencepost: Succeeded; see `fencepost show r1`\n"
-    assert voter.heard[4].line.split()[1].endswith("attempt=2")
+    assert voter.requests[4].line.split()[1].endswith("attempt=2")
 
 
 def test_a_run_that_began_is_waited_for_though_no_voter_has_heard_of_it_yet(
@@ -169,7 +171,7 @@ def test_a_run_that_began_is_waited_for_though_no_voter_has_heard_of_it_yet(
     behind = problem(404, None, "There is no run 'r1'.", Fencepost_Stale="27")
     ended = responds(ShowForm, {"state": "Succeeded", "attempts": []})
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), behind, behind, ended) as voter:
-        assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["trigger", "ops/disk", "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert "no run" not in capsys.readouterr().err
 
 
@@ -192,7 +194,7 @@ def test_what_is_written_while_no_owner_is_reached_is_shown_once_one_is(
         failed,
     )
     with ScriptedVoter(*script) as voter:
-        assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 1
+        assert main(["trigger", "ops/disk", "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     assert capsys.readouterr() == (
         "one\ntwo\n",
         "done\nrun_id: r1\nfencepost: Failed, exit code 1; see `fencepost show r1`\n",
@@ -208,7 +210,7 @@ def test_who_waits_is_told_once_that_no_owner_is_reached_and_when_one_is(
     alone = responds(ShowForm, {"state": "Pending", "attempts": []}, Fencepost_Stale="27")
     ended = responds(ShowForm, {"state": "Succeeded", "attempts": []})
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), *[alone] * 20, ended) as voter:
-        assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["trigger", "ops/disk", "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr().err.splitlines()[2:] == [
         "fencepost: no owner is reachable; still trying (see `fencepost status`)",
         "fencepost: reconnected to the owner",
@@ -230,7 +232,7 @@ def test_a_run_is_waited_for_while_no_voter_can_be_reached(
     monkeypatch.setattr(HTTPConnection, "connect", connects)
     ended = responds(ShowForm, {"state": "Succeeded", "attempts": []})
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), hangs_up, ended) as voter:
-        assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["trigger", "ops/disk", "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr().err.endswith("fencepost: Succeeded; see `fencepost show r1`\n")
 
 
@@ -243,7 +245,7 @@ def test_who_waits_no_longer_is_told_that_the_run_goes_on(
     monkeypatch.setattr(remote.time, "sleep", interrupted)
     waits = responds(ShowForm, {"state": "Pending", "attempts": []})
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), waits) as voter:
-        assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 130
+        assert main(["trigger", "ops/disk", "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 130
     assert "`fencepost cancel r1`" in capsys.readouterr().err
 
 
@@ -263,7 +265,7 @@ def test_who_waits_is_told_what_the_run_waits_for_once_it_lasts(
     looks = [responds(ShowForm, {"state": "Pending", "attempts": [], "waits_for": each}) for each in words]
     ended = responds(ShowForm, {"state": "Skipped", "attempts": []})
     with ScriptedVoter(responds(Triggered, {"run_id": "r1", "state": "Pending"}), *looks, ended) as voter:
-        assert main([*asked, "--wait", "--config", operator(tmp_path, voter.url)]) == 1
+        assert main([*asked, "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     said = capsys.readouterr().err
     assert [line for line in said.splitlines() if line.startswith("fencepost: ")] == [
         "fencepost: waiting for a worker",
@@ -284,7 +286,7 @@ def test_who_waits_is_told_once_how_each_try_of_a_webhook_failed(
     no_output = problem(404, None)
     script = (looks[0], no_output, looks[0], looks[0], looks[1], no_output, looks[1], looks[1], looks[0], looks[0])
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), *script, ended) as voter:
-        assert main(["trigger", "ops/hook", "--wait", "--config", operator(tmp_path, voter.url)]) == 1
+        assert main(["trigger", "ops/hook", "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     assert capsys.readouterr().err.splitlines()[2:-3] == [
         "fencepost: attempt 1 Failed; hooks.example: no network that is allowed",
         "fencepost: waiting for the instant 03:00",
@@ -301,9 +303,9 @@ def test_a_schedule_stands_for_its_newest_run_that_was_started(
     with ScriptedVoter(
         responds(list[RunOrRange], [skipped, waits, started]), piece(b"hello\n"), piece(b"", 6), piece(b"")
     ) as voter:
-        assert main(["logs", "ops/backup", "--config", operator(tmp_path, voter.url)]) == 0
+        assert main(["logs", "ops/backup", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr().out == "hello\n"
-    assert "/v1/runs/r1/output" in voter.heard[1].line
+    assert "/v1/runs/r1/output" in voter.requests[1].line
 
 
 @pytest.mark.parametrize(
@@ -336,7 +338,10 @@ def test_a_test_of_a_rule_says_how_it_was_answered_although_it_is_tried_again(
     with ScriptedVoter(
         responds(Triggered, {"run_id": "r1", "state": "Pending"}), *(responds(ShowForm, run) for run in runs)
     ) as voter:
-        assert main(["notify", "test", "ops/on-call", "--wait", "--config", operator(tmp_path, voter.url)]) == code
+        assert (
+            main(["notify", "test", "ops/on-call", "--wait", "--config", write_operator_config(tmp_path, voter.url)])
+            == code
+        )
     assert capsys.readouterr().err == f"fencepost: {says}\n"
 
 
@@ -344,5 +349,8 @@ def test_a_notification_test_shows_the_warnings_of_a_successful_attempt(tmp_path
     attempt = {"n": 1, "state": "Succeeded", "ended_at": "2026-01-01T00:00:00Z", "tail": "", "evidence": "killed 2"}
     run = {"run_id": "r1", "state": "Succeeded", "attempts": [attempt]}
     with ScriptedVoter(responds(Triggered, {"run_id": "r1", "state": "Pending"}), responds(ShowForm, run)) as voter:
-        assert main(["notify", "test", "ops/on-call", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
+        assert (
+            main(["notify", "test", "ops/on-call", "--wait", "--config", write_operator_config(tmp_path, voter.url)])
+            == 0
+        )
     assert capsys.readouterr().err == "fencepost: attempt 1 Succeeded\nfencepost: killed 2\n"

@@ -14,7 +14,7 @@ from fencepost.models.common import Decided
 from fencepost.models.definitions import Applied, PreviewForm
 from fencepost.models.runs import EventForm, ShowForm
 from fencepost.models.schedules import Triggered
-from tests.rigs.night import drawn
+from tests.rigs.night import render_page
 from tests.rigs.responses import build
 
 ATTEMPT = {
@@ -113,7 +113,7 @@ def test_nothing_in_an_answer_is_obeyed_by_a_terminal() -> None:
 )
 def test_whatever_others_wrote_can_be_shown(width: int | None, text: str, *, local: bool) -> None:
     page: Page = [text, Bad(text), Table(("A", "B"), [(text, text), ("b", f"{text} {'long ' * 30}")], droppable=("A",))]
-    shown = drawn(page, width, local=local)
+    shown = render_page(page, width, local=local)
     assert all(line.isprintable() for line in shown.split("\n"))
     assert "[red]x[/]" in shown or "red" not in text
 

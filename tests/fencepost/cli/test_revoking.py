@@ -9,9 +9,9 @@ import pytest
 
 from fencepost.main import main
 from fencepost.models.credentials import Revoked
-from tests.rigs.scripted_voter import ScriptedVoter, answers, operator, responds
+from tests.rigs.scripted_voter import ScriptedVoter, responds, responds_json, write_operator_config
 
-NOTHING_OPEN = answers(200, [])
+NOTHING_OPEN = responds_json(200, [])
 
 
 @pytest.fixture
@@ -33,8 +33,8 @@ def test_a_person_is_asked_of_each_one_and_of_those_that_came_through_them(
     ends = (revoked("boss", "back2", "web3"), revoked("back2", "back3"))
     with ScriptedVoter(NOTHING_OPEN, responds(Revoked, ends[0]), NOTHING_OPEN, responds(Revoked, ends[1])) as voter:
         at_a_terminal("y\nn\nn\n")
-        assert main(["credential", "revoke", "boss", "--config", operator(tmp_path, voter.url)]) == 0
-    sent = [json.loads(each.body)["name"] for each in voter.heard if each.line.startswith("POST")]
+        assert main(["credential", "revoke", "boss", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    sent = [json.loads(each.body)["name"] for each in voter.requests if each.line.startswith("POST")]
     assert sent == ["boss", "back2"]
     said = capsys.readouterr().err
     assert "back3 was invited by back2 and remains valid" in said
@@ -43,6 +43,8 @@ def test_a_person_is_asked_of_each_one_and_of_those_that_came_through_them(
 
 def test_a_script_is_told_and_ends_nobody_else(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(responds(Revoked, revoked("boss", "back2"))) as voter:
-        assert main(["credential", "revoke", "boss", "--yes", "--config", operator(tmp_path, voter.url)]) == 0
-    assert len(voter.heard) == 1
+        assert (
+            main(["credential", "revoke", "boss", "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+        )
+    assert len(voter.requests) == 1
     assert "`fencepost credential revoke back2`" in capsys.readouterr().err

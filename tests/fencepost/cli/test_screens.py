@@ -18,9 +18,9 @@ from rich.text import Text
 
 from fencepost.cli import top
 from fencepost.runner.calendar import zones
-from tests.rigs.checkpoint import Book
+from tests.rigs.checkpoint import CheckpointDriver
 from tests.rigs.management import Voter
-from tests.rigs.night import NOW_MS, a_bad_night, client, drawn, screen, voters
+from tests.rigs.night import NOW_MS, build_incident, cli_output, client, render_page, voters
 
 REWRITE = "FENCEPOST_REWRITE_SCREENS"
 SCREENS = Path(__file__).parent / "screens"
@@ -78,14 +78,14 @@ def marked(text: str) -> str:
 def shown(voter: Voter, line: str) -> str:
     """Return a command on every kind of screen."""
     words = line.split()
-    narrow = screen(voter, words, 80)
+    narrow = cli_output(voter, words, 80)
     too_long = [each for each in narrow.splitlines() if len(each) > 80 and not each.startswith("fencepost: ")]
     assert not too_long, "it does not fit"
     parts = {
         "80 columns": narrow,
-        "200 columns": screen(voter, words, 200),
-        "in a pipe": screen(voter, words),
-        "in colour": marked(screen(voter, words, 80, colours=True)),
+        "200 columns": cli_output(voter, words, 200),
+        "in a pipe": cli_output(voter, words),
+        "in colour": marked(cli_output(voter, words, 80, colours=True)),
     }
     return "\n".join(f"$ fencepost {line}    # {where}\n{text}\n" for where, text in parts.items())
 
@@ -102,47 +102,47 @@ def held_in(path: Path, text: str) -> None:
 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_a_bad_night(name: str) -> None:
-    night = a_bad_night()
+    night = build_incident()
     owner, _ = voters(night.db)
     held(name, shown(owner, COMMANDS[name].format(**night.runs)))
 
 
 def test_status_names_an_endpoint_that_is_off_while_deliveries_wait_for_it() -> None:
-    night = a_bad_night()
+    night = build_incident()
     owner, _ = voters(night.db)
-    assert "for endpoint" not in screen(owner, ["status"]), "one try failed, and the next one may not"
+    assert "for endpoint" not in cli_output(owner, ["status"]), "one try failed, and the next one may not"
     for at in ("17T04:00:00", "17T05:00:00"):
-        night.ran("media/thumbnails", at, 1, succeeded=False, reason="http", exit_code=None, http_status=410)
+        night.run_occurrence("media/thumbnails", at, 1, succeeded=False, reason="http", exit_code=None, http_status=410)
     said = "- 3 deliveries waiting for endpoint media/cdn: disabled after 410 responses to two runs;"
-    assert f"{said} `fencepost endpoint enable media/cdn` resumes deliveries.\n" in screen(owner, ["status"])
+    assert f"{said} `fencepost endpoint enable media/cdn` resumes deliveries.\n" in cli_output(owner, ["status"])
 
 
 def test_before_anything_was_applied() -> None:
-    book = Book()
-    book.acquire()
-    owner, _ = voters(book.db)
+    driver = CheckpointDriver()
+    driver.acquire()
+    owner, _ = voters(driver.db)
     held("empty", "\n".join(shown(owner, line) for line in LISTS))
 
 
 def test_a_follower_and_a_voter_without_an_owner() -> None:
-    owner, follower = voters(a_bad_night().db)
-    assert screen(follower, ["status"], 80).split("\n\n")[0] == screen(owner, ["status"], 80).split("\n\n")[0].replace(
-        "connected to node1", "connected to node2"
-    ), "whoever is asked says first what needs a human"
+    owner, follower = voters(build_incident().db)
+    assert cli_output(follower, ["status"], 80).split("\n\n")[0] == cli_output(owner, ["status"], 80).split("\n\n")[
+        0
+    ].replace("connected to node1", "connected to node2"), "whoever is asked says first what needs a human"
     owner.owner.owned_by = follower.owner.owned_by = None
     held("status-without-an-owner", shown(follower, "status"))
 
 
 def test_whichever_voter_is_asked_a_command_shows_the_same() -> None:
-    night = a_bad_night()
+    night = build_incident()
     owner, follower = voters(night.db)
     reads = [line.format(**night.runs) for name, line in COMMANDS.items() if name != "status"]
     for line in (*reads, "events --run ops/ping"):
-        assert screen(follower, line.split()) == screen(owner, line.split())
+        assert cli_output(follower, line.split()) == cli_output(owner, line.split())
 
 
 def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
-    owner, _ = voters(a_bad_night().db)
+    owner, _ = voters(build_incident().db)
     picture = top.fetch_snapshot(client(owner), NOW_MS, None)
     trouble = "cannot connect to any voter at http://127.0.0.1:7301"
     pages = {
@@ -151,14 +151,14 @@ def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
         "24 lines": top.screen(picture, None, NOW_MS, 4),
         "the voter went away": top.screen(picture, trouble, NOW_MS + 192_000, 2),
     }
-    wide = drawn(pages["24 lines"], 200, colours=True)
-    text = "".join(f"# {name}\n{drawn(page, 80)}\n\n" for name, page in pages.items())
+    wide = render_page(pages["24 lines"], 200, colours=True)
+    text = "".join(f"# {name}\n{render_page(page, 80)}\n\n" for name, page in pages.items())
     held("top", f"{text}# 200 columns, in colour\n{marked(wide)}\n")
 
 
 def test_the_picture_in_the_readme() -> None:
-    owner, _ = voters(a_bad_night().db)
-    page = drawn(top.screen(top.fetch_snapshot(client(owner), NOW_MS, None), None, NOW_MS, 4), 90, colours=True)
+    owner, _ = voters(build_incident().db)
+    page = render_page(top.screen(top.fetch_snapshot(client(owner), NOW_MS, None), None, NOW_MS, 4), 90, colours=True)
     console = Console(record=True, width=90, file=io.StringIO())
     console.print(Text.from_ansi(page))
     picture = console.export_svg(title="fencepost top", code_format=PICTURE, unique_id="top")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.models.runs import RunForm
-from tests.rigs.scripted_voter import ScriptedVoter, operator, responds
+from tests.rigs.scripted_voter import ScriptedVoter, responds, write_operator_config
 
 RUN_ID = "01a281d5-c440-8111-92d6-d7e144518eb0"
 RUN = {
@@ -47,7 +47,7 @@ def _read(terminal: int) -> bytes:
 @pytest.mark.slow
 def test_a_person_gets_colours_and_short_ids_unless_they_want_none(tmp_path: Path) -> None:
     with ScriptedVoter(*[responds(list[RunForm], [RUN])] * 3) as voter:
-        words = ["runs", "--config", operator(tmp_path, voter.url)]
+        words = ["runs", "--config", write_operator_config(tmp_path, voter.url)]
         coloured = on_a_terminal(words)
         assert "\x1b[31mFailed\x1b[0m" in coloured
         assert "  44518eb0  " in coloured
@@ -69,7 +69,7 @@ def test_a_person_gets_colours_and_short_ids_unless_they_want_none(tmp_path: Pat
 @pytest.mark.slow
 def test_nobody_else_loads_what_a_terminal_needs(tmp_path: Path, what: str) -> None:
     with ScriptedVoter(responds(list[RunForm], [RUN])) as voter:
-        words = ["runs", "--config", operator(tmp_path, voter.url)]
+        words = ["runs", "--config", write_operator_config(tmp_path, voter.url)]
         program = f"import sys; {what.format(words=words)}; assert 'rich' not in sys.modules"
         done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

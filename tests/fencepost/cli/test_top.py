@@ -13,7 +13,14 @@ import pytest
 
 from fencepost.main import main
 from fencepost.models.cluster import StatusForm
-from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, closed_url, operator, responds
+from tests.rigs.scripted_voter import (
+    Responder,
+    ScriptedVoter,
+    closed_url,
+    responds,
+    responds_json,
+    write_operator_config,
+)
 
 STATUS = {
     "node": "node1",
@@ -60,13 +67,13 @@ class Watched:
             os.close(self.ours)
 
 
-def picture() -> tuple[Act, ...]:
-    return responds(StatusForm, STATUS), answers(200, []), answers(200, []), answers(200, [])
+def picture() -> tuple[Responder, ...]:
+    return responds(StatusForm, STATUS), responds_json(200, []), responds_json(200, []), responds_json(200, [])
 
 
 @pytest.mark.slow
 def test_q_ends_it_though_nobody_is_there(tmp_path: Path) -> None:
-    top = Watched(operator(tmp_path, closed_url()))
+    top = Watched(write_operator_config(tmp_path, closed_url()))
     top.wait_for("cannot connect to any voter")
     os.write(top.ours, b"q")
     assert top.ends() == 0
@@ -75,7 +82,7 @@ def test_q_ends_it_though_nobody_is_there(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_the_last_picture_stays_and_says_how_old_it_is_once_the_voter_is_away(tmp_path: Path) -> None:
     with ScriptedVoter(*picture()) as voter:
-        top = Watched(operator(tmp_path, voter.url))
+        top = Watched(write_operator_config(tmp_path, voter.url))
         top.wait_for("Owner: node1")
         top.wait_for("Last updated")
         top.said = ""
@@ -85,5 +92,5 @@ def test_the_last_picture_stays_and_says_how_old_it_is_once_the_voter_is_away(tm
 
 
 def test_it_is_for_a_terminal(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["top", "--config", operator(tmp_path, closed_url())]) == 2
+    assert main(["top", "--config", write_operator_config(tmp_path, closed_url())]) == 2
     assert "`fencepost status`" in capsys.readouterr().err

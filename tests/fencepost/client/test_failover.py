@@ -10,7 +10,17 @@ from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.client_file import ClientConfig
 from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.runs import CANCEL_RUN, CancelBody
-from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, closed_url, hangs_up, problem, raw, resets, sends
+from tests.rigs.scripted_voter import (
+    Responder,
+    ScriptedVoter,
+    closed_url,
+    hangs_up,
+    problem,
+    resets,
+    responds_json,
+    responds_raw,
+    sends,
+)
 
 KEY = "01890a5d-ac96-774b-bcce-b302099a8057"
 TOKEN = b"a-token-that-must-stay-unseen"
@@ -44,10 +54,10 @@ def client(*urls: str, time: Time | None = None) -> Client:
 
 
 def test_a_change_carries_key_bearer_and_body_as_they_are() -> None:
-    with ScriptedVoter(answers(200, {"run_id": "r1"})) as voter:
+    with ScriptedVoter(responds_json(200, {"run_id": "r1"})) as voter:
         answer = client(voter.url).change(CANCEL, KEY)
     assert answer.json == {"run_id": "r1"}
-    (heard,) = voter.heard
+    (heard,) = voter.requests
     assert heard.line == "POST /v1/cancel HTTP/1.1"
     assert heard.headers["idempotency-key"] == KEY
     assert heard.headers["authorization"] == "Bearer a-token-that-must-stay-unseen"
@@ -55,11 +65,11 @@ def test_a_change_carries_key_bearer_and_body_as_they_are() -> None:
 
 
 def test_a_refused_connection_leads_to_the_next_address() -> None:
-    with ScriptedVoter(answers(200, {}), answers(200, [])) as voter:
+    with ScriptedVoter(responds_json(200, {}), responds_json(200, [])) as voter:
         both = client(closed_url(), voter.url)
         both.change(CANCEL, KEY)
         both.read(api.runs())
-    assert [heard.line for heard in voter.heard] == ["POST /v1/cancel HTTP/1.1", "GET /v1/runs HTTP/1.1"]
+    assert [heard.line for heard in voter.requests] == ["POST /v1/cancel HTTP/1.1", "GET /v1/runs HTTP/1.1"]
 
 
 def test_where_no_address_can_be_connected_to_a_change_was_certainly_not_done() -> None:
@@ -74,20 +84,24 @@ def test_where_no_address_can_be_connected_to_a_change_was_certainly_not_done() 
         pytest.param(resets, id="resets"),
         pytest.param(HALF_AN_ANSWER, id="half an answer"),
         pytest.param(NOT_HTTP, id="not http"),
-        pytest.param(raw(200, b"<html>"), id="no json"),
-        pytest.param(raw(302, b"", Location="http://example.invalid/"), id="elsewhere"),
+        pytest.param(responds_raw(200, b"<html>"), id="no json"),
+        pytest.param(responds_raw(302, b"", Location="http://example.invalid/"), id="elsewhere"),
         pytest.param(problem(503, "unknown"), id="says unknown"),
         pytest.param(problem(500, "unknown"), id="broke down"),
-        pytest.param(raw(502, b"<html>bad gateway</html>"), id="a proxy's word"),
+        pytest.param(responds_raw(502, b"<html>bad gateway</html>"), id="a proxy's word"),
         pytest.param(problem(503, None), id="not now, without certainty"),
     ],
 )
-def test_a_change_that_was_sent_and_not_answered_is_uncertain_and_goes_nowhere_else(act: Act) -> None:
-    with ScriptedVoter(act) as first, ScriptedVoter(answers(200, {})) as second, pytest.raises(Uncertain) as caught:
+def test_a_change_that_was_sent_and_not_answered_is_uncertain_and_goes_nowhere_else(act: Responder) -> None:
+    with (
+        ScriptedVoter(act) as first,
+        ScriptedVoter(responds_json(200, {})) as second,
+        pytest.raises(Uncertain) as caught,
+    ):
         client(first.url, second.url).change(CANCEL, KEY)
     assert caught.value.key == KEY
-    assert len(first.heard) == 1
-    assert second.heard == []
+    assert len(first.requests) == 1
+    assert second.requests == []
 
 
 @pytest.mark.parametrize(
@@ -102,25 +116,25 @@ def test_a_change_that_was_sent_and_not_answered_is_uncertain_and_goes_nowhere_e
         problem(503, "not_done"),
     ],
 )
-def test_a_read_that_got_no_answer_is_asked_of_the_next_address(act: Act) -> None:
-    with ScriptedVoter(act) as first, ScriptedVoter(answers(200, ["row"])) as second:
+def test_a_read_that_got_no_answer_is_asked_of_the_next_address(act: Responder) -> None:
+    with ScriptedVoter(act) as first, ScriptedVoter(responds_json(200, ["row"])) as second:
         answer = client(first.url, second.url).read(api.runs(schedule="demo/close", limit=5))
     assert answer.json == ["row"]
-    assert second.heard[0].line == "GET /v1/runs?limit=5&schedule=demo%2Fclose HTTP/1.1"
+    assert second.requests[0].line == "GET /v1/runs?limit=5&schedule=demo%2Fclose HTTP/1.1"
 
 
 BEHIND = problem(404, None, "There is no run 'r1'.", Fencepost_Stale="27")
 
 
 def test_what_a_voter_that_is_behind_does_not_know_is_asked_of_the_next_address() -> None:
-    with ScriptedVoter(BEHIND) as first, ScriptedVoter(answers(200, {"run_id": "r1"})) as second:
+    with ScriptedVoter(BEHIND) as first, ScriptedVoter(responds_json(200, {"run_id": "r1"})) as second:
         assert client(first.url, second.url).read(api.run("r1")).json == {"run_id": "r1"}
 
 
 def test_what_the_owner_does_not_know_is_asked_of_nobody_else() -> None:
     with ScriptedVoter(problem(404, None)) as owner, ScriptedVoter() as second, pytest.raises(Failure, match="404"):
         client(owner.url, second.url).read(api.run("r1"))
-    assert second.heard == []
+    assert second.requests == []
 
 
 def test_a_read_that_nobody_answers_fails_with_the_last_trouble() -> None:
@@ -130,19 +144,19 @@ def test_a_read_that_nobody_answers_fails_with_the_last_trouble() -> None:
 
 def test_while_no_owner_serves_a_change_is_repeated_with_the_same_key_and_body() -> None:
     time = Time()
-    script = [problem(503, "not_done"), problem(429, "not_done"), answers(200, {"state": "Cancelling"})]
+    script = [problem(503, "not_done"), problem(429, "not_done"), responds_json(200, {"state": "Cancelling"})]
     with ScriptedVoter(*script) as voter:
         answer = client(voter.url, time=time).change(CANCEL, KEY)
     assert answer.json == {"state": "Cancelling"}
-    assert {(heard.headers["idempotency-key"], heard.body) for heard in voter.heard} == {(KEY, BODY)}
+    assert {(heard.headers["idempotency-key"], heard.body) for heard in voter.requests} == {(KEY, BODY)}
     assert time.pauses == [0.3, 0.3]
 
 
 def test_a_voter_without_an_owner_leads_to_the_next_one_at_once() -> None:
     time = Time()
-    with ScriptedVoter(problem(503, "not_done")) as first, ScriptedVoter(answers(200, {})) as second:
+    with ScriptedVoter(problem(503, "not_done")) as first, ScriptedVoter(responds_json(200, {})) as second:
         client(first.url, second.url, time=time).change(CANCEL, KEY)
-    assert len(second.heard) == 1
+    assert len(second.requests) == 1
     assert time.pauses == []
 
 
@@ -179,26 +193,26 @@ def test_whoever_has_a_credential_that_ended_is_told_so() -> None:
 
 
 def test_a_voter_that_has_not_heard_of_a_fresh_credential_sends_nobody_away() -> None:
-    knows = answers(200, {"a": 1})
+    knows = responds_json(200, {"a": 1})
     with ScriptedVoter(*[problem(401, "not_done")] * 2) as first, ScriptedVoter(knows, knows) as second:
         both = client(first.url, second.url)
         assert both.change(CANCEL, KEY).json == both.read(api.runs()).json == {"a": 1}
 
 
 def test_a_rehearsal_changes_nothing_and_so_is_asked_again() -> None:
-    with ScriptedVoter(hangs_up) as first, ScriptedVoter(answers(200, {"creates": []})) as second:
+    with ScriptedVoter(hangs_up) as first, ScriptedVoter(responds_json(200, {"creates": []})) as second:
         assert client(first.url, second.url).read(api.preview_apply(Raw(BODY)), KEY).json == {"creates": []}
-    assert second.heard[0].line == "POST /v1/apply?dry_run=true HTTP/1.1"
+    assert second.requests[0].line == "POST /v1/apply?dry_run=true HTTP/1.1"
 
 
 def test_a_stale_answer_says_so() -> None:
-    with ScriptedVoter(answers(200, [], Fencepost_Stale="41")) as voter:
+    with ScriptedVoter(responds_json(200, [], Fencepost_Stale="41")) as voter:
         assert client(voter.url).read(api.runs()).stale_index == "41"
 
 
 def test_an_answer_without_end_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.client.sync.MAX_RESPONSE_BYTES", 10)
-    with ScriptedVoter(answers(200, ["x" * 20])) as voter, pytest.raises(Failure, match="longer than 10 bytes"):
+    with ScriptedVoter(responds_json(200, ["x" * 20])) as voter, pytest.raises(Failure, match="longer than 10 bytes"):
         client(voter.url).read(api.runs())
 
 

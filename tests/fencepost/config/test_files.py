@@ -10,7 +10,7 @@ from fencepost.config.client_file import load_client
 from fencepost.config.files import load_node, load_worker
 from fencepost.errors import InputError
 from fencepost.worker.protocol.slots import Places
-from tests.rigs.configuration import layout, numbers
+from tests.rigs.configuration import layout, secret_generator
 
 ROOT = Path(__file__).parents[3]
 
@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[3]
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("made") / "c"
-    init.create(folder, layout(), numbers())
+    init.create(folder, layout(), secret_generator())
     return folder
 
 

@@ -9,14 +9,14 @@ from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_node, load_worker
 from fencepost.errors import InputError
-from tests.rigs.configuration import layout, numbers
+from tests.rigs.configuration import layout, secret_generator
 
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("made") / "c"
     hosts = {f"node{i}": f"10.0.0.{i}" for i in (1, 2, 3)}
-    init.create(folder, layout(hosts=hosts, tls_from_ms=1_800_000_000_000), numbers())
+    init.create(folder, layout(hosts=hosts, tls_from_ms=1_800_000_000_000), secret_generator())
     return folder
 
 

@@ -12,7 +12,16 @@ from fencepost.console import api_proxy, links
 from fencepost.runner.authorization import MANAGEMENT
 from tests.rigs.console import console
 from tests.rigs.management import KEY, OPERATOR, TOKENS, VIEWER
-from tests.rigs.scripted_voter import ScriptedVoter, answers, closed_url, hangs_up, problem, raw, resets, sends
+from tests.rigs.scripted_voter import (
+    ScriptedVoter,
+    closed_url,
+    hangs_up,
+    problem,
+    resets,
+    responds_json,
+    responds_raw,
+    sends,
+)
 
 CALLER = {"Authorization": "Bearer token-of-the-caller", "Idempotency-Key": KEY}
 LOCAL_ONLY = re.compile(r"/(?!v1/)|/v1/(attest|backup|credentials|join|voters|clock|(un)?freeze|(un)?drain)")
@@ -44,7 +53,7 @@ async def test_only_schedule_run_and_status_routes_are_forwarded():
 
 
 async def test_rejected_requests_reach_no_voter():
-    with ScriptedVoter(answers(200, {})) as voter:
+    with ScriptedVoter(responds_json(200, {})) as voter:
         async with proxy_to(voter.url) as send:
             for method, target, status in (
                 ("HEAD", "/v1/backup", 403),
@@ -59,17 +68,17 @@ async def test_rejected_requests_reach_no_voter():
             assert (await send("GET", "/v1/status", {"Cookie": "fencepost-7501=session"})).status == 401
             assert (await send("GET", "/v1/status", CALLER | {"Origin": "https://example.org"})).status == 403
             assert (await send("GET", "/v1/status", {"Authorization": "Bearer é"})).status == 400
-        assert voter.heard == []
+        assert voter.requests == []
 
 
 async def test_request_and_response_pass_unchanged():
     headers = {"Retry-After": "7", "Fencepost-Next": "a/b", "Fencepost-Stale": "40"}
-    with ScriptedVoter(raw(429, b"slow down", **headers)) as voter:
+    with ScriptedVoter(responds_raw(429, b"slow down", **headers)) as voter:
         async with proxy_to(voter.url) as send:
             response = await send("POST", "/v1/apply?because=a%26b+c", CALLER | {"Cookie": "a=b"}, data=b'{"a":  1}')
     assert (response.status, await response.text()) == (429, "slow down")
     assert {name: response.headers[name] for name in headers} == headers
-    (heard,) = voter.heard
+    (heard,) = voter.requests
     assert (heard.line.split()[1], heard.body) == ("/v1/apply?because=a%26b+c", b'{"a":  1}')
     assert [heard.headers.get(name.lower()) for name in (*CALLER, "Cookie")] == [*CALLER.values(), None]
 
@@ -78,11 +87,11 @@ async def test_request_and_response_pass_unchanged():
     "act", [hangs_up, resets, sends(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{"), problem(503, "unknown")]
 )
 async def test_an_unknown_outcome_is_reported_and_the_change_is_not_resent(act):
-    with ScriptedVoter(act) as first, ScriptedVoter(answers(200, {})) as second:
+    with ScriptedVoter(act) as first, ScriptedVoter(responds_json(200, {})) as second:
         async with proxy_to(first.url, second.url) as send:
             response = await send("POST", "/v1/trigger", json={})
     assert (response.status, (await response.json(content_type=None))["certainty"]) == (503, "unknown")
-    assert second.heard == []
+    assert second.requests == []
 
 
 @pytest.mark.parametrize(
@@ -94,7 +103,7 @@ async def test_an_unknown_outcome_is_reported_and_the_change_is_not_resent(act):
     ],
 )
 async def test_a_request_without_effect_fails_over(method, path, act):
-    with ScriptedVoter(act) as first, ScriptedVoter(answers(200, {})) as second:
+    with ScriptedVoter(act) as first, ScriptedVoter(responds_json(200, {})) as second:
         async with proxy_to(closed_url(), first.url, second.url) as send:
             assert (await send(method, path)).status == 200
 

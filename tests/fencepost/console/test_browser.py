@@ -30,7 +30,7 @@ async def test_a_person_signs_in_and_sees_what_needs_them() -> None:
 async def test_an_open_page_says_when_nobody_answers_any_more() -> None:
     async with console() as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         await window.wait_for_selector("#fresh:has-text('old')")
         await window.keyboard.press("?")
         assert await window.is_visible("#keys")

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def told() -> payouts.Payouts:
-    return payouts.a_night(bad=True)
+def told() -> payouts.PayoutsDriver:
+    return payouts.build_payouts(bad=True)
 
 
 def rows(text: str) -> list[str]:
@@ -30,8 +30,8 @@ def rows(text: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", row).split()) for row in body.split("</tr>")[:-1]]
 
 
-async def test_each_change_is_one_line_with_who_when_and_why(told: payouts.Payouts) -> None:
-    async with console(payouts.voters(bad=True, told=told)) as site:
+async def test_each_change_is_one_line_with_who_when_and_why(told: payouts.PayoutsDriver) -> None:
+    async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
         text = await site.get("changes")
         first, applied, acquired = rows(text)
@@ -50,12 +50,12 @@ def test_endpoints_are_no_schedules() -> None:
     assert [each.what for each in group_changes(rows[2:])] == ["endpoint a/z"]
 
 
-async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: payouts.Payouts) -> None:
+async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: payouts.PayoutsDriver) -> None:
     pools, sent_to = (PoolSpec("gpu", 2), PoolSpec("web", 8)), (endpoint("pager", namespace="ops"),)
-    jobs = [told.named(f"ops/new-{n}", Every(600)) for n in range(3)]
+    jobs = [told.define_schedule(f"ops/new-{n}", Every(600)) for n in range(3)]
     told.do(Apply(replace(told.operation(), because="more room"), pools, tuple(jobs), sent_to))
     found = []
-    async with console(payouts.voters(bad=True, told=told)) as site:
+    async with console(payouts.voters(bad=True, driver=told)) as site:
         for who in (OPERATOR, VIEWER):
             await site.sign_in(who)
             found.append(rows(await site.get("changes")))
@@ -65,16 +65,16 @@ async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: pa
     assert [each.partition(" “")[0] for each in operator] == viewer
 
 
-async def test_those_of_one_schedule_are_what_changed_its_definition(told: payouts.Payouts) -> None:
-    async with console(payouts.voters(bad=True, told=told)) as site:
+async def test_those_of_one_schedule_are_what_changed_its_definition(told: payouts.PayoutsDriver) -> None:
+    async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
         assert rows(await site.get("changes?schedule=search/reindex")) == ["Tue 00:00 alice applied search/reindex"]
         assert "No changes recorded." in await site.get("changes?schedule=search/nothing")
 
 
-async def test_the_voters_page_the_list(told: payouts.Payouts, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_voters_page_the_list(told: payouts.PayoutsDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules["fencepost.console.pages.changes"], "ROWS", "1")
-    async with console(payouts.voters(bad=True, told=told)) as site:
+    async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
         found, text = list[str](), await site.get("changes")
         while older := re.search(r'href="\./(changes\?[^"]*before=[^"]*)"', text):
@@ -83,8 +83,8 @@ async def test_the_voters_page_the_list(told: payouts.Payouts, monkeypatch: pyte
         assert [each.split()[each.startswith("Tue") + 1] for each in found + rows(text)] == ["jonas", "alice", "node1"]
 
 
-async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(told: payouts.Payouts) -> None:
-    async with console(payouts.voters(bad=True, told=told)) as site:
+async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(told: payouts.PayoutsDriver) -> None:
+    async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
         text = await site.get("changes")
         (top,) = re.findall(r"live=1&(?:amp;)?top=(\d+)", text)
@@ -97,10 +97,10 @@ async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(told:
         assert rows(await site.get("changes"))[0].endswith("froze the cluster")
 
 
-async def test_nobody_reads_none_where_nobody_could_be_asked(told: payouts.Payouts) -> None:
-    async with console(payouts.voters(bad=True, told=told)) as site:
+async def test_nobody_reads_none_where_nobody_could_be_asked(told: payouts.PayoutsDriver) -> None:
+    async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         text = await site.get("changes")
         assert "The audit log is unavailable" in text
         assert "No changes recorded" not in text

@@ -15,7 +15,7 @@ from fencepost.runner.workers.registry import WorkerContact
 from tests.rigs import payouts
 from tests.rigs.console import console
 from tests.rigs.management import RECOVERY, TENANT, VIEWER, Voter, cluster
-from tests.rigs.night import NOW_MS, screen, set_peers
+from tests.rigs.night import NOW_MS, cli_output, set_peers
 from tests.rigs.responses import build
 
 pytestmark = pytest.mark.slow
@@ -54,7 +54,7 @@ async def test_console_and_cli_agree_on_failures_tolerated(states, tolerated):
     async with console(voters) as site:
         await site.sign_in()
         assert f"tolerated: {tolerated}." in shown(await site.get("cluster"), "verdict")
-    assert f"tolerated: {tolerated}." in await asyncio.to_thread(screen, voters[0], ["status"])
+    assert f"tolerated: {tolerated}." in await asyncio.to_thread(cli_output, voters[0], ["status"])
 
 
 def test_of_a_voter_only_what_is_special_is_told() -> None:
@@ -123,7 +123,7 @@ async def test_the_page_says_what_a_voter_and_the_owner_know(voters: tuple[Voter
         (key,) = re.findall(r'name="key" value="([^"]+)"', await site.get("act/accept-clock"))
         assert "Done." in await (await site.post("act/accept-clock", key=key, because="suspended")).text()
         assert isinstance(voters[0].owner.ops[0], AcceptClock)
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         assert "node1 Owner" in shown(await site.get("cluster"), "voters"), "the last answer stays"
 
 
@@ -139,10 +139,10 @@ async def test_without_an_owner_it_cannot_decide_and_nobody_knows_the_workers(vo
 
 
 async def test_a_backup_is_old_after_two_days() -> None:
-    night = payouts.a_night(bad=False)
+    night = payouts.build_payouts(bad=False)
     at_ms = night.now_ms
     night.do(NoteBackup(night.operation(), "node2", 40))
-    voters = payouts.voters(bad=False, told=night)
+    voters = payouts.voters(bad=False, driver=night)
     async with console(voters, now_ms=lambda: at_ms + 42 * 60_000) as site:
         await site.sign_in()
         said = shown(await site.get("cluster"), "state")

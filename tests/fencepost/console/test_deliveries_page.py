@@ -22,13 +22,13 @@ REFUSED = {"succeeded": False, "reason": "http", "exit_code": None, "http_status
 
 
 @pytest.fixture(scope="module")
-def told() -> night.Night:
+def told() -> night.IncidentDriver:
     """Return a bad night in which, besides, two of three deliveries to media/cdn failed for good."""
-    story = night.a_bad_night()
-    story.apply(story.named("media/resize", Every(60), webhook="cdn", retry=Retry(attempts=1)))
-    story.ran("media/resize", "17T03:14:00", 1, **REFUSED)
-    story.ran("media/resize", "17T03:15:00", 1)
-    story.runs["failed"] = story.ran("media/resize", "17T03:16:00", 1, **REFUSED)
+    story = night.build_incident()
+    story.apply(story.define_schedule("media/resize", Every(60), webhook="cdn", retry=Retry(attempts=1)))
+    story.run_occurrence("media/resize", "17T03:14:00", 1, **REFUSED)
+    story.run_occurrence("media/resize", "17T03:15:00", 1)
+    story.runs["failed"] = story.run_occurrence("media/resize", "17T03:16:00", 1, **REFUSED)
     return story
 
 
@@ -87,7 +87,7 @@ def test_how_a_delivery_was_answered_is_told_in_words() -> None:
     assert last_response(build(DeliveryForm, {"last_answer": None, "reason": None})) == ""
 
 
-async def test_the_page_says_what_has_not_arrived_and_why(told: night.Night) -> None:
+async def test_the_page_says_what_has_not_arrived_and_why(told: night.IncidentDriver) -> None:
     async with console(night.voters(told.db), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         text = await site.get("deliveries")
@@ -104,7 +104,7 @@ async def test_the_page_says_what_has_not_arrived_and_why(told: night.Night) -> 
 
 
 async def test_a_delivery_that_is_not_tried_again_says_why() -> None:
-    story = night.a_bad_night()
+    story = night.build_incident()
     story.db.execute("UPDATE endpoints SET off = 1 WHERE name = 'pager'")
     story.db.execute("UPDATE endpoints SET rests_until_ms = ? WHERE name = 'cdn'", (story.now_ms + 2 * 86_400_000,))
     async with console(night.voters(story.db), now_ms=lambda: story.now_ms) as site:
@@ -115,7 +115,9 @@ async def test_a_delivery_that_is_not_tried_again_says_why() -> None:
         ]
 
 
-async def test_an_address_says_which_deliveries_are_meant(told: night.Night, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_address_says_which_deliveries_are_meant(
+    told: night.IncidentDriver, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with console(night.voters(told.db), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         assert rows(await site.get("deliveries?state=Succeeded"), "deliveries") == [
@@ -132,7 +134,7 @@ async def test_an_address_says_which_deliveries_are_meant(told: night.Night, mon
         assert [row.split()[0] for row in found] == ["03:16", "03:14"]
 
 
-async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_question(told: night.Night) -> None:
+async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_question(told: night.IncidentDriver) -> None:
     voters = night.voters(told.db)
     async with console(voters, now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
@@ -152,7 +154,7 @@ async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_questi
         assert "because" not in nothing
 
 
-async def test_an_endpoint_that_is_off_is_turned_on_again(told: night.Night) -> None:
+async def test_an_endpoint_that_is_off_is_turned_on_again(told: night.IncidentDriver) -> None:
     voters = night.voters(told.db)
     async with console(voters, now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
@@ -164,7 +166,7 @@ async def test_an_endpoint_that_is_off_is_turned_on_again(told: night.Night) -> 
         assert (op.namespace, op.name) == ("media", "cdn")
 
 
-async def test_who_may_not_send_sees_no_button_for_it(told: night.Night) -> None:
+async def test_who_may_not_send_sees_no_button_for_it(told: night.IncidentDriver) -> None:
     async with console(night.voters(told.db)) as site:
         await site.sign_in(VIEWER)
         text = await site.get("deliveries")
@@ -174,9 +176,9 @@ async def test_who_may_not_send_sees_no_button_for_it(told: night.Night) -> None
 
 @pytest.mark.slow
 async def test_an_endpoint_that_nothing_was_sent_to_is_not_said_to_be_well() -> None:
-    story = payouts.a_night(bad=False)
+    story = payouts.build_payouts(bad=False)
     story.apply(endpoints=(rigged_endpoint("pager", namespace="ops"),))
-    async with console(payouts.voters(bad=False, told=story)) as site:
+    async with console(payouts.voters(bad=False, driver=story)) as site:
         await site.sign_in()
         text = await site.get("deliveries")
         assert "No deliveries yet</h1>" in text
@@ -194,10 +196,10 @@ async def test_where_there_is_no_endpoint_nothing_is_listed() -> None:
         assert "state=Failed" not in text
 
 
-async def test_nobody_reads_none_where_nobody_could_be_asked(told: night.Night) -> None:
+async def test_nobody_reads_none_where_nobody_could_be_asked(told: night.IncidentDriver) -> None:
     async with console(night.voters(told.db)) as site:
         await site.sign_in()
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         text = await site.get("deliveries")
         assert "Delivery status is unavailable" in text
         assert "No undelivered" not in text

@@ -19,9 +19,9 @@ pytestmark = pytest.mark.slow
 
 def frozen_for(minutes: int) -> tuple[Voter, Voter]:
     """Return the voters of a good night that was frozen at 03:12:40, that many minutes later."""
-    told = payouts.a_night(bad=False)
+    told = payouts.build_payouts(bad=False)
     told.do(SetFrozen(told.operation(), frozen=True))
-    voters = payouts.voters(bad=False, told=told)
+    voters = payouts.voters(bad=False, driver=told)
     for voter in voters:
         voter.clock.now_ms += minutes * 60_000
     return voters

@@ -28,7 +28,7 @@ async def verdict(site: Console, path: str = "") -> tuple[str, str]:
     return mark[1], words(text)
 
 
-def fails(told: payouts.Payouts, name: str, at: str) -> None:
+def fails(told: payouts.PayoutsDriver, name: str, at: str) -> None:
     """Have a run of an instant fail until it has no attempt left."""
     run_id = told.plan(name, at)
     for n in (1, 2, 3):
@@ -39,12 +39,12 @@ def fails(told: payouts.Payouts, name: str, at: str) -> None:
 
 
 async def test_a_backup_that_failed_for_good_is_not_hidden_by_a_heartbeat_that_runs_well() -> None:
-    told = payouts.a_night(bad=False)
-    async with console(payouts.voters(bad=False, told=told), now_ms=lambda: told.now_ms) as site:
+    told = payouts.build_payouts(bad=False)
+    async with console(payouts.voters(bad=False, driver=told), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         assert (await verdict(site))[1].startswith("No action needed")
         fails(told, "ops/backup-verify", "17T03:30:00")
-        told.ran_all("17T03:41:00")
+        told.run_until("17T03:41:00")
         mark, said = await verdict(site)
         assert mark == "failed"
         assert said.startswith("ops/backup-verify failed ")
@@ -67,11 +67,11 @@ async def test_a_worker_that_fell_silent_takes_no_work() -> None:
 
 
 async def test_runs_that_no_worker_serves_are_named_wherever_somebody_looks_for_them() -> None:
-    told = payouts.a_night(bad=False)
+    told = payouts.build_payouts(bad=False)
     fails(told, "billing/invoice-mail", "17T03:20:00")
-    told.apply(told.named("shop/train", Cron("25 3 * * *"), pool="gpu"), pools=(PoolSpec("gpu", 1),))
+    told.apply(told.define_schedule("shop/train", Cron("25 3 * * *"), pool="gpu"), pools=(PoolSpec("gpu", 1),))
     run_id = told.plan("shop/train", "17T03:25:00")
-    voters = payouts.voters(bad=False, told=told)
+    voters = payouts.voters(bad=False, driver=told)
     contact = WorkerContact("w1", "a4c1e7", 0.8, places=Places(8), pools=frozenset({"default"}))
     voters[0].owner.workers = lambda: [contact]  # type: ignore[method-assign]  # what this owner has heard
     async with console(voters, now_ms=lambda: told.now_ms) as site:
@@ -92,8 +92,8 @@ async def test_runs_that_no_worker_serves_are_named_wherever_somebody_looks_for_
 
 
 async def test_a_frozen_cluster_is_not_well() -> None:
-    told = payouts.a_night(bad=False)
-    async with console(payouts.voters(bad=False, told=told)) as site:
+    told = payouts.build_payouts(bad=False)
+    async with console(payouts.voters(bad=False, driver=told)) as site:
         await site.sign_in()
         told.do(SetFrozen(told.operation(), frozen=True))
         mark, said = await verdict(site)
@@ -107,7 +107,7 @@ async def test_nothing_is_well_that_no_voter_says_any_more(path: str) -> None:
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
         await site.sign_in()
         assert (await verdict(site, path))[0] == "succeeded"
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         now[0] += 48_000
         mark, said = await verdict(site, path)
         assert mark == "unknown"
@@ -123,7 +123,7 @@ async def test_voters_and_workers_have_no_tick_of_long_ago() -> None:
         await site.sign_in()
         states = re.compile(r'class="state succeeded"')
         assert states.search(await site.get("cluster"))
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         now[0] += 48_000
         text = await site.get("cluster")
         assert not states.search(text)
@@ -157,6 +157,6 @@ async def test_one_voter_that_hangs_keeps_no_page_from_the_others(monkeypatch: p
         hurry(monkeypatch)
         await site.sign_in()
         assert "Signed in as" in await site.get("runs")
-        asked = len(site.voters.heard)
+        asked = len(site.voters.requests)
         assert "ops/heartbeat" in await site.get("runs")
-        assert site.voters.heard[asked].voter == "node1", "who did not answer is asked last"
+        assert site.voters.requests[asked].voter == "node1", "who did not answer is asked last"

@@ -8,7 +8,7 @@ from tests.rigs.console import console
 
 @pytest.mark.parametrize("template", [None, 'https://logs.test/?q="{run_id}"&x'])
 async def test_the_link_appears_escaped_and_only_if_configured(template):
-    story = night.a_bad_night()
+    story = night.build_incident()
     voters, run_id = night.voters(story.db), story.runs["failed"]
     for voter in voters:
         object.__setattr__(voter.management, "log_url", template)

@@ -37,10 +37,10 @@ async def test_somebody_finds_why_a_run_was_skipped() -> None:
 
 
 async def test_every_page_fits_every_screen_and_everybody() -> None:
-    story = night.a_bad_night()
-    paths = ["schedules", f"schedules/{night.LONG}", "schedules/ops/nightly-backup", "runs", "runs?state=Quiesced"]
+    story = night.build_incident()
+    paths = ["schedules", f"schedules/{night.LONG_NAME}", "schedules/ops/nightly-backup", "runs", "runs?state=Quiesced"]
     paths += [f"runs/{run_id}" for run_id in story.runs.values()]
-    paths += ["deliveries", "deliveries?state=Skipped", "cluster", "changes", f"changes?schedule={night.LONG}"]
+    paths += ["deliveries", "deliveries?state=Skipped", "cluster", "changes", f"changes?schedule={night.LONG_NAME}"]
     async with console(night.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
         for path in paths:

@@ -21,8 +21,8 @@ DONE, LATE, LOST = (
 
 
 @pytest.fixture(scope="module")
-def story() -> night.Night:
-    return night.a_bad_night()
+def story() -> night.IncidentDriver:
+    return night.build_incident()
 
 
 def rows(text: str) -> list[str]:
@@ -31,7 +31,7 @@ def rows(text: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", row).split()) for row in body.split("</tr>")[:-1]]
 
 
-async def test_the_newest_come_first_each_with_its_reason(story: night.Night) -> None:
+async def test_the_newest_come_first_each_with_its_reason(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         found = rows(await site.get("runs"))
@@ -49,7 +49,7 @@ async def test_the_newest_come_first_each_with_its_reason(story: night.Night) ->
         assert "gave up" not in await site.get("runs")
 
 
-async def test_an_address_says_which_runs_are_meant(story: night.Night) -> None:
+async def test_an_address_says_which_runs_are_meant(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         found = rows(await site.get("runs?schedule=ops/nightly-backup&state=&worker="))
@@ -62,7 +62,7 @@ async def test_an_address_says_which_runs_are_meant(story: night.Night) -> None:
         assert all(row.startswith("02:3") for row in only)
 
 
-async def test_a_part_of_a_name_is_enough_or_says_which_ones_it_may_mean(story: night.Night) -> None:
+async def test_a_part_of_a_name_is_enough_or_says_which_ones_it_may_mean(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         whole = await site.get("runs?schedule=ops/nightly-backup")
@@ -75,7 +75,7 @@ async def test_a_part_of_a_name_is_enough_or_says_which_ones_it_may_mean(story: 
             assert f'href="./{page}?schedule=media%2Fthumbnails">media/thumbnails</a>' in several
             assert "No schedule has “nix” in its name." in await site.get(f"{page}?schedule=nix")
         assert "Cancel all" not in await site.get("runs?schedule=media"), "nobody said yet of what"
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         assert "Unavailable." in await site.get("runs?schedule=other")
 
 
@@ -85,7 +85,9 @@ def test_a_time_is_read_in_the_zone_in_which_it_was_typed() -> None:
     assert run_filter({"since": "yesterday"}) == {"since": "yesterday"}, "the voters say what is wrong with it"
 
 
-async def test_a_page_goes_on_where_the_one_before_ended(story: night.Night, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_page_goes_on_where_the_one_before_ended(
+    story: night.IncidentDriver, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         whole = rows(await site.get("runs"))
@@ -97,7 +99,7 @@ async def test_a_page_goes_on_where_the_one_before_ended(story: night.Night, mon
         assert found + rows(text) == whole
 
 
-async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(story: night.Night) -> None:
+async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("runs?top=2026-12-17T03:00:00Z")
@@ -105,7 +107,9 @@ async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(story
         assert re.search(r'id="newer"><a href="[^"]+">4 newer</a>', text)
 
 
-async def test_all_that_match_are_cancelled_and_their_number_stands_in_the_question(story: night.Night) -> None:
+async def test_all_that_match_are_cancelled_and_their_number_stands_in_the_question(
+    story: night.IncidentDriver,
+) -> None:
     voters = night.voters(story.db)
     async with console(voters) as site:
         await site.sign_in()
@@ -123,8 +127,8 @@ async def test_all_that_match_are_cancelled_and_their_number_stands_in_the_quest
 
 
 async def test_all_that_failed_run_again_but_for_webhooks_which_have_a_page_of_their_own() -> None:
-    told = night.a_bad_night()
-    later = told.ran(night.LONG, "17T03:12:38", 1, succeeded=False, exit_code=1)
+    told = night.build_incident()
+    later = told.run_occurrence(night.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
     told.cancel(told.runs["sent"])
     voters = night.voters(told.db)
     async with console(voters) as site:
@@ -140,7 +144,7 @@ async def test_all_that_failed_run_again_but_for_webhooks_which_have_a_page_of_t
         assert {op.run_id for op in voters[0].owner.ops} == {later, told.runs["failed"]}
 
 
-async def test_the_last_hour_is_one_click_away(story: night.Night) -> None:
+async def test_the_last_hour_is_one_click_away(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("runs?schedule=ops/ping&until=2026-12-17T01:00")
@@ -151,7 +155,7 @@ async def test_the_last_hour_is_one_click_away(story: night.Night) -> None:
         assert 'name="since" value="2026-12-17T02:12"' in await site.get(unescape(links["1 h"]))
 
 
-async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story: night.Night) -> None:
+async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=billing/invoices")

@@ -8,7 +8,7 @@ from aiohttp.test_utils import make_mocked_request
 from fencepost.console.pages import PAGES
 from tests.rigs import payouts
 from tests.rigs.console import console
-from tests.rigs.many import fill
+from tests.rigs.many import insert_bulk_rows
 
 MOST_S = 0.05
 
@@ -16,7 +16,7 @@ MOST_S = 0.05
 @pytest.mark.host
 async def test_with_ten_thousand_schedules_a_page_is_drawn_within_50_ms_of_cpu() -> None:
     voters = payouts.voters(bad=True)
-    fill(voters[0])
+    insert_bulk_rows(voters[0])
     async with console(voters) as site:
         await site.sign_in()
         (session,) = site.site.auth.sessions._by_digest.values()

@@ -10,15 +10,15 @@ from fencepost.models.runs import RangeForm
 from fencepost.models.schedules import ExplainedForm, ScheduleForm
 from tests.rigs import night
 from tests.rigs.console import Console, console
-from tests.rigs.management import TENANT, VIEWER, cluster, put_schedule, spec
+from tests.rigs.management import TENANT, VIEWER, cluster, insert_schedule, spec
 from tests.rigs.responses import build
 
 RULE = dict.fromkeys(("triggers", "after", "every_s", "at", "cron")) | {"timezone": "Europe/Berlin"}
 
 
 @pytest.fixture(scope="module")
-def story() -> night.Night:
-    return night.a_bad_night()
+def story() -> night.IncidentDriver:
+    return night.build_incident()
 
 
 def text(page: str, part: str) -> str:
@@ -65,7 +65,7 @@ def test_a_rule_names_its_time_zone_where_that_matters() -> None:
     assert describe_trigger(build(ScheduleForm, RULE | {"after": "close"})) == "After close"
 
 
-async def test_schedules_in_trouble_come_first(story: night.Night) -> None:
+async def test_schedules_in_trouble_come_first(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         page = await site.get("schedules")
@@ -80,7 +80,7 @@ async def test_schedules_in_trouble_come_first(story: night.Night) -> None:
 async def test_of_ten_thousand_schedules_the_voters_send_as_many_as_a_page_shows() -> None:
     voters = cluster()
     for n in range(250):
-        put_schedule(voters[0].db, spec("demo", f"job-{n:03}"))
+        insert_schedule(voters[0].db, spec("demo", f"job-{n:03}"))
     async with console(voters) as site:
         await site.sign_in()
         found, page = list[str](), await site.get("schedules")
@@ -94,7 +94,9 @@ async def test_of_ten_thousand_schedules_the_voters_send_as_many_as_a_page_shows
         assert text(page, "states").startswith("All 250")
 
 
-async def test_the_ledger_says_why_an_instant_was_skipped_and_the_next_ones_will_be(story: night.Night) -> None:
+async def test_the_ledger_says_why_an_instant_was_skipped_and_the_next_ones_will_be(
+    story: night.IncidentDriver,
+) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         ledger = text(await site.get("schedules/ops/ping"), "ledger")
@@ -108,7 +110,7 @@ async def test_the_ledger_says_why_an_instant_was_skipped_and_the_next_ones_will
 
 
 async def test_a_schedule_goes_on_once_somebody_attested_and_nobody_claims_to_know_more() -> None:
-    told = night.a_bad_night()
+    told = night.build_incident()
     told.attest(told.runs["unknown"])
     told.launch(told.plan("ops/nightly-backup", "18T02:30:00"))
     async with console(night.voters(told.db)) as site:
@@ -121,7 +123,7 @@ async def test_a_schedule_goes_on_once_somebody_attested_and_nobody_claims_to_kn
         )
 
 
-async def test_who_may_only_look_sees_no_command_and_no_button(story: night.Night) -> None:
+async def test_who_may_only_look_sees_no_command_and_no_button(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in(VIEWER)
         page = await site.get("schedules/ops/nightly-backup")
@@ -132,7 +134,7 @@ async def test_who_may_only_look_sees_no_command_and_no_button(story: night.Nigh
         assert "ops" not in text(await site.get("schedules"), "schedules")
 
 
-async def test_a_backfill_says_first_what_it_would_run(story: night.Night) -> None:
+async def test_a_backfill_says_first_what_it_would_run(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         assert "Preview" in await site.get("act/backfill?schedule=ops/nightly-backup")
@@ -147,18 +149,20 @@ async def test_a_backfill_says_first_what_it_would_run(story: night.Night) -> No
     ("act", "sent"),
     [("trigger", "/v1/trigger"), ("disable", "/v1/disable"), ("enable", "/v1/enable")],
 )
-async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(story: night.Night, act: str, sent: str) -> None:
+async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(
+    story: night.IncidentDriver, act: str, sent: str
+) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         question = await site.get(f"act/{act}?schedule=ops/ping")
         key = re.search(r'name="key" value="([^"]+)"', question)
         assert key is not None
         assert "Done." in await said(site, act, schedule="ops/ping", key=key[1], because="quarter end")
-        assert site.voters.heard[-1].target == f"{sent}?because=quarter+end"
-        assert site.voters.heard[-1].body == b'{"namespace":"ops","name":"ping"}'
+        assert site.voters.requests[-1].target == f"{sent}?because=quarter+end"
+        assert site.voters.requests[-1].body == b'{"namespace":"ops","name":"ping"}'
 
 
-async def test_all_that_match_are_disabled_and_their_number_stands_in_the_question(story: night.Night) -> None:
+async def test_all_that_match_are_disabled_and_their_number_stands_in_the_question(story: night.IncidentDriver) -> None:
     voters = night.voters(story.db)
     async with console(voters) as site:
         await site.sign_in()
@@ -215,10 +219,10 @@ async def said(site: Console, act: str, **fields: str) -> str:
 
 
 async def test_the_duration_chart_scales_finished_runs_to_the_longest() -> None:
-    story = night.a_bad_night()
+    story = night.build_incident()
     story.attest(story.runs["unknown"])
     for day, seconds in ((18, 900), (19, 1_800), (20, 3_600)):
-        story.ran("ops/nightly-backup", f"{day}T02:30:00", seconds, succeeded=day != 19)
+        story.run_occurrence("ops/nightly-backup", f"{day}T02:30:00", seconds, succeeded=day != 19)
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         page = await site.get("schedules/ops/nightly-backup")

@@ -31,7 +31,7 @@ async def test_nobody_sees_anything_before_signing_in() -> None:
         text = await site.get()
         assert "Sign in" in text
         assert "ops/nightly-backup" not in text
-        assert "nobody" not in site.voters.heard
+        assert "nobody" not in site.voters.requests
 
 
 async def test_a_person_signs_in_with_the_credential_of_their_own() -> None:
@@ -74,7 +74,7 @@ async def test_who_pastes_an_invitation_is_told_what_to_do_with_it_and_no_voter_
         assert line("viewer") not in text
         assert "not whole" in await (await site.post("sign-in", token=line("viewer")[:-9])).text()
         assert "worker or voter credential" in await (await site.post("sign-in", token=line("worker"))).text()
-        assert site.voters.heard == []
+        assert site.voters.requests == []
 
 
 async def test_an_address_lets_its_reader_in_once() -> None:
@@ -108,11 +108,13 @@ async def test_who_was_signed_out_by_a_restart_is_told() -> None:
 
 
 async def test_a_session_ends_with_its_credential() -> None:
-    owner, follower = night.voters(night.a_bad_night().db)
+    owner, follower = night.voters(night.build_incident().db)
     async with console((owner, follower)) as site:
         await site.sign_in()
         others = Authenticator([(who, token) for who, token in TOKENS.items() if who != OPERATOR])
-        site.voters.ends.update({each.node.name: StdinHandler(each.management, others) for each in (owner, follower)})
+        site.voters.handlers.update(
+            {each.node.name: StdinHandler(each.management, others) for each in (owner, follower)}
+        )
         async with site.http.get(f"{site.url}?live=1") as stream:
             assert stream.status == 401, "an open page asks its reader to sign in"
         assert not site.site.auth.sessions._by_digest
@@ -159,7 +161,7 @@ async def test_what_comes_from_outside_is_text() -> None:
 async def test_without_an_answer_a_page_never_says_none() -> None:
     async with console() as site:
         await site.sign_in()
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         site.site.auth.sessions.get(_cookie(site)).account._cache.clear()
         text = await site.get()
         assert "Unavailable." in text
@@ -171,7 +173,7 @@ async def test_an_answer_that_is_old_says_so() -> None:
     async with console(now_ms=lambda: now[0]) as site:
         await site.sign_in()
         assert "Live, " in await site.get()
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         now[0] += 48_000
         text = await site.get()
         assert "48 s old" in text
@@ -209,21 +211,21 @@ async def test_a_change_has_one_of_three_ends() -> None:
         assert key is not None
         fields = {"run_id": "019b76da-a800-8000-8000-000000000001", "key": key[1], "because": "blocks the shop"}
         assert "Done." in await _text(site, fields)
-        assert site.voters.heard[-1].target == "/v1/cancel?because=blocks+the+shop"
-        owner = site.voters.ends["node1"]
-        site.voters.losing.add("node2")
+        assert site.voters.requests[-1].target == "/v1/cancel?because=blocks+the+shop"
+        owner = site.voters.handlers["node1"]
+        site.voters.losing_responses.add("node2")
         lost = await _text(site, fields)
         assert "Outcome unknown." in lost
         assert f'value="{key[1]}"' in lost, "whoever asks again asks for the same change"
-        site.voters.away.update({"node1", "node2"})
+        site.voters.unreachable.update({"node1", "node2"})
         assert "Not done." in await _text(site, fields)
-        assert owner is site.voters.ends["node1"]
+        assert owner is site.voters.handlers["node1"]
 
 
 async def test_a_lost_change_is_repeated_at_another_voter() -> None:
     async with console() as site:
         await site.sign_in()
-        site.voters.losing.add("node2")
+        site.voters.losing_responses.add("node2")
         fields = {"run_id": "019b76da-a800-8000-8000-000000000001", "key": site.site.new_key()}
         assert "Outcome unknown." in await _text(site, fields)
         assert "Done." in await _text(site, fields)

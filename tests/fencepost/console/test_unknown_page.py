@@ -21,8 +21,8 @@ GROUND = "its host is destroyed, or off and fenced"
 
 
 @pytest.fixture
-def story() -> night.Night:
-    return night.a_bad_night()
+def story() -> night.IncidentDriver:
+    return night.build_incident()
 
 
 async def question(site: Console, run_id: str) -> dict[str, str]:
@@ -47,11 +47,11 @@ async def answer(site: Console, fields: dict[str, str]) -> str:
 
 def asked_for(site: Console) -> dict[str, object]:
     """Return what the voters were asked for last, by whom."""
-    offer = next(each for each in reversed(site.voters.heard) if each.method == "POST")
+    offer = next(each for each in reversed(site.voters.requests) if each.method == "POST")
     return {**json.loads(offer.body), "key": offer.headers["Idempotency-Key"]}
 
 
-async def test_the_oldest_comes_first_and_says_what_is_known_and_what_to_do(story: night.Night) -> None:
+async def test_the_oldest_comes_first_and_says_what_is_known_and_what_to_do(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("unknown")
@@ -63,7 +63,7 @@ async def test_the_oldest_comes_first_and_says_what_is_known_and_what_to_do(stor
 
 
 async def test_the_line_that_looks_for_processes_says_none_only_if_it_could_look(
-    story: night.Night, tmp_path: Path
+    story: night.IncidentDriver, tmp_path: Path
 ) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
@@ -93,7 +93,7 @@ async def test_the_line_that_looks_for_processes_says_none_only_if_it_could_look
     assert said() == f"{tmp_path}/13/environ\n"
 
 
-async def test_what_its_worker_reported_is_told_in_words_the_newest_first(story: night.Night) -> None:
+async def test_what_its_worker_reported_is_told_in_words_the_newest_first(story: night.IncidentDriver) -> None:
     lines = (
         "2026-12-17T02:41:07Z lose incarnation_replaced: the last poll heard, number 3 of incarnation 35f5, lists it as x",
         "2026-12-17T02:50:00Z lose cannot_tell by worker2/77d0 from its ledger: outcome_unknown: its keeper was killed",
@@ -107,7 +107,7 @@ async def test_what_its_worker_reported_is_told_in_words_the_newest_first(story:
     assert "outcome_unknown" not in todo
 
 
-async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: night.Night) -> None:
+async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         form = await site.get(f"act/attest?run_id={story.runs['unknown']}&attempt=1&row_revision=1")
@@ -117,7 +117,7 @@ async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: night
     assert re.fullmatch(pattern[1], "this run has not stopped") is None
 
 
-async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: night.Night) -> None:
+async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: night.IncidentDriver) -> None:
     run_id = story.runs["unknown"]
     read = queries.attempts(story.db, run_id)[-1]
     async with console(night.voters(story.db)) as site:
@@ -135,7 +135,7 @@ async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: 
         }
 
 
-async def test_wherever_an_attest_is_told_it_is_the_word_of_the_person_who_gave_it(story: night.Night) -> None:
+async def test_wherever_an_attest_is_told_it_is_the_word_of_the_person_who_gave_it(story: night.IncidentDriver) -> None:
     run_id = story.runs["unknown"]
     story.attest(run_id, attester="Ann Op")
     async with console(night.voters(story.db)) as site:
@@ -146,7 +146,9 @@ async def test_wherever_an_attest_is_told_it_is_the_word_of_the_person_who_gave_
         assert "by Ann Op (rita)" in await site.get(f"runs/{run_id}")
 
 
-async def test_an_operator_needs_a_recovery_credential_which_goes_with_that_change_alone(story: night.Night) -> None:
+async def test_an_operator_needs_a_recovery_credential_which_goes_with_that_change_alone(
+    story: night.IncidentDriver,
+) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         fields, token = await question(site, story.runs["unknown"]), TOKENS[RECOVERY].decode()
@@ -159,23 +161,25 @@ async def test_an_operator_needs_a_recovery_credential_which_goes_with_that_chan
         assert kept.pop("key") != fields["key"], "what was refused is asked anew"
         assert kept == {name: text for name, text in word(fields).items() if name != "key"}
         assert "Signed in as" in await site.get("unknown"), "a wrong credential signs nobody out"
-        site.voters.losing.update({"node1", "node2"})
+        site.voters.losing_responses.update({"node1", "node2"})
         lost = await answer(site, word(fields, credential=token))
         assert "Outcome unknown." in lost
         assert token not in lost, "a page never holds a credential"
         assert 'name="credential"' in lost
-        site.voters.losing.clear()
+        site.voters.losing_responses.clear()
         assert "Done." in await answer(site, word(fields, credential=token))
         assert asked_for(site)["key"] == fields["key"]
 
 
-async def test_a_run_that_was_settled_meanwhile_says_so(story: night.Night) -> None:
+async def test_a_run_that_was_settled_meanwhile_says_so(story: night.IncidentDriver) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         assert "This run is resolved." in await site.get(f"unknown?run={story.runs['failed']}")
 
 
-async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys_task(story: night.Night) -> None:
+async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys_task(
+    story: night.IncidentDriver,
+) -> None:
     run_id = story.plan("billing/invoices", "17T03:12:38")
     story.launch(run_id)
     story.cancel(run_id)
@@ -192,7 +196,7 @@ async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys
 
 
 async def test_an_open_page_says_that_its_case_is_settled_and_offers_no_way_to_attest_any_more(
-    story: night.Night,
+    story: night.IncidentDriver,
 ) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
@@ -211,7 +215,7 @@ async def test_an_open_page_says_that_its_case_is_settled_and_offers_no_way_to_a
 
 
 @pytest.mark.host
-async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story: night.Night) -> None:
+async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story: night.IncidentDriver) -> None:
     run_id = story.runs["unknown"]
     async with console(night.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
         await window.goto(f"{site.url}unknown?run={run_id}")

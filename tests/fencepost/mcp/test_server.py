@@ -30,9 +30,9 @@ from tests.rigs.management import (
     BEARERS,
     Voter,
     cluster,
-    put_attempt,
-    put_run,
-    put_schedule,
+    insert_attempt,
+    insert_run,
+    insert_schedule,
     spec,
     write_configurations,
 )
@@ -74,9 +74,9 @@ async def said(client: Client, tool: str, **arguments: object) -> dict[str, Any]
 
 
 def with_run(voter: Voter, **changed: object) -> None:
-    put_schedule(voter.db, spec())
-    put_run(voter.db, "r1", spec(), 0, "Unknown")
-    put_attempt(voter.db, "r1", 1, "Unknown", **changed)
+    insert_schedule(voter.db, spec())
+    insert_run(voter.db, "r1", spec(), 0, "Unknown")
+    insert_attempt(voter.db, "r1", 1, "Unknown", **changed)
 
 
 async def test_a_client_finds_tools_that_read_and_no_others_unless_changes_are_allowed() -> None:
@@ -245,9 +245,9 @@ async def test_a_definition_is_not_shown_since_it_may_hold_secrets() -> None:
 
 async def test_a_long_answer_comes_in_parts_that_tell_of_one_instant() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec())
+    insert_schedule(voter.db, spec())
     for n in range(120):
-        put_run(voter.db, f"r{n:03}", spec(), n * 60_000)
+        insert_run(voter.db, f"r{n:03}", spec(), n * 60_000)
     async with agent(voter) as client:
         page = await said(client, "runs", limit=100)
         found, more = page["answer"], page["more"]

@@ -24,7 +24,7 @@ from fencepost.runner import refusals
 from fencepost.runner.authorization import LISTENERS, MANAGEMENT, ROLES
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.worker.protocol import VERSION
-from tests.rigs.configuration import CLUSTER, numbers
+from tests.rigs.configuration import CLUSTER, secret_generator
 from tests.rigs.management import cluster
 from tests.rigs.processes import free_base_port, fresh_key
 from tests.rigs.raw_http import request_bytes, send_raw
@@ -116,7 +116,7 @@ class House:
 async def house(tmp_path: Path) -> AsyncIterator[House]:
     base = free_base_port(1)
     folder = tmp_path / "c"
-    init.create(folder, Layout(cluster_id=CLUSTER, voters=1, workers=1, base_port=base, hosts={}), numbers())
+    init.create(folder, Layout(cluster_id=CLUSTER, voters=1, workers=1, base_port=base, hosts={}), secret_generator())
     config = folder / "node1.toml"
     config.write_text(
         config.read_text().replace("[listen]", f'[listen]\nprobes = "127.0.0.1:{base + OFFSETS["probes"]}"')

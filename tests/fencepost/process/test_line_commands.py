@@ -35,10 +35,10 @@ from tests.rigs.management import (
     TOKENS,
     Voter,
     cluster,
-    put_attempt,
-    put_event,
-    put_run,
-    put_schedule,
+    insert_attempt,
+    insert_event,
+    insert_run,
+    insert_schedule,
     spec,
     write_configurations,
 )
@@ -80,9 +80,9 @@ def detail(answer: LineResponse) -> str:
 
 def with_run(voter: Voter, state: str = "Unknown") -> None:
     row = spec()
-    put_schedule(voter.db, row)
-    put_run(voter.db, "r1", row, 0, state)
-    put_attempt(voter.db, "r1", 1, state)
+    insert_schedule(voter.db, row)
+    insert_run(voter.db, "r1", row, 0, state)
+    insert_attempt(voter.db, "r1", 1, state)
 
 
 @pytest.mark.parametrize("line", ["trigger demo/tick --wait", "rerun r1 --wait", "apply -f -"])
@@ -164,8 +164,8 @@ async def test_attestation_takes_a_recovery_credential_and_the_row_that_was_read
 async def test_all_of_a_lost_incarnation_is_attested_as_it_was_read_and_repeated_as_it_was_said() -> None:
     voter, _ = cluster()
     with_run(voter)
-    put_run(voter.db, "r2", spec(), 60_000, "Unknown")
-    put_attempt(voter.db, "r2", 1, "Unknown", revision=13)
+    insert_run(voter.db, "r2", spec(), 60_000, "Unknown")
+    insert_attempt(voter.db, "r2", 1, "Unknown", revision=13)
     voter.owner.answer = OutcomeUnknown()
     words = "attest --worker w1 --incarnation a4 --attester Rita --statement off --evidence 'ticket 7'"
     asked = await said(voter, f"{words} --config {RECOVERY} --despite-evidence x")
@@ -225,8 +225,8 @@ async def test_no_token_is_in_an_answer() -> None:
 
 async def test_a_credential_of_one_namespace_sees_and_touches_no_other() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec("other"))
-    put_run(voter.db, "r1", spec("other"), 0)
+    insert_schedule(voter.db, spec("other"))
+    insert_run(voter.db, "r1", spec("other"), 0)
     for line in (f"show r1 --config {TENANT}", f"cancel r1 --config {TENANT}"):
         answer = await said(voter, line)
         assert answer.problem is not None
@@ -272,9 +272,9 @@ async def test_a_run_goes_by_its_last_digits_here_too() -> None:
 async def test_a_list_that_goes_on_says_how_to_ask_for_the_rest() -> None:
     voter, _ = cluster()
     row = spec()
-    put_schedule(voter.db, row)
+    insert_schedule(voter.db, row)
     for minute in range(3):
-        put_run(voter.db, f"r{minute}", row, minute * 60_000)
+        insert_run(voter.db, f"r{minute}", row, minute * 60_000)
     found, line = [], {"command": "runs", "schedule": "demo/tick", "limit": 1}
     for _ in range(4):
         answer = await said(voter, line)
@@ -290,10 +290,10 @@ async def test_the_trail_goes_on_and_other_lists_come_whole() -> None:
     voter, _ = cluster()
     for n, name in enumerate(("one", "two")):
         row = spec(name=name)
-        put_schedule(voter.db, row)
-        put_run(voter.db, f"r{n}", row, n * 60_000, "Unknown")
-        put_attempt(voter.db, f"r{n}", 1, "Unknown")
-        put_event(voter.db, 20 + n, f"r{n}", "lose")
+        insert_schedule(voter.db, row)
+        insert_run(voter.db, f"r{n}", row, n * 60_000, "Unknown")
+        insert_attempt(voter.db, f"r{n}", 1, "Unknown")
+        insert_event(voter.db, 20 + n, f"r{n}", "lose")
     first = await said(voter, "events --limit 1")
     second = await said(voter, with_options("events --limit 1", first.more))
     assert [row["revision"] for row in (*_rows(first), *_rows(second))] == [21, 20]
@@ -356,7 +356,7 @@ async def test_three_endings_are_never_mixed_and_what_may_be_repeated_says_how()
     assert unknown.repeat == {"command": "cancel", "run": "r1", "key": unknown.key}
 
     voter.owner.answer = OpResult("done")
-    follower.relay.loses = ReplyLost("cut off")
+    follower.relay.error_after = ReplyLost("cut off")
     lost = await said(follower, f"cancel r1 --config {OPERATOR}")
     assert lost.certainty == "unknown"
 

@@ -16,7 +16,7 @@ from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles
 from tests.rigs.responses import build, complete
-from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem, responds
+from tests.rigs.scripted_voter import ScriptedVoter, hangs_up, problem, responds, responds_json, write_operator_config
 
 SCHEDULE = '[[schedule]]\nnamespace = "a"\nname = "one"\nevery = "1h"\ncommand = { argv = ["true"] }\n'
 
@@ -93,7 +93,9 @@ def test_what_no_program_can_be_called_for_is_told_once_and_again_after_it_was_w
     missing = [{"name": "a/one", "says": "no worker has the task close"}]
     script = [responds(StatusForm, {"uncalled": each}) for each in (None, missing, missing, [], missing)]
     with ScriptedVoter(*script) as voter:
-        client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
+        client = http_client(
+            load_client(Path(write_operator_config(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None)
+        )
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, said.append, lambda: 0)
         for _ in script:
             follower.report_unrunnable()
@@ -113,7 +115,7 @@ def test_a_run_of_an_earlier_instant_is_told_of_once_it_has_ended(tmp_path: Path
         "reason": None,
     }
     run |= {"attempts": [], "scheduled_for": "1969-12-31T23:00:00Z", "triggered_at": None}
-    none, events = answers(200, []), responds(list[EventForm], [event])
+    none, events = responds_json(200, []), responds(list[EventForm], [event])
     script = [
         none,
         events,
@@ -126,7 +128,9 @@ def test_a_run_of_an_earlier_instant_is_told_of_once_it_has_ended(tmp_path: Path
         responds(ShowForm, run),
     ]
     with ScriptedVoter(*script) as voter:
-        client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
+        client = http_client(
+            load_client(Path(write_operator_config(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None)
+        )
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, said.append, lambda: 0)
         for _ in range(3):
             follower.report_runs()
@@ -173,16 +177,16 @@ def test_a_file_that_the_voter_could_not_take_is_offered_again(tmp_path: Path) -
     file.write_text(SCHEDULE)
     created = responds(Applied, {"schedules": [{"namespace": "a", "name": "one", "outcome": "created"}]})
     no_owner = problem(503, "not_done", "no owner")
-    with ScriptedVoter(no_owner, no_owner, hangs_up, created, answers(200, []), answers(200, [])) as voter:
+    with ScriptedVoter(no_owner, no_owner, hangs_up, created, responds_json(200, []), responds_json(200, [])) as voter:
         client = http_client(
-            load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, said.append, -1.0)
+            load_client(Path(write_operator_config(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, said.append, -1.0)
         )
         follower = ScheduleFollower(file, tmp_path / "followed", client, said.append, lambda: 0)
         for _ in range(5):
             follower.apply_if_changed()
     assert ["no owner" in each for each in said] == [True, False, False], "each trouble is told once"
     assert said[-1] == f"{file}: a/one created"
-    assert [each.line.split()[1] for each in voter.heard] == ["/v1/apply"] * 4 + ["/v1/schedules", "/v1/notify"]
+    assert [each.line.split()[1] for each in voter.requests] == ["/v1/apply"] * 4 + ["/v1/schedules", "/v1/notify"]
 
 
 def test_calendar_files_are_watched_even_while_missing_or_invalid(tmp_path):
@@ -208,7 +212,9 @@ def test_calendar_files_are_watched_even_while_missing_or_invalid(tmp_path):
 def test_stopping_does_not_promise_that_a_task_survives(tmp_path, task, expected):
     runs = responds(list[RunForm], [{"run_id": "r1", "schedule_id": "s", "state": "Active", "endpoint": None}])
     with ScriptedVoter(runs, responds(list[ScheduleForm], [{"schedule_id": "s", "task": task}])) as voter:
-        client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
+        client = http_client(
+            load_client(Path(write_operator_config(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None)
+        )
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, print, lambda: 0)
         (message,) = follower.still_running_messages()
     assert expected in message

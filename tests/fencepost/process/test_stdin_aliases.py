@@ -11,7 +11,7 @@ from fencepost.deprecated import StdinAliases
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow
 from fencepost.runner.checkpoint.ops.results import OpResult
 from tests.fencepost.process.test_line_commands import detail, said, with_run
-from tests.rigs.management import KEY, cluster, put_attempt, put_run, put_schedule, spec, write_configurations
+from tests.rigs.management import KEY, cluster, insert_attempt, insert_run, insert_schedule, spec, write_configurations
 
 STATEMENT = {"attester": "on-call", "statement": "stopped", "evidence": "checked", "credential": "recovery"}
 ONE = {"command": "attest", "run": "r1", "attempt": 1, **STATEMENT}
@@ -49,9 +49,9 @@ def test_plain_lines_are_translated(old, new):
 
 @pytest.mark.parametrize("command", ["list", "schedules", "unknown"])
 async def test_sending_more_back_returns_each_row_once(voter, command):
-    put_schedule(voter.db, spec(name="other"))
-    put_run(voter.db, "r2", spec(), 60_000, "Unknown")
-    put_attempt(voter.db, "r2", 1, "Unknown")
+    insert_schedule(voter.db, spec(name="other"))
+    insert_run(voter.db, "r2", spec(), 60_000, "Unknown")
+    insert_attempt(voter.db, "r2", 1, "Unknown")
     first = await said(voter, {"command": command, "limit": 1})
     second = await said(voter, first.more)
     assert (len(first.answer), len(second.answer), len(first.deprecated)) == (1, 1, 1)

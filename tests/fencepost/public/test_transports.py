@@ -13,7 +13,7 @@ import pytest
 from fencepost import AsyncClient, Client, ConfigError, OutcomeUnknown, Refused
 from fencepost.models.jobs import JobChanged
 from tests.rigs.responses import complete
-from tests.rigs.scripted_voter import ScriptedVoter, closed_url, hangs_up, operator, problem, responds
+from tests.rigs.scripted_voter import ScriptedVoter, closed_url, hangs_up, problem, responds, write_operator_config
 
 TOKEN = "a-token-that-must-stay-unseen"
 both = pytest.mark.parametrize("kind", [Client, AsyncClient])
@@ -71,7 +71,7 @@ def test_each_event_loop_reuses_and_closes_its_own_connection(server):
 def test_a_dropped_reply_followed_by_a_refusal_is_unknown(kind):
     with ScriptedVoter(hangs_up, problem(403, "not_done")) as voter, pytest.raises(OutcomeUnknown) as caught:
         submit(kind([closed_url(), voter.url], TOKEN))
-    assert [each.headers["idempotency-key"] for each in voter.heard] == [caught.value.key] * 2
+    assert [each.headers["idempotency-key"] for each in voter.requests] == [caught.value.key] * 2
 
 
 def test_a_connection_closed_while_idle_does_not_make_the_outcome_unknown():
@@ -118,7 +118,9 @@ finish(client.close())
 @both
 @pytest.mark.slow
 def test_a_forked_child_uses_its_own_connection_and_keys(kind, server, tmp_path):
-    subprocess.run([sys.executable, "-c", FORKING, kind.__name__, operator(tmp_path, server.url)], check=True)
+    subprocess.run(
+        [sys.executable, "-c", FORKING, kind.__name__, write_operator_config(tmp_path, server.url)], check=True
+    )
     assert server.ports["before"] == server.ports["after"] != server.ports["child"]
     assert len({key[-12:] for key in server.keys.values()}) == 3
 
@@ -136,7 +138,7 @@ print(*(name.removeprefix("fencepost.") for name in sys.modules if name.startswi
 
 @pytest.mark.slow
 def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
-    command = [sys.executable, "-c", WITHOUT_UNIX, operator(tmp_path, server.url)]
+    command = [sys.executable, "-c", WITHOUT_UNIX, write_operator_config(tmp_path, server.url)]
     loaded = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.split()
     others = {
         name for name in loaded if not name.startswith(("public", "client", "models", "config", "worker.protocol"))

@@ -12,7 +12,7 @@ from fencepost.errors import InputError
 from fencepost.main import main
 from fencepost.runner.ids import format_timestamp
 from fencepost.schedules.schedule_file import load_schedules
-from tests.rigs.management import NOW_MS, cluster, decoded, put_schedule, spec
+from tests.rigs.management import NOW_MS, cluster, decoded, insert_schedule, spec
 
 HEAD = '[[schedule]]\nnamespace = "demo"\nname = "a"\n'
 CANONICAL = {
@@ -130,7 +130,7 @@ def test_query_times(text, expected):
 
 async def test_relative_times_over_http():
     voter, _ = cluster()
-    put_schedule(voter.db, spec("demo", "a"))
+    insert_schedule(voter.db, spec("demo", "a"))
     relative, absolute, other = [
         await voter.ask("GET", "/v1/next", namespace="demo", name="a", after=after)
         for after in ("tomorrow", "2026-01-02T00:00:00Z", "today")

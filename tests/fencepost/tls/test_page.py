@@ -13,7 +13,7 @@ from fencepost.config.files import load_node, load_worker
 from fencepost.tls.authority import Authority, new_key_and_csr, parse_certificates
 from fencepost.tls.contexts import TlsContexts
 from tests.rigs.certificates import complete_handshake, now_ms
-from tests.rigs.configuration import layout, numbers
+from tests.rigs.configuration import layout, secret_generator
 
 PAGE = (Path(__file__).parents[3] / "docs" / "how-to" / "tls.md").read_text()
 
@@ -25,7 +25,7 @@ def blocks(kind: str) -> list[str]:
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here: apt-get install openssl")
 def test_a_plain_cluster_gets_tls_by_hand(tmp_path: Path) -> None:
     folder = tmp_path / "c"
-    init.create(folder, layout(), numbers())
+    init.create(folder, layout(), secret_generator())
     for block in blocks("sh")[:2]:
         subprocess.run(["sh", "-eu", "-c", block], cwd=folder, check=True, capture_output=True)
     _, of_node, of_worker = blocks("toml")

@@ -64,7 +64,7 @@ async def test_a_voter_follows_its_clock(monkeypatch: pytest.MonkeyPatch) -> Non
 
 async def test_a_worker_keeps_what_it_is_given_for_its_next_start(tmp_path: Path) -> None:
     issuer, path = ClusterCA(), tmp_path / "worker1.pem"
-    path.write_bytes(old := issuer.certified("worker1", "worker"))
+    path.write_bytes(old := issuer.issue_pem("worker1", "worker"))
     tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=[], now_ms=now_ms)
 
     async def issue(request: bytes) -> bytes:
@@ -86,7 +86,7 @@ def test_what_is_kept_replaces_the_file_and_leaves_nothing_else(tmp_path: Path) 
 
 async def test_a_folder_that_takes_no_file_costs_the_next_start_alone(tmp_path: Path) -> None:
     issuer, path = ClusterCA(), tmp_path / "gone" / "worker1.pem"
-    old = issuer.certified("worker1", "worker")
+    old = issuer.issue_pem("worker1", "worker")
     tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=[], now_ms=now_ms)
 
     async def issue(request: bytes) -> bytes:
@@ -141,7 +141,7 @@ async def test_of_clocks_that_are_days_apart_it_is_told_and_nothing_is_renewed_i
 def test_a_certificate_without_its_key_changes_nothing() -> None:
     issuer = ClusterCA()
     contexts = issuer.contexts("node1")
-    for other in (issuer.certified("node1").partition(b"-----BEGIN PRIVATE")[0], b"\n"):
+    for other in (issuer.issue_pem("node1").partition(b"-----BEGIN PRIVATE")[0], b"\n"):
         with pytest.raises(CertificateError, match="cannot be used"):
             contexts.load_certificate(other, b"" if other == b"\n" else new_key_and_csr()[0])
     complete_handshake(contexts.client, issuer.contexts("node2").for_voters, "node2")

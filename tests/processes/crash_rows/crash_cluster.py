@@ -15,10 +15,10 @@ from typing import Any
 from tests.processes.crash_rows.crash_worker import CONTACT_S, CrashWorker
 from tests.processes.crash_rows.fork_server import ended, start
 from tests.processes.crash_rows.links import Links
-from tests.rigs.hooks import SECRET, Hooks, Request
+from tests.rigs.hooks import SECRET, Request, WebhookReceiver
 from tests.rigs.processes import HANG_S, Cluster, fresh_key, wait_for
-from tests.rigs.receiver import keep_secret
-from tests.rigs.remote_engines import TOKEN, Service
+from tests.rigs.receiver import write_secret
+from tests.rigs.remote_engines import TOKEN, RemoteService
 
 LONGEST_S = 1.5
 VOTERS_TIMING = f"claim_s = 6.0\ncontact_s = {CONTACT_S}\nrepeat_s = 0.3\nstop_grace_s = 1.0\nstop_deadline_s = 2.0"
@@ -43,12 +43,12 @@ class CrashCluster:
                 text = text.replace(f'{principal}["default"]', f'{principal}["{name}"]')
             path.write_text(f"{text}\n[timing]\n{VOTERS_TIMING}\n{ELECTIONS if voters > 1 else ''}\n")
         self.links = Links(self.cluster)
-        self.hooks = Hooks(folder)
+        self.hooks = WebhookReceiver(folder)
         self.hooks.answer = self._answer
         self.refusals: defaultdict[str, list[int]] = defaultdict(list)
-        keep_secret(self.cluster.dir, "key", SECRET, "test")
-        keep_secret(self.cluster.dir, "engine", f"Bearer {TOKEN}", "test")
-        self.services = {name: Service(folder, name) for name in names if name.startswith("job")}
+        write_secret(self.cluster.dir, "key", SECRET, "test")
+        write_secret(self.cluster.dir, "engine", f"Bearer {TOKEN}", "test")
+        self.services = {name: RemoteService(folder, name) for name in names if name.startswith("job")}
         self.workers = {name: CrashWorker(self, number, name) for number, name in enumerate(names, 1)}
 
     def _answer(self, path: str, request: Request) -> int | None:

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from tests.processes.crash_rows.admission_proxy import claims, finishes, grants
 from tests.processes.crash_rows.crash_worker import CrashWorker, attempts, moves
-from tests.rigs.cgroups import delegated
+from tests.rigs.cgroups import delegated_cgroup
 from tests.rigs.processes import wait_for
 
 SUCCEEDED = ("Succeeded", None)
@@ -218,7 +218,7 @@ def host_is_started_again(worker: CrashWorker) -> None:
 def all_of_a_service_is_killed(worker: CrashWorker) -> None:
     """Worker, keeper and command at once, as by `systemctl kill`: the next start finds its cgroup empty."""
     worker.enable_proofs()
-    with delegated(worker.worker_name) as unit:
+    with delegated_cgroup(worker.worker_name) as unit:
         worker.mark.symlink_to(unit)
         worker.start("delegated", "--own-cgroup")
         run_id = worker.trigger()

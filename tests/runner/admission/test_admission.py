@@ -12,7 +12,7 @@ from fencepost.worker.protocol import FenceRequest, Fences, NotOwner, PermitRequ
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
 from tests.rigs.rows import NOON_MS
-from tests.rigs.runner import FakeWorker, only, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, only_answer, operation, running, tick, trigger_run, voter
 
 
 def test_a_run_goes_from_its_instant_to_success() -> None:
@@ -42,7 +42,7 @@ def test_a_worker_is_neither_offered_nor_permitted_what_its_credential_is_not_fo
         async with running(one):
             await one.apply(tick("ours", 3_600), tick("theirs", 3_600, namespace="other"))
             await one.runner.submit(Trigger(operation("t1"), "other", "theirs"))
-            await triggered(one, "t2", "ours")
+            await trigger_run(one, "t2", "ours")
             worker = FakeWorker(one, namespaces=frozenset({"demo"}))
             claim = await worker.claim()
             assert claim.binding.namespace == "demo"
@@ -67,14 +67,14 @@ def test_a_worker_may_fence_its_claim_but_not_a_permit() -> None:
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
             worker = FakeWorker(one)
-            await triggered(one, "t1", "a")
+            await trigger_run(one, "t1", "a")
             permitted = await worker.launched()
-            await triggered(one, "t2", "b")
+            await trigger_run(one, "t2", "b")
             claimed = await worker.claim()
             kinds = []
             for claim in (permitted, claimed):
                 message = Fences(1, worker.next_number(), [FenceRequest(claim.binding)])
-                kinds.append(only(await one.admission.fences(worker.principal, message)).kind)
+                kinds.append(only_answer(await one.admission.fences(worker.principal, message)).kind)
             assert kinds == ["permit_exists", "fenced"]
 
     simulate(story)
@@ -85,7 +85,7 @@ def test_a_permit_of_the_old_owner_stays_valid_and_is_told_again_by_the_new_one(
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker = FakeWorker(one)
             claim = await worker.claim()
             worker.hold(claim)
@@ -94,7 +94,7 @@ def test_a_permit_of_the_old_owner_stays_valid_and_is_told_again_by_the_new_one(
                 await worker.permit(claim)
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             worker.voter = two
             await worker.poll()
             await worker.poll()
@@ -112,7 +112,7 @@ def test_another_worker_can_neither_use_nor_report_an_attempt() -> None:
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker, thief = FakeWorker(one), FakeWorker(one, "w2")
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.claim()
             assert (await thief.permit(claim)).kind == "denied"
             worker.hold(claim)
@@ -130,11 +130,11 @@ def test_a_failed_run_keeps_the_end_of_its_output_in_bytes_and_cannot_tell_is_un
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
             worker = FakeWorker(one)
-            await triggered(one, "t1", "a")
+            await trigger_run(one, "t1", "a")
             failed = await worker.launched()
             tail = "ä" * 1_000 + "the end"
             assert (await worker.report(worker.finish(failed, succeeded=False, tail=tail))).kind == "recorded"
-            await triggered(one, "t2", "b")
+            await trigger_run(one, "t2", "b")
             lost = await worker.launched()
             assert (await worker.report(worker.cannot_tell(lost))).kind == "recorded"
             rows = {row.run_id: row for row in one.attempts()}
@@ -154,7 +154,7 @@ def test_permits_of_a_list_are_one_command() -> None:
             await one.apply(*(tick(name, 3_600) for name in names))
             worker = FakeWorker(one, slots=9)
             for name in names:
-                await triggered(one, f"t-{name}", name)
+                await trigger_run(one, f"t-{name}", name)
             await worker.poll()
             await asyncio.sleep(0.1)
             claims = (await worker.poll()).claims
@@ -174,7 +174,7 @@ def test_without_ownership_permits_fences_and_reports_name_the_owner() -> None:
         two.node.leader = "node1"
         async with running(one, two):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker = FakeWorker(one)
             claim = await worker.claim()
             admission, who = two.admission, worker.principal
@@ -194,7 +194,7 @@ def test_a_permit_that_another_owner_came_before_is_not_done() -> None:
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.claim()
             head = one.log.commands[-1]
             revision = len(one.log.commands)

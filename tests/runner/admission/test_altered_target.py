@@ -6,7 +6,7 @@ from fencepost.worker.protocol import CommandTarget, NotOwner
 from fencepost.worker.protocol.frozen_target import target_digest
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY
-from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 ALTERED = "UPDATE payloads SET target = CAST(replace(target, 'true', 'tree') AS BLOB)"
 MENDED = "UPDATE payloads SET target = CAST(replace(target, 'tree', 'true') AS BLOB)"
@@ -15,7 +15,7 @@ MENDED = "UPDATE payloads SET target = CAST(replace(target, 'tree', 'true') AS B
 async def altered(one: Voter) -> str:
     await one.apply(tick(every_s=3_600))
     assert one.log.db.execute(ALTERED).rowcount == 1
-    return await triggered(one)
+    return await trigger_run(one)
 
 
 async def found_out(worker: FakeWorker, one: Voter) -> None:
@@ -33,7 +33,7 @@ def test_a_target_that_changed_at_rest_is_not_handed_out_and_its_voter_steps_bac
             run_id = await altered(one)
             await found_out(FakeWorker(one), one)
             assert run_id in one.node.distrusted[0]
-            assert one.node.leads is None, "whose tables are wrong decides nothing"
+            assert one.node.leader_term is None, "whose tables are wrong decides nothing"
 
     simulate(story)
 
@@ -48,7 +48,7 @@ def test_the_claim_stands_and_goes_out_from_tables_that_are_right() -> None:
             await found_out(worker, one)
             one.log.db.execute(MENDED)  # as another voter has them
             one.node.elect()
-            await one.driving()
+            await one.wait_until_owner()
             claim = await worker.claim()
             assert claim.target.argv == ("true",)
             assert target_digest(claim.target) == claim.binding.digest
@@ -63,7 +63,7 @@ def test_a_lone_voter_goes_on_with_what_fits_and_claims_the_rest_seldom() -> Non
         async with running(one):
             run_id = await altered(one)
             await one.apply(tick("other", every_s=3_600, target=CommandTarget(argv=("sound",))), key="k2")
-            other_id = await triggered(one, "t2", "other")
+            other_id = await trigger_run(one, "t2", "other")
             worker, given = FakeWorker(one), set()
             for _ in range(60):
                 for claim in (await worker.poll(5.0)).claims:

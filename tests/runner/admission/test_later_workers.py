@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.worker.protocol import Answers, CannotTell, Claim, Finish, PollReply
 from tests.rigs.admission import JSON, MSGPACK, POLL, post
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, running, tick, trigger_run, voter
 
 OF: dict[str, Any] = {"attempt": 1, "incarnation": "i1", "ledger": "l1"}
 
@@ -67,7 +67,7 @@ def test_a_reason_that_the_owner_does_not_know_is_still_an_end() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             claim: Claim = await FakeWorker(one).launched()
             end = {
                 **word(claim.binding.run_id, Finish, succeeded=False, ended_ms=1),

@@ -22,10 +22,10 @@ from fencepost.worker.protocol import (
     Permits,
     Reports,
 )
-from tests.rigs.admission import JSON, POLL, post, words
+from tests.rigs.admission import JSON, POLL, cannot_tell_reports, post
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
-from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
 def binding(n: int, worker: str = "w1") -> Binding:
@@ -38,7 +38,7 @@ def binding(n: int, worker: str = "w1") -> Binding:
     [
         (
             "/v1/reports",
-            Reports(1, 1, list(words(MAX_ITEMS + 1))),
+            Reports(1, 1, list(cannot_tell_reports(MAX_ITEMS + 1))),
             "Invalid Reports message: Expected `array` of length <= 1000 - at `$.items`.",
         ),
         (
@@ -78,7 +78,9 @@ def test_a_full_list_is_answered_item_by_item() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
-            reply = await post(one, "/v1/reports", msgspec.json.encode(Reports(1, 1, list(words(MAX_ITEMS)))))
+            reply = await post(
+                one, "/v1/reports", msgspec.json.encode(Reports(1, 1, list(cannot_tell_reports(MAX_ITEMS))))
+            )
             assert reply.body.count(b"no_such_run") == MAX_ITEMS
 
     simulate(story)
@@ -88,20 +90,22 @@ def test_one_credential_never_fills_the_queue_of_all_whatever_copies_it_names() 
     async def story() -> None:
         one = voter()
         async with running(one):
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             greedy, modest = [FakeWorker(one, f"w1/{n:08x}") for n in range(3)], FakeWorker(one, "w2")
             async with asyncio.TaskGroup() as group:
                 asked = [
-                    group.create_task(one.admission.reports(greedy[n].principal, Reports(1, n, list(words(MAX_ITEMS)))))
+                    group.create_task(
+                        one.admission.reports(greedy[n].principal, Reports(1, n, list(cannot_tell_reports(MAX_ITEMS))))
+                    )
                     for n in range(MAX_QUEUED_PER_CREDENTIAL // MAX_ITEMS)
                 ]
                 await asyncio.sleep(0.1)
-                one_more = Reports(1, 9, list(words(1)))
+                one_more = Reports(1, 9, list(cannot_tell_reports(1)))
                 with pytest.raises(Problem) as refused:
                     await post(one, "/v1/reports", msgspec.json.encode(one_more))
                 assert (refused.value.status, refused.value.headers["Retry-After"]) == (429, "1")
                 asked.append(group.create_task(one.admission.reports(modest.principal, one_more)))
-                one.node.flowing.set()
+                one.node.unblocked.set()
             assert [len(task.result().items) for task in asked] == [MAX_ITEMS, MAX_ITEMS, MAX_ITEMS, 1]
             assert (await one.admission.fences(greedy[0].principal, Fences(1, 10, []))) is not None
             assert one.admission._queued_by_credential == {}
@@ -206,7 +210,7 @@ def test_permit_requests_about_nothing_are_forgotten_and_bounded_until_then(monk
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker = FakeWorker(one)
             claim = await worker.launched()
             owned = one.runner.owned

@@ -14,7 +14,7 @@ from tests.rigs.runner import (
     elapsed_s,
     running,
     tick,
-    triggered,
+    trigger_run,
     voter,
 )
 
@@ -32,7 +32,7 @@ def test_a_poll_without_news_is_held_back_and_ended_at_once_by_a_claim() -> None
             async with asyncio.TaskGroup() as group:
                 polling = group.create_task(worker.poll(5.0))
                 await asyncio.sleep(0.5)
-                await triggered(one)
+                await trigger_run(one)
                 begun = elapsed_s()
             assert len(polling.result().claims) == 1
             assert elapsed_s() - begun < 0.05
@@ -46,7 +46,7 @@ def test_no_poll_is_held_for_so_long_that_its_worker_would_look_silent() -> None
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            await triggered(one)
+            await trigger_run(one)
             await worker.launched()
             for _ in range(10):
                 begun = elapsed_s()
@@ -63,7 +63,7 @@ def test_what_was_told_once_is_told_again_but_not_in_a_tight_circle() -> None:
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.claim()
             begun = elapsed_s()
             assert (await worker.poll(5.0)).claims == [claim], "its reply may have been lost"
@@ -83,7 +83,7 @@ def test_a_worker_that_polls_anew_because_it_has_room_gets_its_claim_at_once(mon
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker, read = FakeWorker(one, slots=0), one.node.read
             waits_s = dict[object, float]()
 
@@ -111,7 +111,7 @@ def test_a_stop_ends_a_held_poll_and_is_repeated_until_confirmed() -> None:
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             claim = await worker.launched()
             async with asyncio.TaskGroup() as group:
                 polling = group.create_task(worker.poll(5.0))
@@ -136,13 +136,13 @@ def test_a_worker_hears_at_once_that_a_later_run_takes_the_place_of_its_own(by: 
             await one.apply(tick(every_s=3 if by == "instant" else 3_600, overlap="cancel_previous"))
             worker = FakeWorker(one)
             if by == "trigger":
-                await triggered(one, "t1")
+                await trigger_run(one, "t1")
             claim = await worker.launched()
             async with asyncio.TaskGroup() as group:
                 polling = group.create_task(worker.poll(5.0))
                 await asyncio.sleep(0.5)
                 if by == "trigger":
-                    await triggered(one, "t2")
+                    await trigger_run(one, "t2")
                 begun = elapsed_s()
             (stop,) = polling.result().stops
             assert stop.run_id == claim.binding.run_id
@@ -161,7 +161,7 @@ def test_a_report_leaves_the_held_poll_open_for_the_next_claim() -> None:
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one, slots=2)
-            await triggered(one, "t1")
+            await trigger_run(one, "t1")
             claim = await worker.launched()
             async with asyncio.TaskGroup() as group:
                 polling = group.create_task(worker.poll(5.0))
@@ -170,7 +170,7 @@ def test_a_report_leaves_the_held_poll_open_for_the_next_claim() -> None:
                 await asyncio.sleep(0.5)
                 assert not polling.done()
                 begun = elapsed_s()
-                later = await triggered(one, "t2")
+                later = await trigger_run(one, "t2")
             assert [each.binding.run_id for each in polling.result().claims] == [later]
             assert elapsed_s() - begun < 0.05
 
@@ -189,7 +189,7 @@ def test_a_held_poll_of_an_owner_that_is_none_any_more_says_so() -> None:
                 await asyncio.sleep(0.01)
                 assert polling.done()
             assert not isinstance(polling.result(), PollReply)
-            assert (await worker.not_owner()).owner == "node2"
+            assert (await worker.poll_non_owner()).owner == "node2"
 
     simulate(story)
 
@@ -202,7 +202,7 @@ def test_no_more_claims_than_slots_and_the_pool_allow() -> None:
             pool = schedule_spec.PoolSpec("narrow", 3)
             await one.apply(*(tick(name, 3_600, pool="narrow") for name in names), pools=(pool,))
             for name in names:
-                await triggered(one, f"t-{name}", name)
+                await trigger_run(one, f"t-{name}", name)
             small, big = FakeWorker(one, slots=1), FakeWorker(one, "w2", slots=9)
             stranger = FakeWorker(one, "w3", pools=frozenset({"default"}), slots=9)
             await asyncio.sleep(0.1)
@@ -223,7 +223,7 @@ def test_an_older_poll_is_answered_and_believed_in_nothing() -> None:
             worker = FakeWorker(one)
             await worker.poll()
             stale = worker.message(5.0)
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.launched()
             await worker.poll()
             begun = elapsed_s()

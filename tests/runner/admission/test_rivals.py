@@ -6,7 +6,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from tests.rigs.admission import post
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 LEDGER = "5d1c7e20b94f4a6c8e3f0a2b6d7c9e11"
 
@@ -30,7 +30,7 @@ def test_who_holds_a_workers_credential_and_not_its_ledger_ends_none_of_its_atte
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker = FakeWorker(one, ledger=LEDGER)
             claim = await worker.launched()
             accepted = [attempt.state for attempt in one.attempts()]
@@ -57,7 +57,7 @@ def test_a_claim_names_its_ledger_to_that_ledger_alone() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker = FakeWorker(one, ledger=LEDGER)
             claim = await worker.claim()
         another = voter(one.log)
@@ -79,7 +79,7 @@ def test_the_word_of_a_real_ledger_about_anothers_attempt_does_not_show_it() -> 
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             claim = await FakeWorker(one, ledger="before-the-disk-was-lost").launched()
             after = FakeWorker(one, incarnation="i2", ledger=LEDGER)
             assert (await after.report(after.cannot_tell(claim))).kind == "evidence"

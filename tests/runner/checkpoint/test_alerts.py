@@ -24,8 +24,8 @@ from fencepost.runner.management.forms.schedules import body_of
 from fencepost.runner.notification_text import TYPES, render
 from fencepost.schedules.file_text import file_text
 from tests.rigs import night, rows
-from tests.rigs.alert_services import ROUTING_KEY, accepts
-from tests.rigs.checkpoint import delivering, hook, spec
+from tests.rigs.alert_services import ROUTING_KEY, is_valid_payload
+from tests.rigs.checkpoint import spec, webhook_checkpoint, webhook_spec
 from tests.rigs.console import console
 from tests.rigs.management import OPERATOR, TENANT, decoded
 from tests.runner.checkpoint.test_notices import RULE_ID, ended, notices, sent
@@ -39,29 +39,29 @@ def body(**changes):
     return msgspec.convert(fields | changes, NotifyBody)
 
 
-def with_rule(book, **changes):
-    result = book.apply(rule_spec(body(**changes), RULE_ID), endpoints=(rows.endpoint("chat", namespace="ops"),))
+def with_rule(driver, **changes):
+    result = driver.apply(rule_spec(body(**changes), RULE_ID), endpoints=(rows.endpoint("chat", namespace="ops"),))
     assert result.kind == "done"
-    return book
+    return driver
 
 
-def attempt(book, run_id, n, status):
-    book.now_ms = max(book.now_ms, book.run(run_id).not_before_ms)
-    assert book.claim(run_id, n).kind == "claimed"
-    book.admit(run_id, n, reservation=f"{run_id}.{n}")
-    book.finish(
+def attempt(driver, run_id, n, status):
+    driver.now_ms = max(driver.now_ms, driver.run(run_id).not_before_ms)
+    assert driver.claim(run_id, n).kind == "claimed"
+    driver.admit(run_id, n, reservation=f"{run_id}.{n}")
+    driver.finish(
         run_id, n, succeeded=status == 200, reason=None if status == 200 else "http", exit_code=None, http_status=status
     )
 
 
 def test_a_global_rule_covers_the_cluster_and_schedules_that_were_already_failing():
-    book = delivering(spec())
-    ended(book, 1_000, succeeded=False)
-    with_rule(book, on=["failed", "voter_away"], body="events")
-    ended(book, 2_000, succeeded=False)
-    book.do(ClusterTrouble("voter_away", "node2", False))
-    (notice,) = notices(book)
-    assert [each["type"] for each in sent(book, notice)["events"]] == ["schedule.run.failed", "voter.away"]
+    driver = webhook_checkpoint(spec())
+    ended(driver, 1_000, succeeded=False)
+    with_rule(driver, on=["failed", "voter_away"], body="events")
+    ended(driver, 2_000, succeeded=False)
+    driver.do(ClusterTrouble("voter_away", "node2", False))
+    (notice,) = notices(driver)
+    assert [each["type"] for each in sent(driver, notice)["events"]] == ["schedule.run.failed", "voter.away"]
 
 
 @pytest.mark.parametrize(
@@ -74,26 +74,26 @@ def test_a_global_rule_covers_the_cluster_and_schedules_that_were_already_failin
     ],
 )
 def test_uncovered_namespaces(changes, uncovered):
-    book = with_rule(delivering(), **changes)
-    assert uncovered_namespaces(book.db, None, 10) == uncovered
-    assert uncovered_namespaces(book.db, {"ops"}, 10) == []
+    driver = with_rule(webhook_checkpoint(), **changes)
+    assert uncovered_namespaces(driver.db, None, 10) == uncovered
+    assert uncovered_namespaces(driver.db, {"ops"}, 10) == []
 
 
 def test_a_restricted_credential_cannot_write_silence_or_redirect_a_global_rule():
     with pytest.raises(Problem, match="all namespaces"):
         check_request(ApplyBody(notify=(body(endpoint="demo/ledger"),)), TENANT)
-    book = with_rule(delivering(), endpoint="demo/ledger")
-    operation = book.operation()
+    driver = with_rule(webhook_checkpoint(), endpoint="demo/ledger")
+    operation = driver.operation()
     for op in (
         Delete(operation, "demo", "all"),
         SetEnabled(operation, "demo", "all", enabled=False),
         Apply(operation, (), (rows.rule("all"),)),
         Apply(operation, (), (), (rows.endpoint(url="https://other.example/"),)),
     ):
-        protect_global_rules(book.db, None, OPERATOR, op)
+        protect_global_rules(driver.db, None, OPERATOR, op)
         with pytest.raises(Problem, match="all namespaces"):
-            protect_global_rules(book.db, None, TENANT, op)
-    protect_global_rules(book.db, None, TENANT, Apply(operation, (), (spec(),), (rows.endpoint(),)))
+            protect_global_rules(driver.db, None, TENANT, op)
+    protect_global_rules(driver.db, None, TENANT, Apply(operation, (), (spec(),), (rows.endpoint(),)))
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_new_settings_round_trip_and_need_cluster_version_2(changes):
 
 
 def test_an_exported_webhook_omits_unset_fields():
-    text = file_text(msgspec.to_builtins(ApplyBody(schedules=(body_of(hook()),))))
+    text = file_text(msgspec.to_builtins(ApplyBody(schedules=(body_of(webhook_spec()),))))
     assert tomllib.loads(text)["schedule"][0]["webhook"] == {"endpoint": "ledger", "body": "{}"}
 
 
@@ -132,48 +132,48 @@ def test_conflicting_settings_name_the_fix(changes, fix):
 @pytest.mark.parametrize("version", [1, 2])
 def test_one_run_marks_an_endpoint_failing_and_notifies_from_version_2(version, monkeypatch):
     monkeypatch.setattr(ops, "VERSION", version)
-    book = with_rule(delivering(), namespace="demo", **COMMAND)
-    run_id = book.a_run()
+    driver = with_rule(webhook_checkpoint(), namespace="demo", **COMMAND)
+    run_id = driver.create_run()
     for n in range(1, 10):
-        attempt(book, run_id, n, 405)
-        assert [*map(health_of, queries.endpoints(book.db, unhealthy_only=True))] == ["failing"] * (n >= 5)
-        assert book.db.execute("SELECT count FROM notices").fetchall() == [(1,)] * (n >= 5 and version == 2)
+        attempt(driver, run_id, n, 405)
+        assert [*map(health_of, queries.endpoints(driver.db, unhealthy_only=True))] == ["failing"] * (n >= 5)
+        assert driver.db.execute("SELECT count FROM notices").fetchall() == [(1,)] * (n >= 5 and version == 2)
 
 
 @pytest.mark.parametrize("changes", [{"body": "events"}, {"endpoint": "demo/ledger"}, {"schedules": "backup-*"}])
 def test_rules_that_get_no_endpoint_alert(changes):
-    book = with_rule(delivering(), **changes)
-    run_id = book.a_run()
+    driver = with_rule(webhook_checkpoint(), **changes)
+    run_id = driver.create_run()
     for n in range(1, 7):
-        attempt(book, run_id, n, 405)
-    assert notices(book) == []
+        attempt(driver, run_id, n, 405)
+    assert notices(driver) == []
 
 
 def test_an_endpoint_alert_is_resolved_by_the_next_delivery():
-    book = with_rule(delivering(), **PAGERDUTY)
-    run_id = book.a_run()
+    driver = with_rule(webhook_checkpoint(), **PAGERDUTY)
+    run_id = driver.create_run()
     for n, status in enumerate([405] * 6 + [200], 1):
-        attempt(book, run_id, n, status)
-    trigger, resolve = (sent(book, each) for each in notices(book))
+        attempt(driver, run_id, n, status)
+    trigger, resolve = (sent(driver, each) for each in notices(driver))
     assert trigger["payload"]["summary"] == "Deliveries to endpoint demo/ledger keep failing (HTTP status 405)"
     assert resolve == {"event_action": "resolve", "dedup_key": trigger["dedup_key"]}
 
 
 def test_pagerduty_events_are_ordered_per_subject_across_retries():
-    book = with_rule(delivering(spec()), on=["failed", "voter_away"], **PAGERDUTY)
+    driver = with_rule(webhook_checkpoint(spec()), on=["failed", "voter_away"], **PAGERDUTY)
     for second in (1, 2, 3):
-        ended(book, second * 1_000, succeeded=second == 2)
-    book.now_ms += 1
-    book.do(ClusterTrouble("voter_away", "node2", False))
-    *ordered, unrelated = notices(book)
+        ended(driver, second * 1_000, succeeded=second == 2)
+    driver.now_ms += 1
+    driver.do(ClusterTrouble("voter_away", "node2", False))
+    *ordered, unrelated = notices(driver)
     assert len(ordered) == 3
     for run in ordered:
-        assert book.claimable() == [run.run_id, unrelated.run_id]
-        attempt(book, run.run_id, 1, 503)
-        assert set(book.claimable()) <= {run.run_id, unrelated.run_id}
-        attempt(book, run.run_id, 2, 200)
+        assert driver.claimable() == [run.run_id, unrelated.run_id]
+        attempt(driver, run.run_id, 1, 503)
+        assert set(driver.claimable()) <= {run.run_id, unrelated.run_id}
+        attempt(driver, run.run_id, 2, 200)
     unused = "SELECT digest FROM payloads EXCEPT SELECT digest FROM runs EXCEPT SELECT digest FROM schedules"
-    assert book.db.execute(unused).fetchall() == []
+    assert driver.db.execute(unused).fetchall() == []
 
 
 @pytest.mark.parametrize("service", ["discord", "teams", "pagerduty"])
@@ -185,7 +185,7 @@ def test_the_largest_notification_fits_and_carries_no_mention_or_header(service)
         message = json.loads(
             render(Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)).body
         )
-        assert accepts(service, message | {"routing_key": ROUTING_KEY})
+        assert is_valid_payload(service, message | {"routing_key": ROUTING_KEY})
         assert not {"@", "<"} & set(str(message.get("payload", {}).get("summary", message)))
         assert "\n" not in render(Draft("ops/all", trigger, False, news, 20)).env["FENCEPOST_SUBJECT"]
         if service == "discord":
@@ -195,21 +195,21 @@ def test_the_largest_notification_fits_and_carries_no_mention_or_header(service)
 
 
 def test_the_last_duration_is_that_of_the_newest_finished_run():
-    book, last_ms = delivering(spec()), None
+    driver, last_ms = webhook_checkpoint(spec()), None
     for due_ms, duration_ms, succeeded in ((10_000, 2_500, True), (20_000, 700, False), (30_000, 40, True)):
-        run_id = book.admitted(due_ms)
-        assert schedule_health.by_name(book.db, None, ("", ""), 1)[0].duration_ms == last_ms
-        book.now_ms += duration_ms
-        book.finish(run_id, succeeded=succeeded)
+        run_id = driver.admitted(due_ms)
+        assert schedule_health.by_name(driver.db, None, ("", ""), 1)[0].duration_ms == last_ms
+        driver.now_ms += duration_ms
+        driver.finish(run_id, succeeded=succeeded)
         last_ms = duration_ms
 
 
 async def test_status_and_the_console_show_an_endpoint_that_fails_for_one_run():
-    book = delivering()
-    run_id = book.a_run()
+    driver = webhook_checkpoint()
+    run_id = driver.create_run()
     for n in range(1, 10):
-        attempt(book, run_id, n, 405)
-    voters = night.voters(book.db)
+        attempt(driver, run_id, n, 405)
+    voters = night.voters(driver.db)
     assert [each["name"] for each in decoded(await voters[0].ask("GET", "/v1/status"))["held_up"]] == ["demo/ledger"]
     async with console(voters) as site:
         await site.sign_in()
@@ -221,9 +221,9 @@ async def test_status_and_the_console_show_an_endpoint_that_fails_for_one_run():
 
 @pytest.mark.parametrize(("failures", "is_reported"), [(4, False), (5, True)])
 async def test_metrics_report_a_failing_endpoint(failures, is_reported):
-    book = delivering()
-    run_id = book.a_run()
+    driver = webhook_checkpoint()
+    run_id = driver.create_run()
     for n in range(1, failures + 1):
-        attempt(book, run_id, n, 500)
-    reply = await night.voters(book.db)[0].ask("GET", "/metrics")
+        attempt(driver, run_id, n, 500)
+    reply = await night.voters(driver.db)[0].ask("GET", "/metrics")
     assert (b'fencepost_endpoint_unhealthy{endpoint="demo/ledger"} 1.0' in reply.body) is is_reported

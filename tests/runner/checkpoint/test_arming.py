@@ -9,26 +9,26 @@ from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from tests.rigs.checkpoint import HOUR_MS, Book, spec
+from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, spec
 
 NOW_MS = 10 * HOUR_MS
 CRON = schedule_spec.Cron("* * * * *")
 
 
-def row(book: Book) -> Schedule:
-    found = queries.schedule_named(book.db, "demo", "tick")
+def row(driver: CheckpointDriver) -> Schedule:
+    found = queries.schedule_named(driver.db, "demo", "tick")
     assert found is not None
     return found
 
 
-def applied(book: Book, trigger: schedule_spec.TriggerSpec, **changes: Any) -> OpResult:
-    return book.apply(spec(trigger=trigger, **changes))
+def applied(driver: CheckpointDriver, trigger: schedule_spec.TriggerSpec, **changes: Any) -> OpResult:
+    return driver.apply(spec(trigger=trigger, **changes))
 
 
-def new_book() -> Book:
-    book = Book(now_ms=NOW_MS)
-    book.acquire()
-    return book
+def new_driver() -> CheckpointDriver:
+    driver = CheckpointDriver(now_ms=NOW_MS)
+    driver.acquire()
+    return driver
 
 
 @pytest.mark.parametrize(
@@ -44,52 +44,54 @@ def new_book() -> Book:
 )
 def test_a_late_at_is_armed_within_the_window_of_its_schedule(late_ms: int, window_s: int, armed: bool) -> None:
     late, window = schedule_spec.At((NOW_MS - late_ms,)), schedule_spec.CatchUp(window_s=window_s)
-    book = new_book()
-    result = applied(book, late, catch_up=window)
+    driver = new_driver()
+    result = applied(driver, late, catch_up=window)
     assert result.reason == (None if armed else "at_has_passed")
     if armed:
-        assert row(book).watermark_ms == NOW_MS - late_ms - 1
-    book = new_book()
-    assert applied(book, schedule_spec.AnyOf((CRON, late)), catch_up=window).kind == "done", "the other trigger goes on"
-    assert row(book).watermark_ms == (NOW_MS - late_ms - 1 if armed else NOW_MS)
-    assert row(book).defined_ms == NOW_MS
+        assert row(driver).watermark_ms == NOW_MS - late_ms - 1
+    driver = new_driver()
+    assert applied(driver, schedule_spec.AnyOf((CRON, late)), catch_up=window).kind == "done", (
+        "the other trigger goes on"
+    )
+    assert row(driver).watermark_ms == (NOW_MS - late_ms - 1 if armed else NOW_MS)
+    assert row(driver).defined_ms == NOW_MS
 
 
 def test_of_several_instants_those_within_the_window_are_armed_and_all_past_is_refused() -> None:
-    book = new_book()
-    assert applied(book, schedule_spec.At((1_000, NOW_MS - 5_000, NOW_MS - 3_000, NOW_MS + 1))).kind == "done"
-    assert row(book).watermark_ms == NOW_MS - 5_001
-    book = new_book()
-    assert applied(book, schedule_spec.At((1_000, NOW_MS + 1))).kind == "done"
-    assert row(book).watermark_ms == NOW_MS
+    driver = new_driver()
+    assert applied(driver, schedule_spec.At((1_000, NOW_MS - 5_000, NOW_MS - 3_000, NOW_MS + 1))).kind == "done"
+    assert row(driver).watermark_ms == NOW_MS - 5_001
+    driver = new_driver()
+    assert applied(driver, schedule_spec.At((1_000, NOW_MS + 1))).kind == "done"
+    assert row(driver).watermark_ms == NOW_MS
     for gone in (
         schedule_spec.At((1_000, 2_000)),
         schedule_spec.AnyOf((schedule_spec.At((1_000,)), schedule_spec.At((2_000, 3_000)))),
     ):
-        assert applied(new_book(), gone).reason == "at_has_passed"
+        assert applied(new_driver(), gone).reason == "at_has_passed"
 
 
 def test_no_definition_names_more_instants_than_one_look_may_find_due() -> None:
     many = tuple(range(NOW_MS + 1, NOW_MS + MAX_WAITING + 1))
-    assert applied(new_book(), schedule_spec.At(many)).kind == "done"
+    assert applied(new_driver(), schedule_spec.At(many)).kind == "done"
     assert (
-        applied(new_book(), schedule_spec.AnyOf((schedule_spec.At(many), schedule_spec.At((1,))))).reason
+        applied(new_driver(), schedule_spec.AnyOf((schedule_spec.At(many), schedule_spec.At((1,))))).reason
         == "too_many_instants"
     )
 
 
 def test_only_what_a_definition_is_the_first_to_name_is_armed() -> None:
     first, second = NOW_MS - 5_000, NOW_MS - 3_000
-    book = new_book()
-    applied(book, schedule_spec.At((first, NOW_MS + HOUR_MS)))
-    book.materialise(first)
-    assert row(book).watermark_ms == NOW_MS
-    book.now_ms += 1_000
-    applied(book, schedule_spec.At((first, NOW_MS + HOUR_MS)), overlap="allow")
-    assert row(book).watermark_ms == book.now_ms - 1_000, "an edit of anything else arms nothing"
-    book.now_ms += 4_000
-    applied(book, schedule_spec.AnyOf((CRON, schedule_spec.At((first, second, book.now_ms - 1_000)))))
-    assert row(book).watermark_ms == book.now_ms - 1_001, "what was planned past stays past"
-    book.now_ms += 1_000
+    driver = new_driver()
+    applied(driver, schedule_spec.At((first, NOW_MS + HOUR_MS)))
+    driver.materialise(first)
+    assert row(driver).watermark_ms == NOW_MS
+    driver.now_ms += 1_000
+    applied(driver, schedule_spec.At((first, NOW_MS + HOUR_MS)), overlap="allow")
+    assert row(driver).watermark_ms == driver.now_ms - 1_000, "an edit of anything else arms nothing"
+    driver.now_ms += 4_000
+    applied(driver, schedule_spec.AnyOf((CRON, schedule_spec.At((first, second, driver.now_ms - 1_000)))))
+    assert row(driver).watermark_ms == driver.now_ms - 1_001, "what was planned past stays past"
+    driver.now_ms += 1_000
     late = schedule_spec.At((first, second))
-    assert applied(book, late).reason == "at_has_passed"
+    assert applied(driver, late).reason == "at_has_passed"

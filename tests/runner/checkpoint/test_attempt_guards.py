@@ -87,7 +87,7 @@ def test_a_host_s_proof_does_not_stand_for_a_human_s_word_unless_the_schedule_sa
 
 def test_what_a_worker_watches_is_active_again_unless_it_has_said_that_it_cannot_tell() -> None:
     lost, watched = words.Lose("worker_out_of_contact"), words.Resume("b", "disk")
-    unknown = pairs.after(pairs.admit(), pairs.accept(), lost)
+    unknown = pairs.attempt_after(pairs.admit(), pairs.accept(), lost)
     back = moved(unknown, watched)
     assert (back.state, back.reason) == (AttemptState.ACCEPTED, None)
     assert refusal(unknown, words.Resume("b", "other disk"), pairs.facts()) is Reason.LEDGER_DIFFERS
@@ -246,7 +246,7 @@ def test_a_permit_that_may_still_be_used_bars_a_statement() -> None:
     lost = pairs.in_state(AttemptState.UNKNOWN)
     _, decision = step(lost, pairs.attest(), pairs.facts(), now_ms=pairs.EXPIRED_MS - 1)
     assert decision == Denied(Reason.PERMIT_UNUSED, AttemptState.UNKNOWN)
-    used = pairs.after(pairs.admit(), pairs.accept(), words.Lose("worker_out_of_contact"))
+    used = pairs.attempt_after(pairs.admit(), pairs.accept(), words.Lose("worker_out_of_contact"))
     assert step(used, pairs.attest(), pairs.facts(), now_ms=pairs.NOW_MS)[1] == Moved()
 
 
@@ -284,15 +284,15 @@ def test_completion_that_beats_a_cancellation_has_won() -> None:
 @pytest.mark.parametrize(
     ("attempt", "command"),
     [
-        (pairs.after(pairs.admit(), pairs.accept()), pairs.accept()),
-        (pairs.after(pairs.admit(), pairs.accept(), pairs.finish()), pairs.accept()),
-        (pairs.after(pairs.admit(), pairs.finish()), pairs.finish()),
-        (pairs.after(pairs.admit(), pairs.finish(succeeded=False)), pairs.finish(succeeded=False)),
-        (pairs.after(pairs.admit(), pairs.finish(incarnation="b")), pairs.finish(incarnation="b")),
-        (pairs.after(pairs.admit(), pairs.forfeit()), pairs.forfeit()),
-        (pairs.after(pairs.admit(), words.Cancel(), pairs.forfeit()), pairs.forfeit()),
-        (pairs.after(pairs.admit(), words.Cancel(), pairs.stopped()), pairs.stopped()),
-        (pairs.after(pairs.admit(), pairs.cannot_tell()), pairs.cannot_tell()),
+        (pairs.attempt_after(pairs.admit(), pairs.accept()), pairs.accept()),
+        (pairs.attempt_after(pairs.admit(), pairs.accept(), pairs.finish()), pairs.accept()),
+        (pairs.attempt_after(pairs.admit(), pairs.finish()), pairs.finish()),
+        (pairs.attempt_after(pairs.admit(), pairs.finish(succeeded=False)), pairs.finish(succeeded=False)),
+        (pairs.attempt_after(pairs.admit(), pairs.finish(incarnation="b")), pairs.finish(incarnation="b")),
+        (pairs.attempt_after(pairs.admit(), pairs.forfeit()), pairs.forfeit()),
+        (pairs.attempt_after(pairs.admit(), words.Cancel(), pairs.forfeit()), pairs.forfeit()),
+        (pairs.attempt_after(pairs.admit(), words.Cancel(), pairs.stopped()), pairs.stopped()),
+        (pairs.attempt_after(pairs.admit(), pairs.cannot_tell()), pairs.cannot_tell()),
         (pairs.unresolved(), words.Lose("stop_deadline")),
         (pairs.in_state(AttemptState.CANCELLING), words.Cancel()),
         (pairs.in_state(AttemptState.NOT_LAUNCHED), words.Fence(why="drain", worker="w1")),

@@ -135,5 +135,5 @@ def test_what_holds_capacity_and_what_was_launched() -> None:
     assert holding == {AttemptState.CLAIMED, *UNCERTAIN}
     launched = {state for state in AttemptState if was_launched(pairs.in_state(state))}
     assert launched == set(AttemptState) - {AttemptState.CLAIMED, AttemptState.NOT_LAUNCHED}
-    assert not was_launched(pairs.after(pairs.admit(), pairs.forfeit()))
+    assert not was_launched(pairs.attempt_after(pairs.admit(), pairs.forfeit()))
     assert set(TERMINAL) | set(UNCERTAIN) | {AttemptState.CLAIMED} == set(AttemptState)

@@ -11,46 +11,46 @@ from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.worker.protocol import Accept
 from tests.rigs import pairs
-from tests.rigs.checkpoint import Book, owned_book, rendered_events, spec
+from tests.rigs.checkpoint import CheckpointDriver, owned_checkpoint, rendered_events, spec
 
 EXPIRED_MS = 80_000  # no permit of these stories may be used any more
 
 
-def listed(book: Book, worker: str = "w1", incarnation: str = "a") -> tuple[AttestedRow, ...]:
-    rows = attestable.of_incarnation(book.db, worker, incarnation, 100)
+def listed(driver: CheckpointDriver, worker: str = "w1", incarnation: str = "a") -> tuple[AttestedRow, ...]:
+    rows = attestable.of_incarnation(driver.db, worker, incarnation, 100)
     return tuple(AttestedRow(each.run_id, each.n, each.revision) for each in rows)
 
 
-def attest_all(book: Book, **changes: Any) -> OpResult:
+def attest_all(driver: CheckpointDriver, **changes: Any) -> OpResult:
     values: dict[str, Any] = {
-        "operation": book.operation(principal="rita"),
+        "operation": driver.operation(principal="rita"),
         "worker": "w1",
         "incarnation": "a",
         "attester": "Rita",
         "statement": "the host burnt",
         "evidence": "ticket 7",
-        "attempts": listed(book),
+        "attempts": listed(driver),
     }
-    book.now_ms = max(book.now_ms, EXPIRED_MS)
-    return book.do(AttestIncarnationOp(**{**values, **changes}))
+    driver.now_ms = max(driver.now_ms, EXPIRED_MS)
+    return driver.do(AttestIncarnationOp(**{**values, **changes}))
 
 
-def lost_host() -> tuple[Book, str, str]:
+def lost_host() -> tuple[CheckpointDriver, str, str]:
     """Return a book in which w1/a left one Unknown attempt and one Cancelling that stays unresolved."""
-    book = owned_book(spec(), spec("other"))
-    unknown = book.admitted(1_000)
-    (cancelling,) = book.materialise(1_000, name="other").detail["runs"]
-    book.claim(cancelling)
-    book.admit(cancelling)
-    book.cancel(cancelling)
-    book.lose(unknown)
-    book.lose(cancelling)
-    return book, unknown, cancelling
+    driver = owned_checkpoint(spec(), spec("other"))
+    unknown = driver.admitted(1_000)
+    (cancelling,) = driver.materialise(1_000, name="other").detail["runs"]
+    driver.claim(cancelling)
+    driver.admit(cancelling)
+    driver.cancel(cancelling)
+    driver.lose(unknown)
+    driver.lose(cancelling)
+    return driver, unknown, cancelling
 
 
 def test_all_of_a_lost_incarnation_is_quiesced_by_one_statement_and_told_run_by_run() -> None:
-    book, unknown, cancelling = lost_host()
-    done = attest_all(book)
+    driver, unknown, cancelling = lost_host()
+    done = attest_all(driver)
     assert done.kind == "done"
     assert (done.detail["worker"], done.detail["incarnation"]) == ("w1", "a")
     assert {
@@ -60,42 +60,42 @@ def test_all_of_a_lost_incarnation_is_quiesced_by_one_statement_and_told_run_by_
         (cancelling, 1, "Quiesced", "Quiesced"),
     }
     for run_id in (unknown, cancelling):
-        assert book.states(run_id) == ("Quiesced", "Quiesced")
-        assert not book.run(run_id).holds_slot
-        (event,) = [e for e in rendered_events(book.db, run_id=run_id, limit=9) if e.op == "attest" and e.attempt]
+        assert driver.states(run_id) == ("Quiesced", "Quiesced")
+        assert not driver.run(run_id).holds_slot
+        (event,) = [e for e in rendered_events(driver.db, run_id=run_id, limit=9) if e.op == "attest" and e.attempt]
         assert (event.actor, event.why) == ("rita", "attested by Rita, with all of incarnation a")
         assert event.evidence == "the host burnt (ticket 7)"
     assert "incarnation:w1/a" in done.changed
 
 
 def test_an_attested_incarnation_that_returns_gets_nothing_and_is_still_answered() -> None:
-    book, unknown, _ = lost_host()
-    book.now_ms = 2_000
-    waiting = book.do(Trigger(book.operation("t2"), "demo", "tick")).detail["run_id"]
-    assert book.run(waiting).reason == "overlap"  # an Unknown run keeps its slot
-    assert attest_all(book).kind == "done"
-    later = book.a_run(3_000)
-    assert book.claim(later).reason == "incarnation_retired"
-    assert book.claim(later, worker="w1/b").kind == "claimed"
-    assert book.finish(unknown).kind == "evidence"
-    assert book.states(unknown) == ("Quiesced", "Quiesced")
+    driver, unknown, _ = lost_host()
+    driver.now_ms = 2_000
+    waiting = driver.do(Trigger(driver.operation("t2"), "demo", "tick")).detail["run_id"]
+    assert driver.run(waiting).reason == "overlap"  # an Unknown run keeps its slot
+    assert attest_all(driver).kind == "done"
+    later = driver.create_run(3_000)
+    assert driver.claim(later).reason == "incarnation_retired"
+    assert driver.claim(later, worker="w1/b").kind == "claimed"
+    assert driver.finish(unknown).kind == "evidence"
+    assert driver.states(unknown) == ("Quiesced", "Quiesced")
 
 
 def test_a_claim_of_an_attested_incarnation_gets_no_permit() -> None:
-    book = owned_book(spec(), spec("other"))
-    unknown = book.admitted(1_000)
-    (claimed,) = book.materialise(1_000, name="other").detail["runs"]
-    book.claim(claimed)
-    book.lose(unknown)
-    assert attest_all(book).kind == "done"
-    assert book.admit(claimed).reason == "incarnation_retired"
-    assert book.states(claimed) == ("Active", "Claimed")
+    driver = owned_checkpoint(spec(), spec("other"))
+    unknown = driver.admitted(1_000)
+    (claimed,) = driver.materialise(1_000, name="other").detail["runs"]
+    driver.claim(claimed)
+    driver.lose(unknown)
+    assert attest_all(driver).kind == "done"
+    assert driver.admit(claimed).reason == "incarnation_retired"
+    assert driver.states(claimed) == ("Active", "Claimed")
 
 
 @pytest.mark.parametrize("wrong", ["one is missing", "one too many", "another incarnation's", "named twice", "none"])
 def test_another_list_than_there_is_changes_nothing_and_is_told_the_right_one(wrong: str) -> None:
-    book, unknown, cancelling = lost_host()
-    right = listed(book)
+    driver, unknown, cancelling = lost_host()
+    right = listed(driver)
     rows = {
         "one is missing": right[1:],
         "one too many": (*right, AttestedRow("no-such-run", 1, 1)),
@@ -103,82 +103,84 @@ def test_another_list_than_there_is_changes_nothing_and_is_told_the_right_one(wr
         "named twice": (*right, right[0]),
         "none": (),
     }[wrong]
-    refused = attest_all(book, attempts=rows)
+    refused = attest_all(driver, attempts=rows)
     assert (refused.kind, refused.reason, refused.changed) == ("refused", "list_changed", ())
     told = {(row["run_id"], row["attempt"], row["row_revision"]) for row in refused.detail["attempts"]}
     assert told == {(row.run_id, row.attempt, row.row_revision) for row in right}
-    assert book.states(unknown) == ("Unknown", "Unknown")
-    assert book.states(cancelling) == ("Cancelling", "Cancelling")
-    assert not queries.is_retired(book.db, "w1", "a")
+    assert driver.states(unknown) == ("Unknown", "Unknown")
+    assert driver.states(cancelling) == ("Cancelling", "Cancelling")
+    assert not queries.is_retired(driver.db, "w1", "a")
 
 
 def test_a_row_that_changed_since_it_was_read_spoils_the_whole_statement() -> None:
-    book, unknown, cancelling = lost_host()
-    read = listed(book)
-    book.report(Accept, unknown, execution_id="e1", started_ms=1_500)
-    refused = attest_all(book, attempts=read)
+    driver, unknown, cancelling = lost_host()
+    read = listed(driver)
+    driver.report(Accept, unknown, execution_id="e1", started_ms=1_500)
+    refused = attest_all(driver, attempts=read)
     assert (refused.reason, [row["run_id"] for row in refused.detail["attempts"]]) == ("row_changed", [unknown])
-    assert book.states(cancelling) == ("Cancelling", "Cancelling")
-    assert attest_all(book).kind == "done"
+    assert driver.states(cancelling) == ("Cancelling", "Cancelling")
+    assert attest_all(driver).kind == "done"
 
 
 def test_an_incarnation_is_not_lost_while_anything_of_it_is_awaited() -> None:
-    book = owned_book(spec(), spec("other"))
-    unknown = book.admitted(1_000)
-    (running,) = book.materialise(1_000, name="other").detail["runs"]
-    book.claim(running)
-    book.admit(running)
-    book.lose(unknown)
-    refused = attest_all(book)
+    driver = owned_checkpoint(spec(), spec("other"))
+    unknown = driver.admitted(1_000)
+    (running,) = driver.materialise(1_000, name="other").detail["runs"]
+    driver.claim(running)
+    driver.admit(running)
+    driver.lose(unknown)
+    refused = attest_all(driver)
     assert (refused.reason, refused.detail) == ("still_open", {"open": 1})
-    book.cancel(running)
-    assert attest_all(book).reason == "still_open"  # its stop may still be confirmed
-    book.lose(running)
-    assert attest_all(book).kind == "done"
+    driver.cancel(running)
+    assert attest_all(driver).reason == "still_open"  # its stop may still be confirmed
+    driver.lose(running)
+    assert attest_all(driver).kind == "done"
 
 
 def test_what_a_process_that_only_hangs_may_still_launch_bars_the_statement() -> None:
-    book, unknown, _ = lost_host()
-    read = listed(book)
-    said = (book.operation(principal="rita"), "w1", "a", "Rita", "it must be dead", "no answer to ping", read)
-    refused = book.do(AttestIncarnationOp(*said))
+    driver, unknown, _ = lost_host()
+    read = listed(driver)
+    said = (driver.operation(principal="rita"), "w1", "a", "Rita", "it must be dead", "no answer to ping", read)
+    refused = driver.do(AttestIncarnationOp(*said))
     assert (refused.reason, refused.detail) == ("permit_unused", {"after": "1970-01-01T00:01:01Z"})
-    assert book.states(unknown) == ("Unknown", "Unknown")
-    assert attest_all(book).kind == "done", "after that instant"
+    assert driver.states(unknown) == ("Unknown", "Unknown")
+    assert attest_all(driver).kind == "done", "after that instant"
 
 
 def test_nothing_is_left_of_an_incarnation_that_nobody_knows_and_of_none() -> None:
-    book, _, _ = lost_host()
+    driver, _, _ = lost_host()
     for whose in ({"incarnation": "z"}, {"worker": "w2"}, {"worker": "", "incarnation": ""}):
-        assert attest_all(book, **whose, attempts=()).reason == "nothing_to_attest"
+        assert attest_all(driver, **whose, attempts=()).reason == "nothing_to_attest"
 
 
 def test_a_statement_needs_words_and_has_bounds() -> None:
-    book, _, _ = lost_host()
-    assert attest_all(book, statement=" ").reason == "incomplete"
-    assert attest_all(book, evidence="x" * 5_000).reason == "attestation_too_long"
+    driver, _, _ = lost_host()
+    assert attest_all(driver, statement=" ").reason == "incomplete"
+    assert attest_all(driver, evidence="x" * 5_000).reason == "attestation_too_long"
     many = tuple(AttestedRow("r", n, 1) for n in range(1, 1_002))
-    assert attest_all(book, attempts=many).reason == "too_many_attempts"
+    assert attest_all(driver, attempts=many).reason == "too_many_attempts"
 
 
 def test_the_same_key_hears_the_same_answer() -> None:
-    book, _, _ = lost_host()
-    rows, operation = listed(book), book.operation("k", principal="rita")
-    first = attest_all(book, operation=operation, attempts=rows)
-    again = attest_all(book, operation=operation, attempts=rows)
+    driver, _, _ = lost_host()
+    rows, operation = listed(driver), driver.operation("k", principal="rita")
+    first = attest_all(driver, operation=operation, attempts=rows)
+    again = attest_all(driver, operation=operation, attempts=rows)
     assert (again.again, again.detail, again.changed) == (True, first.detail, ())
 
 
 def test_what_sql_lists_is_what_the_table_lets_attest() -> None:
-    book = owned_book(spec(), spec("other"))
+    driver = owned_checkpoint(spec(), spec("other"))
     for at, attempt in enumerate([*(pairs.in_state(state) for state in AttemptState), pairs.unresolved()]):
         run_id = f"r{at}"
-        columns = [row[1] for row in book.db.execute("PRAGMA table_info(attempts)")]
+        columns = [row[1] for row in driver.db.execute("PRAGMA table_info(attempts)")]
         values = {**{name: getattr(attempt, name) for name in columns}, "run_id": run_id, "state": attempt.state.value}
-        book.db.execute(f"INSERT INTO attempts VALUES ({', '.join('?' * len(columns))})", [values[c] for c in columns])
-    may = {(each.state, each.unresolved) for each in attestable.iter_attestable(book.db)}
+        driver.db.execute(
+            f"INSERT INTO attempts VALUES ({', '.join('?' * len(columns))})", [values[c] for c in columns]
+        )
+    may = {(each.state, each.unresolved) for each in attestable.iter_attestable(driver.db)}
     assert may == {(AttemptState.UNKNOWN, False), (AttemptState.CANCELLING, True)}
-    plan = book.db.execute(
+    plan = driver.db.execute(
         "EXPLAIN QUERY PLAN SELECT * FROM attempts WHERE (state = 'Unknown' OR (state = 'Cancelling' AND unresolved = 1))"
         " AND worker = 'w1' AND incarnation = 'a' ORDER BY run_id, n"
     ).fetchall()

@@ -9,9 +9,9 @@ import pytest
 from fencepost.cluster.storage.sqlite import open_reader, open_writer
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.tables import cache
-from tests.explore.simulate.twins import difference
-from tests.rigs.checkpoint import CLUSTER, Book, owned_book, spec
-from tests.rigs.stories import STORIES, told
+from tests.explore.simulate.twins import find_divergence
+from tests.rigs.checkpoint import CLUSTER, CheckpointDriver, owned_checkpoint, spec
+from tests.rigs.stories import SCENARIO_FILES, run_scenario
 
 
 def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
@@ -25,26 +25,26 @@ def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
     with monkeypatch.context() as patch:
         patch.setattr(Checkpoint, "apply", noted)
-        told(path.read_text())
+        run_scenario(path.read_text())
     assert len(commands) > 2
     return commands
 
 
-@pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", SCENARIO_FILES, ids=lambda path: path.stem)
 @pytest.mark.slow
 def test_a_story_goes_alike_however_memory_is_treated(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert difference(CLUSTER, commands_of(path, monkeypatch)) is None
+    assert find_divergence(CLUSTER, commands_of(path, monkeypatch)) is None
 
 
 def test_memory_is_bounded_and_a_bound_makes_no_difference(monkeypatch: pytest.MonkeyPatch) -> None:
-    stories = [commands_of(path, monkeypatch) for path in STORIES[-3:]]
+    stories = [commands_of(path, monkeypatch) for path in SCENARIO_FILES[-3:]]
     monkeypatch.setattr(cache, "MAX_CACHED", 2)
-    assert [difference(CLUSTER, each) for each in stories] == [None] * 3
-    book = owned_book(*(spec(f"s{n}", schedule_id=f"id{n}") for n in range(9)))
-    book.now_ms = 1_000
+    assert [find_divergence(CLUSTER, each) for each in stories] == [None] * 3
+    driver = owned_checkpoint(*(spec(f"s{n}", schedule_id=f"id{n}") for n in range(9)))
+    driver.now_ms = 1_000
     for n in range(9):
-        book.materialise(1_000, name=f"s{n}")
-        known = book.machine._cache
+        driver.materialise(1_000, name=f"s{n}")
+        known = driver.machine._cache
         assert known is not None
         assert known._cached.size <= 2
 
@@ -52,30 +52,30 @@ def test_memory_is_bounded_and_a_bound_makes_no_difference(monkeypatch: pytest.M
 def test_nobody_is_told_of_a_claim_that_may_still_be_taken_back(tmp_path: Path) -> None:
     path = tmp_path / "checkpoint.db"
     with closing(open_writer(path, "NORMAL", create=True)) as db, closing(open_reader(path)) as reader:
-        book = Book(db=db)
-        book.acquire()
-        book.apply(spec(overlap="allow"))
-        first, second = book.a_run(1_000), book.a_run(2_000)
-        book.machine.committed()
+        driver = CheckpointDriver(db=db)
+        driver.acquire()
+        driver.apply(spec(overlap="allow"))
+        first, second = driver.create_run(1_000), driver.create_run(2_000)
+        driver.machine.committed()
 
         def told() -> list[str]:
-            by_worker = book.machine.open_attempts(reader)
+            by_worker = driver.machine.open_attempts(reader)
             return [run_id for of_worker in by_worker.values() for run_id, _ in of_worker]
 
         assert told() == []
         db.execute("BEGIN")
-        book.claim(first)
+        driver.claim(first)
         assert told() == []
         db.execute("COMMIT")
-        book.machine.committed()
+        driver.machine.committed()
         assert told() == [first]
         db.execute("BEGIN")
-        book.claim(second)
+        driver.claim(second)
         db.execute("SAVEPOINT trial")
-        book.cancel(first)
+        driver.cancel(first)
         db.execute("ROLLBACK TO trial")
-        book.machine.clear_caches()
+        driver.machine.clear_caches()
         assert told() == [first], "the claim before it stays, and is not committed yet"
         db.execute("COMMIT")
-        book.machine.committed()
+        driver.machine.committed()
         assert told() == [first, second]

@@ -10,7 +10,7 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.retry_backoff import retry_delay_ms
 from tests.rigs import pairs
-from tests.rigs.checkpoint import owned_book, spec
+from tests.rigs.checkpoint import owned_checkpoint, spec
 from tests.rigs.rows import run
 
 DAY_MS = 86_400_000
@@ -21,7 +21,7 @@ def failed(n: int = 1) -> Attempt:
 
 
 def forfeited(n: int = 1) -> Attempt:
-    return pairs.after(pairs.admit(), pairs.forfeit(), n=n)
+    return pairs.attempt_after(pairs.admit(), pairs.forfeit(), n=n)
 
 
 FAILED, FORFEITED = failed(), forfeited()
@@ -88,46 +88,46 @@ def test_a_factor_just_over_one_outgrows_every_pause_within_the_bound() -> None:
 
 def test_a_run_waits_by_the_policy_that_it_froze() -> None:
     retry = schedule_spec.Retry(attempts=4, backoff_ms=5_000, factor_milli=1_500, max_ms=9_000)
-    book = owned_book(spec(retry=retry))
-    run_id = book.admitted(1_000)
-    book.apply(spec(retry=schedule_spec.Retry(attempts=1)))
+    driver = owned_checkpoint(spec(retry=retry))
+    run_id = driver.admitted(1_000)
+    driver.apply(spec(retry=schedule_spec.Retry(attempts=1)))
     for n, pause in ((1, 5_000), (2, 7_500), (3, 9_000)):
-        book.finish(run_id, n, succeeded=False)
-        assert book.run(run_id).not_before_ms == book.now_ms + pause
-        book.now_ms += pause - 1
-        assert book.claim(run_id, n + 1).reason == "not_due"
-        book.now_ms += 1
-        assert book.claim(run_id, n + 1).kind == "claimed"
-        assert book.admit(run_id, n + 1).kind == "granted"
-    book.finish(run_id, 4, succeeded=False)
-    assert book.states(run_id) == ("Failed", "Failed", "Failed", "Failed", "Failed")
+        driver.finish(run_id, n, succeeded=False)
+        assert driver.run(run_id).not_before_ms == driver.now_ms + pause
+        driver.now_ms += pause - 1
+        assert driver.claim(run_id, n + 1).reason == "not_due"
+        driver.now_ms += 1
+        assert driver.claim(run_id, n + 1).kind == "claimed"
+        assert driver.admit(run_id, n + 1).kind == "granted"
+    driver.finish(run_id, 4, succeeded=False)
+    assert driver.states(run_id) == ("Failed", "Failed", "Failed", "Failed", "Failed")
 
 
 def test_a_run_keeps_the_exit_codes_that_it_froze() -> None:
-    book = owned_book(spec(retry=schedule_spec.Retry(attempts=3, on_exit_codes=(75, -9))))
-    run_id = book.admitted(1_000)
-    book.finish(run_id, succeeded=False, exit_code=-9)
-    assert book.states(run_id) == ("Pending", "Failed")
-    book.now_ms += 1_000
-    assert book.claim(run_id, 2).kind == "claimed"
-    book.admit(run_id, 2)
-    book.finish(run_id, 2, succeeded=False, exit_code=1)
-    assert book.states(run_id) == ("Failed", "Failed", "Failed")
+    driver = owned_checkpoint(spec(retry=schedule_spec.Retry(attempts=3, on_exit_codes=(75, -9))))
+    run_id = driver.admitted(1_000)
+    driver.finish(run_id, succeeded=False, exit_code=-9)
+    assert driver.states(run_id) == ("Pending", "Failed")
+    driver.now_ms += 1_000
+    assert driver.claim(run_id, 2).kind == "claimed"
+    driver.admit(run_id, 2)
+    driver.finish(run_id, 2, succeeded=False, exit_code=1)
+    assert driver.states(run_id) == ("Failed", "Failed", "Failed")
 
 
 def test_a_host_that_has_no_room_for_the_command_uses_up_no_retry() -> None:
-    book = owned_book(spec())
-    run_id = book.admitted(1_000)
-    book.finish(run_id, succeeded=False, reason="not_started", exit_code=None)
-    assert book.states(run_id) == ("Pending", "Failed")
-    book.now_ms += 999
-    assert book.claimable() == []
-    book.now_ms += 1
-    assert book.claimable() == [run_id]
+    driver = owned_checkpoint(spec())
+    run_id = driver.admitted(1_000)
+    driver.finish(run_id, succeeded=False, reason="not_started", exit_code=None)
+    assert driver.states(run_id) == ("Pending", "Failed")
+    driver.now_ms += 999
+    assert driver.claimable() == []
+    driver.now_ms += 1
+    assert driver.claimable() == [run_id]
 
 
 def test_a_throttled_submission_waits_for_retry_after():
-    book = owned_book(spec())
-    run_id = book.admitted(1_000)
-    book.finish(run_id, succeeded=False, reason="not_started", exit_code=None, retry_after_ms=120_000)
-    assert book.run(run_id).not_before_ms == book.now_ms + 120_000
+    driver = owned_checkpoint(spec())
+    run_id = driver.admitted(1_000)
+    driver.finish(run_id, succeeded=False, reason="not_started", exit_code=None, retry_after_ms=120_000)
+    assert driver.run(run_id).not_before_ms == driver.now_ms + 120_000

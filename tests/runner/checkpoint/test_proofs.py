@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.worker.protocol import CannotTell, Quiet
-from tests.rigs.checkpoint import owned_book, spec
+from tests.rigs.checkpoint import owned_checkpoint, spec
 
 
 @pytest.mark.parametrize(("on_unknown", "state"), [("hold", "Unknown"), ("prove", "Quiesced")])
@@ -11,32 +11,32 @@ from tests.rigs.checkpoint import owned_book, spec
 def test_a_proof_ends_the_waiting_only_where_the_schedule_says_so(
     on_unknown: str, state: str, *, lost_first: bool
 ) -> None:
-    book = owned_book(spec(on_unknown=on_unknown))
-    run_id = book.admitted(1_000)
+    driver = owned_checkpoint(spec(on_unknown=on_unknown))
+    run_id = driver.admitted(1_000)
     if lost_first:
-        assert book.report(CannotTell, run_id).kind == "recorded"
-        assert book.states(run_id) == ("Unknown", "Unknown")
-    book.report(Quiet, run_id, evidence="started again")
-    assert book.states(run_id) == (state, state)
-    book.now_ms = 2_000
-    runs = book.materialise(2_000).detail["runs"]
+        assert driver.report(CannotTell, run_id).kind == "recorded"
+        assert driver.states(run_id) == ("Unknown", "Unknown")
+    driver.report(Quiet, run_id, evidence="started again")
+    assert driver.states(run_id) == (state, state)
+    driver.now_ms = 2_000
+    runs = driver.materialise(2_000).detail["runs"]
     assert bool(runs) is (state == "Quiesced"), "its slot is free, and the work is not repeated by itself"
-    before = book.states(run_id)
-    book.report(Quiet, run_id, evidence="started again")
-    assert book.states(run_id) == before
+    before = driver.states(run_id)
+    driver.report(Quiet, run_id, evidence="started again")
+    assert driver.states(run_id) == before
 
 
 @pytest.mark.parametrize("on_unknown", ["hold", "prove"])
 def test_a_cancelled_attempt_that_is_proved_quiet_is_cancelled(on_unknown: str) -> None:
-    book = owned_book(spec(on_unknown=on_unknown))
-    run_id = book.admitted(1_000)
-    book.cancel(run_id)
-    assert book.report(Quiet, run_id).kind == "recorded"
-    assert book.states(run_id) == ("Cancelled", "Cancelled")
+    driver = owned_checkpoint(spec(on_unknown=on_unknown))
+    run_id = driver.admitted(1_000)
+    driver.cancel(run_id)
+    assert driver.report(Quiet, run_id).kind == "recorded"
+    assert driver.states(run_id) == ("Cancelled", "Cancelled")
 
 
 def test_a_proof_from_another_ledger_proves_nothing() -> None:
-    book = owned_book(spec(on_unknown="prove"))
-    run_id = book.admitted(1_000)
-    assert book.report(Quiet, run_id, ledger="copy").kind == "evidence"
-    assert book.states(run_id) == ("Active", "Admitted")
+    driver = owned_checkpoint(spec(on_unknown="prove"))
+    run_id = driver.admitted(1_000)
+    assert driver.report(Quiet, run_id, ledger="copy").kind == "evidence"
+    assert driver.states(run_id) == ("Active", "Admitted")

@@ -13,16 +13,16 @@ from fencepost.runner.management.forms.refusal_text import with_text_fields
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget
 from tests.rigs import rows
-from tests.rigs.checkpoint import Book, spec
-from tests.rigs.retention import DAY_MS, START_MS, pruned, ran, retained
+from tests.rigs.checkpoint import CheckpointDriver, spec
+from tests.rigs.retention import DAY_MS, START_MS, checkpoint_with_retention, finished_run, prune
 
 LONG = CommandTarget(argv=("x" * 52_429,))
 """A twentieth of a MiB."""
 
 
 @pytest.fixture
-def book() -> Book:
-    made = Book()
+def driver() -> CheckpointDriver:
+    made = CheckpointDriver()
     made.acquire()
     return made
 
@@ -31,82 +31,86 @@ def named(name: str, **changes: Any) -> ScheduleSpec:
     return spec(name, schedule_id=f"id-{name}", **changes)
 
 
-def store(book: Book, *schedules: ScheduleSpec, bounded: bool = True, **more: Any) -> OpResult:
-    return book.do(Apply(book.operation(), (), schedules, bounded=bounded, **more))
+def store(driver: CheckpointDriver, *schedules: ScheduleSpec, bounded: bool = True, **more: Any) -> OpResult:
+    return driver.do(Apply(driver.operation(), (), schedules, bounded=bounded, **more))
 
 
-def delete(book: Book, name: str) -> OpResult:
-    return book.do(Delete(book.operation(), "demo", name))
+def delete(driver: CheckpointDriver, name: str) -> OpResult:
+    return driver.do(Delete(driver.operation(), "demo", name))
 
 
-def held(book: Book) -> tuple[int, int]:
+def held(driver: CheckpointDriver) -> tuple[int, int]:
     """Count anew what the checkpoint keeps count of, and compare."""
     counted = (
         "SELECT SUM(living), SUM(size) FROM (SELECT deleted_ms IS NULL AS living, LENGTH(spec) AS size FROM schedules"
         " WHERE namespace = 'demo' UNION ALL SELECT 1, LENGTH(spec) FROM endpoints WHERE namespace = 'demo')"
     )
-    living, size = book.db.execute(counted).fetchone()
-    assert queries.quota_usage(book.db, "demo") == (living or 0, size or 0)
+    living, size = driver.db.execute(counted).fetchone()
+    assert queries.quota_usage(driver.db, "demo") == (living or 0, size or 0)
     return living or 0, size or 0
 
 
-def test_a_namespace_takes_no_more_definitions_than_its_limit(book: Book, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_namespace_takes_no_more_definitions_than_its_limit(
+    driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(quota, "MAX_DEFINITIONS", 3)
-    assert store(book, named("a"), endpoints=(rows.endpoint(),)).kind == "done"
-    refused = store(book, named("b"), named("c"))
+    assert store(driver, named("a"), endpoints=(rows.endpoint(),)).kind == "done"
+    refused = store(driver, named("b"), named("c"))
     assert (refused.kind, refused.reason, refused.changed) == ("refused", "namespace_full", ())
     assert refused.detail == {"quota": {"namespace": "demo", "unit": "definitions", "used": 2, "limit": 3, "added": 2}}
-    assert store(book, named("b")).kind == "done"
-    assert store(book, named("b", target=LONG)).kind == "done", "an edit adds none"
-    assert store(book, named("other", namespace="other")).kind == "done", "each namespace has its own"
-    assert store(book, named("c")).reason == "namespace_full"
-    assert delete(book, "a").kind == "done"
-    assert store(book, named("c")).kind == "done"
-    assert store(book, named("a")).reason == "namespace_full", "to bring one back adds one"
-    assert held(book)[0] == 3
+    assert store(driver, named("b")).kind == "done"
+    assert store(driver, named("b", target=LONG)).kind == "done", "an edit adds none"
+    assert store(driver, named("other", namespace="other")).kind == "done", "each namespace has its own"
+    assert store(driver, named("c")).reason == "namespace_full"
+    assert delete(driver, "a").kind == "done"
+    assert store(driver, named("c")).kind == "done"
+    assert store(driver, named("a")).reason == "namespace_full", "to bring one back adds one"
+    assert held(driver)[0] == 3
 
 
-def test_a_namespace_takes_no_more_bytes_than_its_limit(book: Book, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_namespace_takes_no_more_bytes_than_its_limit(
+    driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(quota, "MAX_DEFINITION_BYTES", 1 << 20)
-    assert store(book, *(named(f"s{n}", target=LONG) for n in range(15))).kind == "done"
-    refused = store(book, *(named(f"t{n}", target=LONG) for n in range(5)))
+    assert store(driver, *(named(f"s{n}", target=LONG) for n in range(15))).kind == "done"
+    refused = store(driver, *(named(f"t{n}", target=LONG) for n in range(5)))
     assert (refused.kind, refused.reason) == ("refused", "namespace_full")
     assert with_text_fields(refused.detail)["holds"] == "the definitions of demo take 0.8 of 1 MiB, and this adds 0.3"
     monkeypatch.setattr(quota, "MAX_DEFINITION_BYTES", 1_000)
     for n in range(14):
-        assert store(book, named(f"s{n}")).kind == "done", "less is always taken, however much there is"
-    before = held(book)[1]
-    assert delete(book, "s14").kind == "done"
-    assert held(book)[1] < before - 52_000
+        assert store(driver, named(f"s{n}")).kind == "done", "less is always taken, however much there is"
+    before = held(driver)[1]
+    assert delete(driver, "s14").kind == "done"
+    assert held(driver)[1] < before - 52_000
 
 
-def test_whoever_runs_the_cluster_is_not_bounded(book: Book, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_whoever_runs_the_cluster_is_not_bounded(driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quota, "MAX_DEFINITIONS", 0)
-    assert store(book, named("a")).reason == "namespace_full"
-    assert store(book, named("a"), bounded=False).kind == "done"
+    assert store(driver, named("a")).reason == "namespace_full"
+    assert store(driver, named("a"), bounded=False).kind == "done"
 
 
 def test_a_deleted_schedule_is_forgotten_once_nothing_could_name_its_instants_again() -> None:
-    book = retained()
-    run_id = ran(book, START_MS + 1_000)
-    delete(book, "tick")
+    driver = checkpoint_with_retention()
+    run_id = finished_run(driver, START_MS + 1_000)
+    delete(driver, "tick")
     kept_ms = MAX_WINDOW_S * 1_000
-    book.now_ms += kept_ms
-    assert pruned(book).detail["runs"] == 1, run_id
-    assert queries.schedule_named(book.db, "demo", "tick") is not None
-    book.now_ms += 1
-    pruned(book)
-    assert queries.schedule_named(book.db, "demo", "tick") is None
-    assert held(book) == (0, 0)
-    assert book.apply(spec()).detail["schedules"][0]["outcome"] == "created"
+    driver.now_ms += kept_ms
+    assert prune(driver).detail["runs"] == 1, run_id
+    assert queries.schedule_named(driver.db, "demo", "tick") is not None
+    driver.now_ms += 1
+    prune(driver)
+    assert queries.schedule_named(driver.db, "demo", "tick") is None
+    assert held(driver) == (0, 0)
+    assert driver.apply(spec()).detail["schedules"][0]["outcome"] == "created"
 
 
 @pytest.mark.parametrize("left", ["an open run", "a living schedule"])
 def test_what_somebody_may_ask_for_keeps_its_schedule(left: str) -> None:
-    book = retained()
+    driver = checkpoint_with_retention()
     if left == "an open run":
-        book.lose(book.admitted(START_MS + 1_000))
-        delete(book, "tick")
-    book.now_ms += 3_650 * DAY_MS
-    pruned(book)
-    assert queries.schedule_named(book.db, "demo", "tick") is not None
+        driver.lose(driver.admitted(START_MS + 1_000))
+        delete(driver, "tick")
+    driver.now_ms += 3_650 * DAY_MS
+    prune(driver)
+    assert queries.schedule_named(driver.db, "demo", "tick") is not None

@@ -7,135 +7,137 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import idempotency_key
-from tests.rigs.checkpoint import HOUR_MS, Book, delivering, hook, owned_book
+from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, webhook_checkpoint, webhook_spec
 
 
-def redeliver(book: Book, run_id: str, *, succeeded: bool = False) -> OpResult:
-    return book.do(Redeliver(book.operation(principal="olga"), (run_id,), succeeded=succeeded))
+def redeliver(driver: CheckpointDriver, run_id: str, *, succeeded: bool = False) -> OpResult:
+    return driver.do(Redeliver(driver.operation(principal="olga"), (run_id,), succeeded=succeeded))
 
 
-def ended(*, succeeded: bool = False) -> tuple[Book, str]:
-    book = delivering(hook(retry=schedule_spec.Retry(attempts=1)))
-    run_id = book.admitted(1_000)
-    book.now_ms = 2_000
-    book.finish(run_id, succeeded=succeeded)
-    assert book.run(run_id).state.value == ("Succeeded" if succeeded else "Failed")
-    return book, run_id
+def ended(*, succeeded: bool = False) -> tuple[CheckpointDriver, str]:
+    driver = webhook_checkpoint(webhook_spec(retry=schedule_spec.Retry(attempts=1)))
+    run_id = driver.admitted(1_000)
+    driver.now_ms = 2_000
+    driver.finish(run_id, succeeded=succeeded)
+    assert driver.run(run_id).state.value == ("Succeeded" if succeeded else "Failed")
+    return driver, run_id
 
 
 def test_a_failed_delivery_is_sent_again_under_the_same_key_and_has_a_whole_day() -> None:
-    book, run_id = ended()
-    before, book.now_ms = book.run(run_id), 30 * HOUR_MS
-    assert redeliver(book, run_id).detail == {"runs": [run_id], "left": []}
-    run = book.run(run_id)
+    driver, run_id = ended()
+    before, driver.now_ms = driver.run(run_id), 30 * HOUR_MS
+    assert redeliver(driver, run_id).detail == {"runs": [run_id], "left": []}
+    run = driver.run(run_id)
     assert (run.ended_ms, run.closes_ms, run.reopened_after) == (None, 54 * HOUR_MS + 1, 1)
     assert (run.holds_slot, run.beside, run.apart) == (False, True, True)
-    assert book.claimable() == [run_id]
-    assert book.claim(run_id, 2).kind == "claimed"
+    assert driver.claimable() == [run_id]
+    assert driver.claim(run_id, 2).kind == "claimed"
     keys = {idempotency_key(each.schedule_id, each.occurrence) for each in (before, run)}
     assert len(keys) == 1
 
 
 def test_its_retries_begin_anew() -> None:
-    book, run_id = ended()
-    redeliver(book, run_id)
-    book.claim(run_id, 2)
-    book.admit(run_id, 2, reservation="x2")
-    book.finish(run_id, 2, succeeded=False)
-    assert book.states(run_id) == ("Failed", "Failed", "Failed")
+    driver, run_id = ended()
+    redeliver(driver, run_id)
+    driver.claim(run_id, 2)
+    driver.admit(run_id, 2, reservation="x2")
+    driver.finish(run_id, 2, succeeded=False)
+    assert driver.states(run_id) == ("Failed", "Failed", "Failed")
 
 
 def test_one_that_was_never_sent_is_sent_after_all() -> None:
-    book = delivering()
-    run_id = book.a_run(1_000)
-    book.now_ms = 25 * HOUR_MS
-    assert queries.expired_pending_run_ids(book.db, book.now_ms, 9) == [run_id]
-    assert book.claim(run_id).reason == "window_passed"
-    assert book.do(CloseOp(run_id)).detail["state"] == "Skipped"
-    assert redeliver(book, run_id).kind == "done"
-    assert book.claim(run_id).kind == "claimed"
+    driver = webhook_checkpoint()
+    run_id = driver.create_run(1_000)
+    driver.now_ms = 25 * HOUR_MS
+    assert queries.expired_pending_run_ids(driver.db, driver.now_ms, 9) == [run_id]
+    assert driver.claim(run_id).reason == "window_passed"
+    assert driver.do(CloseOp(run_id)).detail["state"] == "Skipped"
+    assert redeliver(driver, run_id).kind == "done"
+    assert driver.claim(run_id).kind == "claimed"
 
 
 def test_one_that_succeeded_is_sent_again_only_if_that_is_meant() -> None:
-    book, run_id = ended(succeeded=True)
-    assert redeliver(book, run_id).reason == "has_succeeded"
-    assert redeliver(book, run_id, succeeded=True).kind == "done"
-    assert book.run(run_id).state.value == "Pending"
+    driver, run_id = ended(succeeded=True)
+    assert redeliver(driver, run_id).reason == "has_succeeded"
+    assert redeliver(driver, run_id, succeeded=True).kind == "done"
+    assert driver.run(run_id).state.value == "Pending"
 
 
 def test_what_cannot_be_sent_again_is_refused_and_nothing_changes() -> None:
-    book = owned_book()
-    command = book.admitted(1_000)
-    book.finish(command, succeeded=False)
-    assert redeliver(book, command).reason == "no_delivery"
-    assert redeliver(book, "absent").reason == "no_such_run"
-    book, run_id = ended()
-    redeliver(book, run_id)
-    refused = redeliver(book, run_id)
+    driver = owned_checkpoint()
+    command = driver.admitted(1_000)
+    driver.finish(command, succeeded=False)
+    assert redeliver(driver, command).reason == "no_delivery"
+    assert redeliver(driver, "absent").reason == "no_such_run"
+    driver, run_id = ended()
+    redeliver(driver, run_id)
+    refused = redeliver(driver, run_id)
     assert (refused.reason, refused.detail["state"], refused.changed) == ("not_ended", "Pending", ())
-    book.cancel(run_id)
-    book.do(Delete(book.operation(), "demo", "tick"))
-    assert book.do(DeleteEndpoint(book.operation(), "demo", "ledger")).kind == "done"
-    assert redeliver(book, run_id).reason == "no_such_endpoint"
+    driver.cancel(run_id)
+    driver.do(Delete(driver.operation(), "demo", "tick"))
+    assert driver.do(DeleteEndpoint(driver.operation(), "demo", "ledger")).kind == "done"
+    assert redeliver(driver, run_id).reason == "no_such_endpoint"
 
 
 def test_while_frozen_it_waits() -> None:
-    book, run_id = ended()
-    book.do(SetFrozen(book.operation(), True))
-    assert redeliver(book, run_id).kind == "done"
-    assert book.claim(run_id, 2).reason == "frozen"
+    driver, run_id = ended()
+    driver.do(SetFrozen(driver.operation(), True))
+    assert redeliver(driver, run_id).kind == "done"
+    assert driver.claim(run_id, 2).reason == "frozen"
 
 
 def test_what_came_of_it_before_it_was_asked_for_again_does_not_count() -> None:
-    book = delivering(hook(retry=schedule_spec.Retry(attempts=1)))
-    run_id = book.admitted(1_000)
-    book.now_ms += 61_000
-    book.lose(run_id, why="no_answer")
-    redeliver(book, run_id)
-    assert book.finish(run_id).reason == "not_awaited"
-    assert book.states(run_id) == ("Pending", "Failed")
+    driver = webhook_checkpoint(webhook_spec(retry=schedule_spec.Retry(attempts=1)))
+    run_id = driver.admitted(1_000)
+    driver.now_ms += 61_000
+    driver.lose(run_id, why="no_answer")
+    redeliver(driver, run_id)
+    assert driver.finish(run_id).reason == "not_awaited"
+    assert driver.states(run_id) == ("Pending", "Failed")
 
 
-def missed(book: Book, first_ms: int, last_ms: int, *, until_ms: int | None = None) -> None:
+def missed(driver: CheckpointDriver, first_ms: int, last_ms: int, *, until_ms: int | None = None) -> None:
     """Put a range of instants, one each second, on record as missed."""
-    book.now_ms = max(book.now_ms, last_ms)
+    driver.now_ms = max(driver.now_ms, last_ms)
     count = (last_ms - first_ms) // 1_000 + 1
     gap = schedule_spec.Missed(first_ms, last_ms, count, "missed_window")
-    assert book.materialise(missed=(gap,), until_ms=until_ms or last_ms).detail["missed"] == count
+    assert driver.materialise(missed=(gap,), until_ms=until_ms or last_ms).detail["missed"] == count
 
 
-def made_up_for(book: Book, instants: tuple[int, ...], *left: tuple[int, int], first_ms: int = 1_000) -> OpResult:
+def made_up_for(
+    driver: CheckpointDriver, instants: tuple[int, ...], *left: tuple[int, int], first_ms: int = 1_000
+) -> OpResult:
     """Ask for some instants of a range."""
-    schedule = queries.schedule_named(book.db, "demo", "tick")
+    schedule = queries.schedule_named(driver.db, "demo", "tick")
     assert schedule is not None
     rest = tuple(schedule_spec.Missed(a, b, (b - a) // 1_000 + 1, "missed_window") for a, b in left)
     part = MissedInstants(schedule.schedule_id, schedule.definition_revision, first_ms, instants, rest)
-    return book.do(Redeliver(book.operation(principal="olga"), (), (part,)))
+    return driver.do(Redeliver(driver.operation(principal="olga"), (), (part,)))
 
 
-def ranges(book: Book) -> list[tuple[int, int, int]]:
-    return book.db.execute("SELECT first_ms, last_ms, count FROM skips ORDER BY first_ms").fetchall()
+def ranges(driver: CheckpointDriver) -> list[tuple[int, int, int]]:
+    return driver.db.execute("SELECT first_ms, last_ms, count FROM skips ORDER BY first_ms").fetchall()
 
 
 def test_missed_instants_become_runs_of_their_own_and_leave_their_range() -> None:
-    book = delivering()
-    missed(book, 1_000, 9_000)
-    made = made_up_for(book, (4_000, 5_000), (1_000, 3_000), (6_000, 9_000)).detail["runs"]
-    assert [book.run(run_id).scheduled_for_ms for run_id in made] == [4_000, 5_000]
-    assert ranges(book) == [(1_000, 3_000, 3), (6_000, 9_000, 4)]
-    assert queries.counts_by_state(book.db)["Skipped"] == 7
-    assert book.claimable() == sorted(made)
-    lines = {row[:2] for row in book.db.execute("SELECT line_revision, line_ordinal FROM skips")}
+    driver = webhook_checkpoint()
+    missed(driver, 1_000, 9_000)
+    made = made_up_for(driver, (4_000, 5_000), (1_000, 3_000), (6_000, 9_000)).detail["runs"]
+    assert [driver.run(run_id).scheduled_for_ms for run_id in made] == [4_000, 5_000]
+    assert ranges(driver) == [(1_000, 3_000, 3), (6_000, 9_000, 4)]
+    assert queries.counts_by_state(driver.db)["Skipped"] == 7
+    assert driver.claimable() == sorted(made)
+    lines = {row[:2] for row in driver.db.execute("SELECT line_revision, line_ordinal FROM skips")}
     assert len(lines) == 2, "each range has a line of the trail, which goes with it"
-    missed(book, 10_000, 11_000)
-    assert ranges(book)[-1] == (10_000, 11_000, 2), "what is missed later never reaches over what runs now"
-    assert made_up_for(book, (10_000, 11_000), first_ms=10_000).kind == "done"
-    assert len(ranges(book)) == 2
+    missed(driver, 10_000, 11_000)
+    assert ranges(driver)[-1] == (10_000, 11_000, 2), "what is missed later never reaches over what runs now"
+    assert made_up_for(driver, (10_000, 11_000), first_ms=10_000).kind == "done"
+    assert len(ranges(driver)) == 2
 
 
 def test_a_range_that_has_changed_or_is_told_wrong_stays_as_it_is() -> None:
-    book = delivering()
-    missed(book, 1_000, 5_000)
+    driver = webhook_checkpoint()
+    missed(driver, 1_000, 5_000)
     for instants, left in (
         ((1_000,), ((3_000, 5_000),)),
         ((1_000, 2_000), ((2_000, 5_000),)),
@@ -143,14 +145,14 @@ def test_a_range_that_has_changed_or_is_told_wrong_stays_as_it_is() -> None:
         ((), ((1_000, 5_000),)),
         ((1_000, 6_000), ((2_000, 5_000),)),
     ):
-        assert made_up_for(book, instants, *left).reason == "stale_plan", (instants, left)
-    assert made_up_for(book, (2_000,), (3_000, 5_000), first_ms=2_000).reason == "stale_plan"
-    book.apply(hook(body="new"))
-    assert ranges(book) == [(1_000, 5_000, 5)]
+        assert made_up_for(driver, instants, *left).reason == "stale_plan", (instants, left)
+    assert made_up_for(driver, (2_000,), (3_000, 5_000), first_ms=2_000).reason == "stale_plan"
+    driver.apply(webhook_spec(body="new"))
+    assert ranges(driver) == [(1_000, 5_000, 5)]
 
 
 def test_what_cannot_be_sent_hinders_nothing_else() -> None:
-    book, run_id = ended()
-    result = book.do(Redeliver(book.operation(), ("absent", run_id)))
+    driver, run_id = ended()
+    result = driver.do(Redeliver(driver.operation(), ("absent", run_id)))
     assert (result.kind, result.detail["runs"]) == ("done", [run_id])
     assert result.detail["left"] == [{"run_id": "absent", "why": "no_such_run"}]

@@ -13,77 +13,85 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import LARGEST, CommandTarget
-from tests.rigs.checkpoint import HOUR_MS, OTHER_SCHEDULE, SCHEDULE, Book, owned_book, rendered_events, spec
+from tests.rigs.checkpoint import (
+    HOUR_MS,
+    OTHER_SCHEDULE,
+    SCHEDULE,
+    CheckpointDriver,
+    owned_checkpoint,
+    rendered_events,
+    spec,
+)
 
 
-def dump(book: Book) -> list[str]:
-    return list(book.db.iterdump())
+def dump(driver: CheckpointDriver) -> list[str]:
+    return list(driver.db.iterdump())
 
 
-def tick(book: Book) -> Schedule:
-    found = queries.schedule_named(book.db, "demo", "tick")
+def tick(driver: CheckpointDriver) -> Schedule:
+    found = queries.schedule_named(driver.db, "demo", "tick")
     assert found is not None
     return found
 
 
 def test_a_stale_epoch_or_another_revision_changes_nothing() -> None:
-    book = owned_book()
-    book.acquire("node2")
-    before = dump(book)
+    driver = owned_checkpoint()
+    driver.acquire("node2")
+    before = dump(driver)
     for epoch, revision, verdict in ((1, None, "stale"), (2, 1, "conflict"), (1, 1, "stale"), (3, None, "stale")):
-        result = book.send(CloseOp(run_id="x"), ops.Acquire(owner="node3"), epoch=epoch, revision=revision)
+        result = driver.send(CloseOp(run_id="x"), ops.Acquire(owner="node3"), epoch=epoch, revision=revision)
         assert (result.verdict, result.epoch, result.revision, result.results) == (verdict, 2, 3, ())
-    assert dump(book) == before
+    assert dump(driver) == before
 
 
 def test_the_revision_grows_by_one_per_command_and_an_op_sees_those_before_it() -> None:
-    book = owned_book()
-    book.now_ms = 1_000
-    plan = Materialise(SCHEDULE, tick(book).definition_revision, 0, 1_000, (), (1_000,))
-    result = book.send(plan, plan, CancelOp(operation=book.operation(), run_id="nobody"))
+    driver = owned_checkpoint()
+    driver.now_ms = 1_000
+    plan = Materialise(SCHEDULE, tick(driver).definition_revision, 0, 1_000, (), (1_000,))
+    result = driver.send(plan, plan, CancelOp(operation=driver.operation(), run_id="nobody"))
     assert [each.kind for each in result.results] == ["done", "refused", "refused"]
-    assert (result.revision, queries.head(book.db).revision) == (3, 3)
+    assert (result.revision, queries.head(driver.db).revision) == (3, 3)
 
 
 def test_now_never_goes_back() -> None:
-    book = owned_book()
+    driver = owned_checkpoint()
     for now_ms, clamped in ((500, 500), (100, 500), (-9, 500), (501, 501)):
-        book.now_ms = now_ms
-        assert book.send().now_ms == clamped
-    book.now_ms = 1 << 62
-    result = book.send()
-    assert queries.head(book.db).now_ms == result.now_ms < 253_402_300_800_000
+        driver.now_ms = now_ms
+        assert driver.send().now_ms == clamped
+    driver.now_ms = 1 << 62
+    result = driver.send()
+    assert queries.head(driver.db).now_ms == result.now_ms < 253_402_300_800_000
 
 
 def test_nothing_is_done_before_somebody_owns() -> None:
-    book = Book()
-    assert book.apply(spec()).reason == "no_owner"
-    book.acquire()
-    assert (queries.head(book.db).owner, queries.head(book.db).epoch) == ("node1", 1)
-    assert book.apply(spec()).kind == "done"
+    driver = CheckpointDriver()
+    assert driver.apply(spec()).reason == "no_owner"
+    driver.acquire()
+    assert (queries.head(driver.db).owner, queries.head(driver.db).epoch) == ("node1", 1)
+    assert driver.apply(spec()).kind == "done"
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x00", b"\xc1", msgspec.msgpack.encode({"version": 1})])
 def test_bytes_that_are_no_command_stop_the_process(raw: bytes) -> None:
-    book = owned_book()
+    driver = owned_checkpoint()
     with pytest.raises(FailStop):
-        book.machine.apply(book.db, raw)
+        driver.machine.apply(driver.db, raw)
 
 
 def test_another_version_and_an_unknown_op_stop_the_process() -> None:
-    book = owned_book()
+    driver = owned_checkpoint()
     later = ops.VERSION + 1
     command = ops.Command(version=later, expect_epoch=1, expect_revision=2, now_ms=0, actor="node1", ops=())
     with pytest.raises(FailStop, match=f"version {later}"):
-        book.machine.apply(book.db, ops.encode(command))
+        driver.machine.apply(driver.db, ops.encode(command))
     known = msgspec.to_builtins(msgspec.structs.replace(command, version=1))
     with pytest.raises(FailStop, match="cannot read"):
-        book.machine.apply(book.db, msgspec.msgpack.encode({**known, "ops": [{"type": "from_the_future"}]}))
+        driver.machine.apply(driver.db, msgspec.msgpack.encode({**known, "ops": [{"type": "from_the_future"}]}))
 
 
 def test_apply_is_all_or_nothing() -> None:
-    book = owned_book()
-    before = queries.schedules(book.db), queries.pools(book.db)
+    driver = owned_checkpoint()
+    before = queries.schedules(driver.db), queries.pools(driver.db)
     pools = (schedule_spec.PoolSpec(name="gpu", limit=2),)
     for bad, reason in (
         (spec("other", pool="gpux"), "unknown_pool"),
@@ -92,91 +100,91 @@ def test_apply_is_all_or_nothing() -> None:
         (spec("other", schedule_id=SCHEDULE), "schedule_id_taken"),
         (spec("other", target=CommandTarget(argv=("x" * 70_000,))), "target_too_large"),
     ):
-        result = book.apply(spec("fresh", pool="gpu"), bad, pools=pools)
+        result = driver.apply(spec("fresh", pool="gpu"), bad, pools=pools)
         assert (result.kind, result.reason) == ("refused", reason)
-    assert book.apply(pools=(*pools, *pools)).reason == "named_twice"
-    assert book.apply(pools=(schedule_spec.PoolSpec(name="-", limit=1),)).reason == "bad_name"
-    assert (queries.schedules(book.db), queries.pools(book.db)) == before
+    assert driver.apply(pools=(*pools, *pools)).reason == "named_twice"
+    assert driver.apply(pools=(schedule_spec.PoolSpec(name="-", limit=1),)).reason == "bad_name"
+    assert (queries.schedules(driver.db), queries.pools(driver.db)) == before
 
 
 def test_apply_creates_changes_and_leaves_alone() -> None:
-    book = owned_book()
-    book.now_ms = 1_500
+    driver = owned_checkpoint()
+    driver.now_ms = 1_500
     pool = schedule_spec.PoolSpec(name="gpu", limit=2)
-    result = book.apply(spec(), spec("other", pool="gpu"), pools=(pool,))
+    result = driver.apply(spec(), spec("other", pool="gpu"), pools=(pool,))
     assert [each["outcome"] for each in result.detail["schedules"]] == ["unchanged", "created"]
     assert result.detail["pools"] == ["gpu"]
     assert result.changed == ("pool:gpu", f"schedule:{OTHER_SCHEDULE}")
-    assert book.apply(pools=(pool,)).changed == ()
-    assert [(each.name, each.limit) for each in queries.pools(book.db)] == [("default", 64), ("gpu", 2)]
-    again = book.apply(spec(schedule_id="0190a0a0-9999-7000-8000-000000000000"))
+    assert driver.apply(pools=(pool,)).changed == ()
+    assert [(each.name, each.limit) for each in queries.pools(driver.db)] == [("default", 64), ("gpu", 2)]
+    again = driver.apply(spec(schedule_id="0190a0a0-9999-7000-8000-000000000000"))
     assert [each["outcome"] for each in again.detail["schedules"]] == ["unchanged"], "an id is only for a new name"
 
 
 def test_only_an_edit_of_the_trigger_moves_the_watermark_and_the_anchor() -> None:
-    book = owned_book()
-    book.now_ms = 1_500
-    book.apply(spec(retry=schedule_spec.Retry(attempts=2)))
-    assert (tick(book).watermark_ms, tick(book).anchor_ms) == (0, 0)
-    assert tick(book).definition_revision == tick(book).revision == 3
-    book.now_ms = 2_001
-    book.apply(spec(trigger=schedule_spec.Every(interval_s=2)))
-    assert (tick(book).watermark_ms, tick(book).anchor_ms) == (2_001, 3_000)
-    book.now_ms = 4_000
-    book.apply(spec(trigger=schedule_spec.Cron(expression="* * * * *")))
-    assert tick(book).anchor_ms == 4_000
-    before = tick(book)
-    book.now_ms = 5_000
-    book.apply(spec(trigger=schedule_spec.Cron(expression="* * * * *")))
-    assert tick(book) == before
+    driver = owned_checkpoint()
+    driver.now_ms = 1_500
+    driver.apply(spec(retry=schedule_spec.Retry(attempts=2)))
+    assert (tick(driver).watermark_ms, tick(driver).anchor_ms) == (0, 0)
+    assert tick(driver).definition_revision == tick(driver).revision == 3
+    driver.now_ms = 2_001
+    driver.apply(spec(trigger=schedule_spec.Every(interval_s=2)))
+    assert (tick(driver).watermark_ms, tick(driver).anchor_ms) == (2_001, 3_000)
+    driver.now_ms = 4_000
+    driver.apply(spec(trigger=schedule_spec.Cron(expression="* * * * *")))
+    assert tick(driver).anchor_ms == 4_000
+    before = tick(driver)
+    driver.now_ms = 5_000
+    driver.apply(spec(trigger=schedule_spec.Cron(expression="* * * * *")))
+    assert tick(driver) == before
 
 
 def test_an_edit_touches_neither_slot_nor_switch() -> None:
-    book = owned_book()
-    run_id = book.a_run()
-    book.do(SetEnabled(operation=book.operation(), namespace="demo", name="tick", enabled=False))
-    book.apply(spec(retry=schedule_spec.Retry(attempts=3)))
-    assert (tick(book).enabled, tick(book).slot_run_id) == (False, run_id)
+    driver = owned_checkpoint()
+    run_id = driver.create_run()
+    driver.do(SetEnabled(operation=driver.operation(), namespace="demo", name="tick", enabled=False))
+    driver.apply(spec(retry=schedule_spec.Retry(attempts=3)))
+    assert (tick(driver).enabled, tick(driver).slot_run_id) == (False, run_id)
 
 
 def test_enable_and_disable() -> None:
-    book = owned_book()
-    book.a_run()
-    operation = book.operation("k")
+    driver = owned_checkpoint()
+    driver.create_run()
+    operation = driver.operation("k")
     off = SetEnabled(operation=operation, namespace="demo", name="tick", enabled=False)
-    done = book.do(off)
+    done = driver.do(off)
     assert done.detail == {"schedule_id": SCHEDULE, "enabled": False, "open_runs": 1, "unchanged": False}
-    book.now_ms = 9_000
-    assert book.do(off).detail == done.detail
-    on = msgspec.structs.replace(off, operation=book.operation(), enabled=True)
-    book.do(on)
-    assert (tick(book).enabled, tick(book).watermark_ms) == (True, 9_000)
-    assert book.do(msgspec.structs.replace(on, operation=book.operation())).detail["unchanged"] is True
-    nobody = msgspec.structs.replace(on, operation=book.operation(), name="nobody")
-    assert book.do(nobody).reason == "no_such_schedule"
+    driver.now_ms = 9_000
+    assert driver.do(off).detail == done.detail
+    on = msgspec.structs.replace(off, operation=driver.operation(), enabled=True)
+    driver.do(on)
+    assert (tick(driver).enabled, tick(driver).watermark_ms) == (True, 9_000)
+    assert driver.do(msgspec.structs.replace(on, operation=driver.operation())).detail["unchanged"] is True
+    nobody = msgspec.structs.replace(on, operation=driver.operation(), name="nobody")
+    assert driver.do(nobody).reason == "no_such_schedule"
 
 
 def test_an_operation_key_stands_for_one_change_and_its_answer() -> None:
-    book = owned_book()
-    first = Trigger(operation=book.operation("k"), namespace="demo", name="tick")
-    done = book.do(first)
-    book.acquire("node2")
-    repeat = book.do(first)
+    driver = owned_checkpoint()
+    first = Trigger(operation=driver.operation("k"), namespace="demo", name="tick")
+    done = driver.do(first)
+    driver.acquire("node2")
+    repeat = driver.do(first)
     assert (repeat.detail, repeat.again, repeat.changed) == (done.detail, True, ())
-    other = msgspec.structs.replace(first, operation=book.operation("k", digest="other"))
-    assert book.do(other).reason == "key_reused"
-    assert book.do(first).again
-    assert queries.stored_result(book.db, "k") == ("d", msgspec.structs.replace(done, changed=()))
-    another = msgspec.structs.replace(first, operation=book.operation("k", principal="bob"))
-    assert book.do(another).detail == done.detail, "whoever repeats it, and from wherever"
-    assert queries.counts_by_state(book.db)["Pending"] == 1
+    other = msgspec.structs.replace(first, operation=driver.operation("k", digest="other"))
+    assert driver.do(other).reason == "key_reused"
+    assert driver.do(first).again
+    assert queries.stored_result(driver.db, "k") == ("d", msgspec.structs.replace(done, changed=()))
+    another = msgspec.structs.replace(first, operation=driver.operation("k", principal="bob"))
+    assert driver.do(another).detail == done.detail, "whoever repeats it, and from wherever"
+    assert queries.counts_by_state(driver.db)["Pending"] == 1
 
 
 def test_a_refusal_is_kept_too() -> None:
-    book = owned_book()
-    cancel = CancelOp(operation=book.operation("k"), run_id="nobody")
-    assert book.do(cancel).reason == "no_such_run"
-    again = book.do(cancel)
+    driver = owned_checkpoint()
+    cancel = CancelOp(operation=driver.operation("k"), run_id="nobody")
+    assert driver.do(cancel).reason == "no_such_run"
+    again = driver.do(cancel)
     assert (again.reason, again.again) == ("no_such_run", True)
 
 
@@ -186,56 +194,56 @@ def key_at(ms: int) -> str:
 
 
 def test_a_kept_result_is_forgotten_only_when_its_key_is_refused() -> None:
-    book = owned_book()
-    book.now_ms = 10 * RESULT_RETENTION_MS
-    ahead_ms = book.now_ms + HOUR_MS  # the client's clock runs an hour ahead
-    for key in (key_at(book.now_ms), key_at(ahead_ms), "short"):
-        assert book.do(CancelOp(operation=book.operation(key), run_id="x")).reason == "no_such_run"
+    driver = owned_checkpoint()
+    driver.now_ms = 10 * RESULT_RETENTION_MS
+    ahead_ms = driver.now_ms + HOUR_MS  # the client's clock runs an hour ahead
+    for key in (key_at(driver.now_ms), key_at(ahead_ms), "short"):
+        assert driver.do(CancelOp(operation=driver.operation(key), run_id="x")).reason == "no_such_run"
     forget = ForgetOperations(before_ms=1 << 40, limit=10)
-    book.now_ms += RESULT_RETENTION_MS
-    book.do(forget)
-    assert queries.stored_result(book.db, key_at(book.now_ms - RESULT_RETENTION_MS)) is not None
-    book.now_ms += 1
-    assert book.do(forget).detail == {"forgotten": 2}
-    late = CancelOp(operation=book.operation(key_at(10 * RESULT_RETENTION_MS)), run_id="x")
-    assert book.do(late).reason == "key_too_old"
-    assert queries.stored_result(book.db, key_at(ahead_ms)) is not None
-    book.now_ms = ahead_ms + RESULT_RETENTION_MS + 1
-    assert book.do(msgspec.structs.replace(forget, limit=-1)).detail == {"forgotten": 0}
-    assert book.do(forget).detail == {"forgotten": 1}
-    assert book.do(CancelOp(operation=book.operation("k" * 65), run_id="x")).reason == "bad_key"
+    driver.now_ms += RESULT_RETENTION_MS
+    driver.do(forget)
+    assert queries.stored_result(driver.db, key_at(driver.now_ms - RESULT_RETENTION_MS)) is not None
+    driver.now_ms += 1
+    assert driver.do(forget).detail == {"forgotten": 2}
+    late = CancelOp(operation=driver.operation(key_at(10 * RESULT_RETENTION_MS)), run_id="x")
+    assert driver.do(late).reason == "key_too_old"
+    assert queries.stored_result(driver.db, key_at(ahead_ms)) is not None
+    driver.now_ms = ahead_ms + RESULT_RETENTION_MS + 1
+    assert driver.do(msgspec.structs.replace(forget, limit=-1)).detail == {"forgotten": 0}
+    assert driver.do(forget).detail == {"forgotten": 1}
+    assert driver.do(CancelOp(operation=driver.operation("k" * 65), run_id="x")).reason == "bad_key"
 
 
 def test_integers_beyond_what_a_table_holds_are_refused() -> None:
-    book = owned_book()
-    run_id = book.admitted()
-    before = dump(book)
+    driver = owned_checkpoint()
+    run_id = driver.admitted()
+    before = dump(driver)
     huge = (1 << 64) - 1
-    assert book.do(FenceOp(run_id=run_id, attempt=huge, why="x")).reason == "out_of_range"
-    assert book.finish(run_id, ended_ms=LARGEST).reason == "out_of_range"
-    assert book.materialise(huge, until_ms=huge).reason == "out_of_range"
-    binding = msgspec.structs.replace(book.binding(run_id), attempt=LARGEST)  # the most that a message may say
-    assert book.do(AdmitOp(worker="w1", binding=binding, reservation="x")).reason == "out_of_range"
-    assert [line for line in dump(book) if "INTO head" not in line.replace('"', "")] == [
+    assert driver.do(FenceOp(run_id=run_id, attempt=huge, why="x")).reason == "out_of_range"
+    assert driver.finish(run_id, ended_ms=LARGEST).reason == "out_of_range"
+    assert driver.materialise(huge, until_ms=huge).reason == "out_of_range"
+    binding = msgspec.structs.replace(driver.binding(run_id), attempt=LARGEST)  # the most that a message may say
+    assert driver.do(AdmitOp(worker="w1", binding=binding, reservation="x")).reason == "out_of_range"
+    assert [line for line in dump(driver) if "INTO head" not in line.replace('"', "")] == [
         line for line in before if "INTO head" not in line.replace('"', "")
     ]
 
 
 def test_runs_are_listed_newest_first_with_skipped_ranges_among_them() -> None:
-    book = owned_book()
-    first = book.admitted(1_000)
-    book.now_ms = 3_000
-    book.materialise(2_000, 3_000)
-    book.finish(first)
-    second = book.a_run(4_000)
-    found = queries.runs(book.db, schedule_id=SCHEDULE, state=None, limit=50)
+    driver = owned_checkpoint()
+    first = driver.admitted(1_000)
+    driver.now_ms = 3_000
+    driver.materialise(2_000, 3_000)
+    driver.finish(first)
+    second = driver.create_run(4_000)
+    found = queries.runs(driver.db, schedule_id=SCHEDULE, state=None, limit=50)
     assert [each if isinstance(each, SkipRange) else each.run_id for each in found] == [second, found[1], first]
     assert isinstance(found[1], SkipRange)
-    assert queries.runs(book.db, schedule_id=None, state=None, limit=1) == found[:1]
-    assert queries.runs(book.db, schedule_id="nobody", state=None, limit=9) == []
-    pending = queries.runs(book.db, schedule_id=None, state=RunState.PENDING, limit=9)
+    assert queries.runs(driver.db, schedule_id=None, state=None, limit=1) == found[:1]
+    assert queries.runs(driver.db, schedule_id="nobody", state=None, limit=9) == []
+    pending = queries.runs(driver.db, schedule_id=None, state=RunState.PENDING, limit=9)
     assert pending == found[:1]
-    assert queries.counts_by_state(book.db) == {
+    assert queries.counts_by_state(driver.db) == {
         **{state.value: 0 for state in RunState},
         "Pending": 1,
         "Succeeded": 1,
@@ -244,13 +252,13 @@ def test_runs_are_listed_newest_first_with_skipped_ranges_among_them() -> None:
 
 
 def test_every_transition_leaves_an_event() -> None:
-    book = owned_book()
-    run_id = book.admitted()
-    book.lose(run_id)
-    book.cancel(run_id)
+    driver = owned_checkpoint()
+    run_id = driver.admitted()
+    driver.lose(run_id)
+    driver.cancel(run_id)
     trail = [
         (e.op, e.attempt, e.from_state, e.to_state, e.run_state)
-        for e in rendered_events(book.db, run_id=run_id, limit=50)
+        for e in rendered_events(driver.db, run_id=run_id, limit=50)
     ]
     assert trail[::-1] == [
         ("materialise", None, None, "Pending", None),

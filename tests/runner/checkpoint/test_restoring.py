@@ -16,273 +16,273 @@ from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, ConfirmStopped, Finish, Forfeit
-from tests.rigs.checkpoint import HOUR_MS, Book, delivering, owned_book, rendered_events, spec
+from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, rendered_events, spec, webhook_checkpoint
 
 
-def in_state(state: str, **changes: Any) -> tuple[Book, str]:
+def in_state(state: str, **changes: Any) -> tuple[CheckpointDriver, str]:
     """Return a book with one run of each shape that may be open when an image is taken."""
-    book = owned_book(spec(**changes))
-    run_id = book.a_run(1_000)
+    driver = owned_checkpoint(spec(**changes))
+    run_id = driver.create_run(1_000)
     if state != "Pending":
-        book.claim(run_id)
+        driver.claim(run_id)
     if state not in {"Pending", "Claimed"}:
-        book.admit(run_id)
+        driver.admit(run_id)
     if state == "Accepted":
-        book.report(Accept, run_id, execution_id="e1", started_ms=1_000)
+        driver.report(Accept, run_id, execution_id="e1", started_ms=1_000)
     if state == "Cancelling":
-        book.cancel(run_id)
+        driver.cancel(run_id)
     if state == "Unknown":
-        book.lose(run_id)
-    return book, run_id
+        driver.lose(run_id)
+    return driver, run_id
 
 
 @pytest.mark.parametrize("state", ["Pending", "Claimed", "Admitted", "Accepted", "Unknown"])
 def test_every_open_run_becomes_unknown_and_can_be_attested_or_cancelled(state: str) -> None:
-    book, run_id = in_state(state)
-    assert book.restore() == {"Unknown": 1}
-    run, (attempt,) = book.run(run_id), queries.attempts(book.db, run_id)
+    driver, run_id = in_state(state)
+    assert driver.restore() == {"Unknown": 1}
+    run, (attempt,) = driver.run(run_id), queries.attempts(driver.db, run_id)
     assert (run.state.value, run.reason, run.holds_slot) == ("Unknown", "restored", True)
     assert (attempt.state.value, attempt.reason, attempt.generation) == ("Unknown", "restored", 1)
     cancelled, _ = in_state(state)
     cancelled.restore()
     assert cancelled.cancel(run_id).detail["state"] == "Cancelling"
     assert cancelled.attempt(run_id).unresolved
-    for each in (book, cancelled):
+    for each in (driver, cancelled):
         assert each.attest(run_id).detail["run_state"] == "Quiesced"
         assert not each.run(run_id).holds_slot
 
 
 def test_what_an_operator_cancelled_stays_cancelled_until_a_human_attests_it() -> None:
-    book, run_id = in_state("Cancelling")
-    assert book.restore() == {"Cancelling": 1}
-    run, (attempt,) = book.run(run_id), queries.attempts(book.db, run_id)
+    driver, run_id = in_state("Cancelling")
+    assert driver.restore() == {"Cancelling": 1}
+    run, (attempt,) = driver.run(run_id), queries.attempts(driver.db, run_id)
     assert (run.state.value, run.reason, run.cancelled, run.holds_slot) == ("Cancelling", "unresolved", True, True)
     assert (attempt.state.value, attempt.reason, attempt.unresolved) == ("Cancelling", "restored", True)
-    assert book.attest(run_id).detail["run_state"] == "Quiesced"
-    assert book.claimable() == []
+    assert driver.attest(run_id).detail["run_state"] == "Quiesced"
+    assert driver.claimable() == []
 
 
 def test_ended_runs_stay_what_they_are() -> None:
-    book, run_id = in_state("Admitted")
-    book.finish(run_id)
-    assert book.restore() == {}
-    assert book.states(run_id) == ("Succeeded", "Succeeded")
+    driver, run_id = in_state("Admitted")
+    driver.finish(run_id)
+    assert driver.restore() == {}
+    assert driver.states(run_id) == ("Succeeded", "Succeeded")
 
 
 def test_reports_of_the_old_generation_are_evidence_and_those_of_the_new_one_count() -> None:
-    book, run_id = in_state("Admitted")
-    book.restore()
+    driver, run_id = in_state("Admitted")
+    driver.restore()
     for kind, said in (
         (Accept, {"execution_id": "e1", "started_ms": 1}),
         (Finish, {"succeeded": True, "reason": None, "exit_code": 0, "ended_ms": 2}),
         (Forfeit, {}),
     ):
-        answer = book.report(kind, run_id, **said)
+        answer = driver.report(kind, run_id, **said)
         assert (answer.kind, answer.reason) == ("evidence", "generation_differs")
-    book.cancel(run_id)
+    driver.cancel(run_id)
     stopped = {"consumed": True, "exit_code": None, "ended_ms": 3}
-    assert book.report(ConfirmStopped, run_id, **stopped).reason == "generation_differs"
-    assert book.finish(run_id).reason == "generation_differs"
-    assert book.states(run_id) == ("Cancelling", "Cancelling")
-    evidence = evidence_lines(book.attempt(run_id))
+    assert driver.report(ConfirmStopped, run_id, **stopped).reason == "generation_differs"
+    assert driver.finish(run_id).reason == "generation_differs"
+    assert driver.states(run_id) == ("Cancelling", "Cancelling")
+    evidence = evidence_lines(driver.attempt(run_id))
     assert "finish Succeeded exit_code=0" in evidence
     assert "confirm_stopped" in evidence
-    book.attest(run_id)
-    later = book.a_run(5_000)
-    book.claim(later, worker="w1/b")
-    book.admit(later)
-    assert book.attempt(later).generation == 2
-    assert book.finish(later).kind == "recorded"
+    driver.attest(run_id)
+    later = driver.create_run(5_000)
+    driver.claim(later, worker="w1/b")
+    driver.admit(later)
+    assert driver.attempt(later).generation == 2
+    assert driver.finish(later).kind == "recorded"
 
 
 def test_what_was_launched_after_the_image_is_kept_as_evidence_of_the_place_made_for_it() -> None:
-    book, run_id = in_state("Pending")
-    book.restore()
-    told = book.report(
+    driver, run_id = in_state("Pending")
+    driver.restore()
+    told = driver.report(
         Finish, run_id, worker="w9", incarnation="z", ledger="w9-disk", succeeded=True, exit_code=0, ended_ms=1_500
     )
-    assert (told.kind, book.states(run_id)) == ("evidence", ("Unknown", "Unknown"))
-    assert "finish Succeeded exit_code=0 by w9/z from another ledger" in evidence_lines(book.attempt(run_id))
+    assert (told.kind, driver.states(run_id)) == ("evidence", ("Unknown", "Unknown"))
+    assert "finish Succeeded exit_code=0 by w9/z from another ledger" in evidence_lines(driver.attempt(run_id))
 
 
 def test_permits_and_fences_of_the_old_generation_get_nothing() -> None:
-    book, run_id = in_state("Claimed")
-    asked = book.binding(run_id)
-    book.restore()
-    assert book.do(AdmitOp("w1", asked, "x1")).kind == "denied"
-    assert book.do(FenceOp(run_id, 1, "worker_asked", "w1")).kind == "permit_exists"
-    book.attest(run_id)
-    later = book.a_run(5_000)
-    book.claim(later, worker="w1/b")
-    current = book.binding(later)
+    driver, run_id = in_state("Claimed")
+    asked = driver.binding(run_id)
+    driver.restore()
+    assert driver.do(AdmitOp("w1", asked, "x1")).kind == "denied"
+    assert driver.do(FenceOp(run_id, 1, "worker_asked", "w1")).kind == "permit_exists"
+    driver.attest(run_id)
+    later = driver.create_run(5_000)
+    driver.claim(later, worker="w1/b")
+    current = driver.binding(later)
     old = AdmitOp("w1", msgspec.structs.replace(current, generation=1), "x2")
-    assert book.do(old).reason == "binding_differs"
-    assert book.admit(later).kind == "granted"
+    assert driver.do(old).reason == "binding_differs"
+    assert driver.admit(later).kind == "granted"
 
 
 def test_tokens_of_a_new_generation_are_higher_than_every_one_of_the_old() -> None:
-    book, run_id = in_state("Admitted")
-    old = book.attempt(run_id).token
-    book.restore()
-    book.attest(run_id)
-    later = book.a_run(5_000)
-    book.claim(later, worker="w1/b")
-    new = book.admit(later).token
+    driver, run_id = in_state("Admitted")
+    old = driver.attempt(run_id).token
+    driver.restore()
+    driver.attest(run_id)
+    later = driver.create_run(5_000)
+    driver.claim(later, worker="w1/b")
+    new = driver.admit(later).token
     assert old is not None
     assert new is not None
     assert new > old
 
 
 def test_no_instant_up_to_the_restore_becomes_a_run_any_more() -> None:
-    book = owned_book()
-    book.now_ms = 10_000
-    book.restore()
-    head = queries.head(book.db)
+    driver = owned_checkpoint()
+    driver.now_ms = 10_000
+    driver.restore()
+    head = queries.head(driver.db)
     assert (head.generation, head.restored_ms) == (2, 10_000)
-    assert book.materialise(9_000).reason == "restored"
-    assert book.materialise(10_000).reason == "restored"
-    assert book.materialise(missed=(schedule_spec.Missed(1_000, 10_000, 10, "restored"),)).detail["missed"] == 10
-    (skipped,) = queries.runs(book.db, schedule_id=None, state=None, limit=5)
+    assert driver.materialise(9_000).reason == "restored"
+    assert driver.materialise(10_000).reason == "restored"
+    assert driver.materialise(missed=(schedule_spec.Missed(1_000, 10_000, 10, "restored"),)).detail["missed"] == 10
+    (skipped,) = queries.runs(driver.db, schedule_id=None, state=None, limit=5)
     assert (skipped.reason, skipped.count) == ("restored", 10)
-    assert book.a_run(11_000)
+    assert driver.create_run(11_000)
 
 
 def test_a_restore_is_on_record_on_each_run_and_for_the_whole_and_can_follow_another() -> None:
-    book, run_id = in_state("Admitted")
-    book.now_ms = 7_000
-    book.restore()
-    whole = next(e for e in rendered_events(book.db, run_id=None, limit=9) if e.run_id is None)
+    driver, run_id = in_state("Admitted")
+    driver.now_ms = 7_000
+    driver.restore()
+    whole = next(e for e in rendered_events(driver.db, run_id=None, limit=9) if e.run_id is None)
     assert (whole.op, whole.actor, whole.from_state, whole.to_state, whole.evidence) == (
         *("restore", "olga", "generation 1", "generation 2", "all voters are gone (their disks are here)"),
     )
-    (of_run,) = rendered_events(book.db, run_id=run_id, limit=1)
+    (of_run,) = rendered_events(driver.db, run_id=run_id, limit=1)
     assert (of_run.op, of_run.from_state, of_run.to_state, of_run.run_state, of_run.why) == (
         *("restore", "Admitted", "Unknown", "Unknown", "generation 2"),
     )
-    book.now_ms = 9_000
-    assert book.restore() == {"Unknown": 1}
-    assert len(queries.attempts(book.db, run_id)) == 1
-    assert queries.head(book.db).restored_ms == 9_000
+    driver.now_ms = 9_000
+    assert driver.restore() == {"Unknown": 1}
+    assert len(queries.attempts(driver.db, run_id)) == 1
+    assert queries.head(driver.db).restored_ms == 9_000
 
 
 def test_a_change_that_was_asked_for_before_the_restore_is_never_made_after_it() -> None:
     """Its reply was lost with the voters, and the person repeats it with the same key, as exit code 3 told them."""
-    book, answered, lost = owned_book(), uuid7(900, Random(1)), uuid7(1_500, Random(2))
-    book.now_ms = 1_000
-    first = book.do(Trigger(book.operation(answered), "demo", "tick"))
-    book.now_ms = 2_000
-    book.restore()
-    assert book.do(Trigger(book.operation(lost), "demo", "tick")).reason == "key_before_restore"
-    again = book.do(Trigger(book.operation(answered), "demo", "tick"))
+    driver, answered, lost = owned_checkpoint(), uuid7(900, Random(1)), uuid7(1_500, Random(2))
+    driver.now_ms = 1_000
+    first = driver.do(Trigger(driver.operation(answered), "demo", "tick"))
+    driver.now_ms = 2_000
+    driver.restore()
+    assert driver.do(Trigger(driver.operation(lost), "demo", "tick")).reason == "key_before_restore"
+    again = driver.do(Trigger(driver.operation(answered), "demo", "tick"))
     assert (again.again, again.detail) == (True, first.detail)
-    book.now_ms = 3_000
-    assert book.do(Trigger(book.operation(uuid7(2_500, Random(3))), "demo", "tick")).kind == "done"
+    driver.now_ms = 3_000
+    assert driver.do(Trigger(driver.operation(uuid7(2_500, Random(3))), "demo", "tick")).kind == "done"
 
 
-def tried(book: Book, run_id: str) -> int:
+def tried(driver: CheckpointDriver, run_id: str) -> int:
     """Have the next attempt of a run permitted and fail; return its number."""
-    (next_one,) = [one for one in candidates(book) if one.run_id == run_id]
-    assert book.claim(run_id, next_one.attempt).kind == "claimed"
-    assert book.admit(run_id, next_one.attempt).kind == "granted"
-    assert book.finish(run_id, next_one.attempt, succeeded=False).kind == "recorded"
-    book.now_ms += 10 * HOUR_MS
+    (next_one,) = [one for one in candidates(driver) if one.run_id == run_id]
+    assert driver.claim(run_id, next_one.attempt).kind == "claimed"
+    assert driver.admit(run_id, next_one.attempt).kind == "granted"
+    assert driver.finish(run_id, next_one.attempt, succeeded=False).kind == "recorded"
+    driver.now_ms += 10 * HOUR_MS
     return next_one.attempt
 
 
-def candidates(book: Book) -> list[Claimable]:
+def candidates(driver: CheckpointDriver) -> list[Claimable]:
     served: ServedScopes = {"default": None}
-    sent, _ = find_deliverable(book.db, served, book.now_ms, None, {"default": 10})
-    return [*find_claimable(book.db, served, book.now_ms, ScanCursor())[0], *sent]
+    sent, _ = find_deliverable(driver.db, served, driver.now_ms, None, {"default": 10})
+    return [*find_claimable(driver.db, served, driver.now_ms, ScanCursor())[0], *sent]
 
 
 def test_no_number_of_an_attempt_comes_twice_however_often_the_same_image_is_restored() -> None:
     """What each generation tries is lost with it, since the image was taken before."""
     given = []
     for generation in (1, 2, 3):
-        book = delivering()
-        run_id = book.a_run(1_000)
+        driver = webhook_checkpoint()
+        run_id = driver.create_run(1_000)
         if generation > 1:
-            book.restore(generation)
-        given.append([tried(book, run_id), tried(book, run_id)])
+            driver.restore(generation)
+        given.append([tried(driver, run_id), tried(driver, run_id)])
     assert given == [[1, 2], [1_000_001, 1_000_002], [2_000_001, 2_000_002]]
 
 
 def test_a_run_of_an_instant_after_the_restore_begins_with_1() -> None:
-    book = delivering()
-    book.now_ms = 5_000
-    book.restore()
-    assert tried(book, book.a_run(5_000)) == 1_000_001
-    assert tried(book, book.a_run(book.now_ms + 1_000)) == 1
+    driver = webhook_checkpoint()
+    driver.now_ms = 5_000
+    driver.restore()
+    assert tried(driver, driver.create_run(5_000)) == 1_000_001
+    assert tried(driver, driver.create_run(driver.now_ms + 1_000)) == 1
 
 
 def test_an_occurrence_that_is_run_again_after_a_restore_takes_no_number_of_a_rerun_that_was_forgotten() -> None:
-    book = owned_book()
-    run_id = book.a_run(1_000)
-    assert tried(book, run_id) == 1
-    book.restore()
-    book.now_ms += 1
-    assert book.do(Rerun(book.operation(), run_id, force=True)).kind == "done"
-    assert tried(book, run_id) == 1_000_001
-    assert book.do(Rerun(book.operation(), run_id)).kind == "done"
-    assert [tried(book, run_id), book.run(run_id).reopened_after] == [1_000_002, 1_000_001]
+    driver = owned_checkpoint()
+    run_id = driver.create_run(1_000)
+    assert tried(driver, run_id) == 1
+    driver.restore()
+    driver.now_ms += 1
+    assert driver.do(Rerun(driver.operation(), run_id, force=True)).kind == "done"
+    assert tried(driver, run_id) == 1_000_001
+    assert driver.do(Rerun(driver.operation(), run_id)).kind == "done"
+    assert [tried(driver, run_id), driver.run(run_id).reopened_after] == [1_000_002, 1_000_001]
 
 
 def test_runs_in_line_are_restored_with_the_one_that_holds_the_slot() -> None:
-    book = owned_book()
-    book.now_ms = 3_000
-    runs = book.materialise(1_000, 2_000, 3_000).detail["runs"]
-    assert book.restore() == {"Unknown": 3}
+    driver = owned_checkpoint()
+    driver.now_ms = 3_000
+    runs = driver.materialise(1_000, 2_000, 3_000).detail["runs"]
+    assert driver.restore() == {"Unknown": 3}
     for run_id in runs:
-        book.attest(run_id)
-    assert [book.run(run_id).state.value for run_id in runs] == ["Quiesced"] * 3
-    book.now_ms = 2 * HOUR_MS
-    assert book.a_run(2 * HOUR_MS)
+        driver.attest(run_id)
+    assert [driver.run(run_id).state.value for run_id in runs] == ["Quiesced"] * 3
+    driver.now_ms = 2 * HOUR_MS
+    assert driver.create_run(2 * HOUR_MS)
 
 
 def test_the_slot_goes_to_what_is_uncertain_before_anything_new_is_launched() -> None:
-    book = owned_book()
-    book.now_ms = 3_000
-    first, second, third = book.materialise(1_000, 2_000, 3_000).detail["runs"]
-    book.restore()
+    driver = owned_checkpoint()
+    driver.now_ms = 3_000
+    first, second, third = driver.materialise(1_000, 2_000, 3_000).detail["runs"]
+    driver.restore()
     for resolved, next_holder in ((first, second), (third, second), (second, None)):
-        book.now_ms += 1_000
-        assert book.materialise(book.now_ms).detail["overlap"] == 1
-        book.attest(resolved)
-        schedule = queries.schedule_named(book.db, "demo", "tick")
+        driver.now_ms += 1_000
+        assert driver.materialise(driver.now_ms).detail["overlap"] == 1
+        driver.attest(resolved)
+        schedule = queries.schedule_named(driver.db, "demo", "tick")
         assert schedule is not None
         assert schedule.slot_run_id == next_holder
-    book.now_ms += 1_000
-    assert book.materialise(book.now_ms).detail["overlap"] == 0
+    driver.now_ms += 1_000
+    assert driver.materialise(driver.now_ms).detail["overlap"] == 0
 
 
 @pytest.mark.parametrize("end", ["waits", "claimed", "sent", "cancelled"])
 def test_a_restore_leaves_no_delivery_to_a_human_and_gives_each_a_whole_day(end: str) -> None:
-    book = delivering()
-    run_id = book.a_run(1_000)
+    driver = webhook_checkpoint()
+    run_id = driver.create_run(1_000)
     if end != "waits":
-        book.claim(run_id)
+        driver.claim(run_id)
     if end in {"sent", "cancelled"}:
-        book.admit(run_id)
+        driver.admit(run_id)
     if end == "cancelled":
-        book.cancel(run_id)
-    book.now_ms = 30 * HOUR_MS
-    book.restore()
+        driver.cancel(run_id)
+    driver.now_ms = 30 * HOUR_MS
+    driver.restore()
     attempts = {"waits": (), "cancelled": ("Cancelling",)}.get(end, ("Admitted",))
-    assert book.states(run_id)[1:] == attempts
-    assert book.run(run_id).closes_ms == 54 * HOUR_MS + 1
+    assert driver.states(run_id)[1:] == attempts
+    assert driver.run(run_id).closes_ms == 54 * HOUR_MS + 1
     if attempts:
-        assert book.lose(run_id, why="no_answer").reason == "may_be_answered"
-        book.now_ms += 61_000
-        book.lose(run_id, why="no_answer")
-    assert book.run(run_id).state.value == ("Cancelled" if end == "cancelled" else "Pending")
+        assert driver.lose(run_id, why="no_answer").reason == "may_be_answered"
+        driver.now_ms += 61_000
+        driver.lose(run_id, why="no_answer")
+    assert driver.run(run_id).state.value == ("Cancelled" if end == "cancelled" else "Pending")
     if end != "cancelled":
-        book.now_ms += 1_000
-        assert book.claimable() == [run_id]
+        driver.now_ms += 1_000
+        assert driver.claimable() == [run_id]
 
 
 def test_an_instant_without_a_row_is_delivered_after_a_restore_and_its_deadline_counts_from_there() -> None:
-    book = delivering()
-    book.now_ms = 30 * HOUR_MS
-    book.restore()
-    (run_id,) = book.materialise(1_000).detail["runs"]
-    assert book.run(run_id).closes_ms == 54 * HOUR_MS + 1
+    driver = webhook_checkpoint()
+    driver.now_ms = 30 * HOUR_MS
+    driver.restore()
+    (run_id,) = driver.materialise(1_000).detail["runs"]
+    assert driver.run(run_id).closes_ms == 54 * HOUR_MS + 1

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import events, queries, routine_events
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.schema import CHANGES
-from tests.rigs.checkpoint import Book, owned_book
+from tests.rigs.checkpoint import CheckpointDriver, owned_checkpoint
 from tests.upgrades import replay
 
 RUN = "019b76da-a800-8001-a417-3dc0b004bce8"
@@ -25,7 +25,7 @@ def test_stored_form_is_stable():
 
 
 def test_every_kind_round_trips_with_extreme_values():
-    db = owned_book().db
+    db = owned_checkpoint().db
     run_ids = (RUN, "00000000-0000-0000-0000-000000000000", "ffffffff-ffff-ffff-ffff-ffffffffffff")
     written = [
         Event(kind, ordinal, 5, "wörker/'1", run_id, attempt, *fields, None)
@@ -51,7 +51,7 @@ def test_an_event_that_would_lose_information_is_not_encoded(change):
 
 
 def test_runs_that_share_an_index_key_stay_separate():
-    db, neighbor = owned_book().db, replace(CLAIM, ordinal=4, run_id=f"{RUN[:-1]}9")
+    db, neighbor = owned_checkpoint().db, replace(CLAIM, ordinal=4, run_id=f"{RUN[:-1]}9")
     db.executemany(routine_events.INSERT, map(routine_events.encode, (CLAIM, neighbor)))
     assert queries.events(db, run_id=RUN, limit=9) == [CLAIM]
     events.delete_of_runs(db, [RUN])
@@ -60,13 +60,13 @@ def test_runs_that_share_an_index_key_stay_separate():
 
 
 def test_a_successful_run_is_stored_compactly_and_restore_recognizes_its_events():
-    book = owned_book()
-    book.finish(run_id := book.admitted())
-    assert book.db.execute("SELECT * FROM events WHERE run_id = ?", (run_id,)).fetchall() == []
-    found = queries.events(book.db, run_id=run_id, limit=9)
+    driver = owned_checkpoint()
+    driver.finish(run_id := driver.admitted())
+    assert driver.db.execute("SELECT * FROM events WHERE run_id = ?", (run_id,)).fetchall() == []
+    found = queries.events(driver.db, run_id=run_id, limit=9)
     assert [event.op for event in found] == ["finish", "admit", "claim", "materialise"]
-    assert all(events.has_event(book.db, event) for event in found)
-    assert not any(events.has_event(book.db, replace(event, actor="other")) for event in found)
+    assert all(events.has_event(driver.db, event) for event in found)
+    assert not any(events.has_event(driver.db, replace(event, actor="other")) for event in found)
 
 
 def pages(db, **query):
@@ -100,7 +100,7 @@ def answers_after_upgrade(log, db):
 
 @pytest.mark.slow
 def test_answers_equal_those_from_a_single_table(monkeypatch):
-    kinds, db = set(), Book().db
+    kinds, db = set(), CheckpointDriver().db
     for name, log in replay.load_logs(Path(replay.__file__).parent / "releases" / "3f39708").items():
         compact, stored = answers_after_upgrade(log, db)
         kinds |= stored

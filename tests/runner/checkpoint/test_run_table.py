@@ -22,11 +22,11 @@ def failed(n: int = 1) -> Attempt:
 
 
 def forfeited(n: int = 1) -> Attempt:
-    return pairs.after(pairs.admit(), pairs.forfeit(), n=n)
+    return pairs.attempt_after(pairs.admit(), pairs.forfeit(), n=n)
 
 
 def won(n: int = 1, *, succeeded: bool = True) -> Attempt:
-    return pairs.after(pairs.admit(), words.Cancel(), pairs.finish(succeeded=succeeded), n=n)
+    return pairs.attempt_after(pairs.admit(), words.Cancel(), pairs.finish(succeeded=succeeded), n=n)
 
 
 def case(*attempts: Attempt, **changes: Any) -> RunHistory:
@@ -39,12 +39,12 @@ def delivery(*attempts: Attempt, **changes: Any) -> RunHistory:
 
 def lost(n: int = 1) -> Attempt:
     """Return a try of which no answer was seen in time."""
-    return pairs.tried(words.Lose("no_answer"), n=n, now_ms=pairs.ANSWERED_BY_MS)
+    return pairs.delivery_after(words.Lose("no_answer"), n=n, now_ms=pairs.DELIVERY_DEADLINE_MS)
 
 
 def arrived(n: int = 1) -> Attempt:
     """Return a try whose answer came after it had been given up for lost."""
-    return pairs.tried(words.Lose("no_answer"), pairs.finish(), n=n, now_ms=pairs.ANSWERED_BY_MS)
+    return pairs.delivery_after(words.Lose("no_answer"), pairs.finish(), n=n, now_ms=pairs.DELIVERY_DEADLINE_MS)
 
 
 def moved(before: RunHistory, command: runs.Command, now_ms: int = 0) -> tuple[RunHistory, RunStatus]:
@@ -251,7 +251,7 @@ def test_only_a_delivery_that_was_never_sent_is_opened_again() -> None:
     [("exit", 75, True), ("exit", 1, False), ("exit", None, False), ("timeout", 75, False), ("refused", None, False)],
 )
 def test_only_a_named_exit_code_is_tried_again(reason: str, exit_code: int | None, retried: bool) -> None:
-    attempt = pairs.after(pairs.admit(), pairs.finish(succeeded=False, reason=reason, exit_code=exit_code))
+    attempt = pairs.attempt_after(pairs.admit(), pairs.finish(succeeded=False, reason=reason, exit_code=exit_code))
     named = case(attempt, attempts_allowed=3, retried_codes=frozenset({75, -9}))
     assert derive_status(named) == (RunStatus(R.PENDING) if retried else RunStatus(R.FAILED, reason))
     assert derive_status(replace(named, retried_codes=None)) == RunStatus(R.PENDING), "without names, any failure is"

@@ -19,13 +19,13 @@ from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.worker.protocol import CommandTarget
 from tests.rigs import pairs
-from tests.rigs.checkpoint import OTHER_SCHEDULE, SCHEDULE, Book, owned_book, spec
+from tests.rigs.checkpoint import OTHER_SCHEDULE, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
 from tests.rigs.rows import contact
 
 
 def test_every_table_is_named_and_strict_and_without_rowid() -> None:
-    book = Book()
-    listed = book.db.execute("PRAGMA table_list").fetchall()
+    driver = CheckpointDriver()
+    listed = driver.db.execute("PRAGMA table_list").fetchall()
     found = {name: (without, strict) for _, name, _, _, without, strict in listed if not name.startswith("sqlite_")}
     assert set(found) == set(TABLES)
     assert set(found.values()) == {(1, 1)}
@@ -34,7 +34,7 @@ def test_every_table_is_named_and_strict_and_without_rowid() -> None:
 def test_create_leaves_the_caller_s_transaction_open() -> None:
     db = sqlite3.connect(":memory:", isolation_level=None)
     db.execute("BEGIN")
-    Book(db=db)
+    CheckpointDriver(db=db)
     assert db.in_transaction
     db.execute("ROLLBACK")
     assert db.execute("SELECT COUNT(*) FROM sqlite_master").fetchone() == (0,)
@@ -42,30 +42,30 @@ def test_create_leaves_the_caller_s_transaction_open() -> None:
 
 
 def test_sql_and_table_agree_on_what_holds_capacity_and_what_is_open() -> None:
-    book = owned_book()
+    driver = owned_checkpoint()
     attempts = [replace(pairs.in_state(state), n=n) for n, state in enumerate(AttemptState, 1)]
-    writing.ATTEMPTS.insert(book.db, attempts)
-    held = [row[0] for row in book.db.execute(f"SELECT n FROM attempts WHERE {HOLDING} ORDER BY n")]
+    writing.ATTEMPTS.insert(driver.db, attempts)
+    held = [row[0] for row in driver.db.execute(f"SELECT n FROM attempts WHERE {HOLDING} ORDER BY n")]
     assert held == [attempt.n for attempt in attempts if holds_capacity(attempt)]
     is_open = {AttemptState.CLAIMED, AttemptState.ADMITTED, AttemptState.ACCEPTED, AttemptState.CANCELLING}
-    found = [row[0] for row in book.db.execute(f"SELECT n FROM attempts WHERE {OPEN} ORDER BY n")]
+    found = [row[0] for row in driver.db.execute(f"SELECT n FROM attempts WHERE {OPEN} ORDER BY n")]
     assert found == [attempt.n for attempt in attempts if attempt.state in is_open]
-    assert queries.attempts(book.db, "r") == attempts
+    assert queries.attempts(driver.db, "r") == attempts
 
 
 BOUNDED = ("schedules", "pools", "head", "heads", "CONSTANT", "json_each")
 """What may be walked through from end to end: as much as people wrote, and what a bounded look found."""
 
 
-def plans(book: Book, ask: Callable[[], object]) -> dict[str, str]:
+def plans(driver: CheckpointDriver, ask: Callable[[], object]) -> dict[str, str]:
     """Return how SQLite goes about each statement that something runs."""
     ran: list[str] = []
-    book.db.set_trace_callback(ran.append)
+    driver.db.set_trace_callback(ran.append)
     ask()
-    book.db.set_trace_callback(None)
+    driver.db.set_trace_callback(None)
     found = {}
     for statement in (each for each in ran if each.split()[0] in {"SELECT", "WITH", "UPDATE", "DELETE", "INSERT"}):
-        rows = book.db.execute(f"EXPLAIN QUERY PLAN {statement}").fetchall()
+        rows = driver.db.execute(f"EXPLAIN QUERY PLAN {statement}").fetchall()
         found[statement] = "; ".join(row[3] for row in rows)
     assert found, "nothing was asked"
     return found
@@ -78,11 +78,11 @@ def scans(plan: str) -> list[str]:
 
 @pytest.mark.parametrize("namespaces", [None, frozenset({"demo"})])
 def test_what_the_owner_asks_for_each_turn_is_found_by_index(namespaces: frozenset[str] | None) -> None:
-    book = owned_book()
-    book.now_ms = 2_000
-    first, _ = book.materialise(1_000, 2_000).detail["runs"]
-    book.claim(first)
-    book.admit(first)
+    driver = owned_checkpoint()
+    driver.now_ms = 2_000
+    first, _ = driver.materialise(1_000, 2_000).detail["runs"]
+    driver.claim(first)
+    driver.admit(first)
     roomy = (contact(namespaces=namespaces),)
     wants = TurnQuery(
         now_ms=2_000,
@@ -96,7 +96,7 @@ def test_what_the_owner_asks_for_each_turn_is_found_by_index(namespaces: frozens
         retention_after="",
         ended_ms=2_000,
     )
-    found = plans(book, lambda: read_view(book.db, wants, book.machine))
+    found = plans(driver, lambda: read_view(driver.db, wants, driver.machine))
     assert any("WITH RECURSIVE" in statement for statement in found), "something waits"
     for statement, plan in found.items():
         # A partial index of what is open is as long as that.
@@ -105,40 +105,40 @@ def test_what_the_owner_asks_for_each_turn_is_found_by_index(namespaces: frozens
 
 
 def test_forgetting_is_found_by_index() -> None:
-    book = owned_book(spec(retention_s=1))
-    book.finish(book.admitted(1_000))
-    book.a_run(2_000)
+    driver = owned_checkpoint(spec(retention_s=1))
+    driver.finish(driver.admitted(1_000))
+    driver.create_run(2_000)
     for now_ms in (3_000, 4_000):
-        book.now_ms = now_ms
-        book.materialise(now_ms)
-    book.apply(spec(retention_s=1, target=CommandTarget(argv=("new",))))
-    book.now_ms = 40 * 86_400_000
+        driver.now_ms = now_ms
+        driver.materialise(now_ms)
+    driver.apply(spec(retention_s=1, target=CommandTarget(argv=("new",))))
+    driver.now_ms = 40 * 86_400_000
     result: list[OpResult] = []
-    found = plans(book, lambda: result.append(book.do(Prune(SCHEDULE, book.now_ms, 100))))
+    found = plans(driver, lambda: result.append(driver.do(Prune(SCHEDULE, driver.now_ms, 100))))
     assert (result[0].detail["runs"], result[0].detail["skips"]) == (1, 1)
     for statement, plan in found.items():
         assert scans(plan) == [], (statement, plan)
 
 
-def lists(book: Book) -> None:
+def lists(driver: CheckpointDriver) -> None:
     """Ask for all that people ask for: every list, filtered every way, and what `show` and `status` read."""
     for scope in ({"schedule_id": None}, {"schedule_id": SCHEDULE}, {"schedule_id": None, "namespaces": {"demo"}}):
         for state in (None, RunState.FAILED, RunState.SKIPPED):
-            queries.runs(book.db, **scope, state=state, limit=50)
-            queries.runs(book.db, **scope, state=state, limit=50, since_ms=1_000, until_ms=2_000)
+            queries.runs(driver.db, **scope, state=state, limit=50)
+            queries.runs(driver.db, **scope, state=state, limit=50, since_ms=1_000, until_ms=2_000)
     for run_id in (None, "r", SCHEDULE):  # any UUID serves as a run ID
-        queries.events(book.db, run_id=run_id, limit=50)
-        queries.events(book.db, run_id=run_id, limit=50, before=EventCursor(9, 1))
-    queries.counts_by_state(book.db)
-    queries.count_open_runs(book.db, SCHEDULE)
-    schedule_lists.recent_states(book.db, SCHEDULE, 20)
-    slot_queue.queued_runs(book.db, SCHEDULE)
-    queries.attempts(book.db, "r")
+        queries.events(driver.db, run_id=run_id, limit=50)
+        queries.events(driver.db, run_id=run_id, limit=50, before=EventCursor(9, 1))
+    queries.counts_by_state(driver.db)
+    queries.count_open_runs(driver.db, SCHEDULE)
+    schedule_lists.recent_states(driver.db, SCHEDULE, 20)
+    slot_queue.queued_runs(driver.db, SCHEDULE)
+    queries.attempts(driver.db, "r")
 
 
 def test_what_people_ask_for_is_found_by_index_however_many_runs_are_kept() -> None:
-    book = owned_book()
-    for statement, plan in plans(book, lambda: lists(book)).items():
+    driver = owned_checkpoint()
+    for statement, plan in plans(driver, lambda: lists(driver)).items():
         # A list of everything, newest first, reads as many rows as it returns, in the order of a key.
         in_order = (
             "WHERE" not in statement.removeprefix(SELECT_EVENTS).removeprefix(SELECT_ROUTINE_EVENTS)
@@ -150,9 +150,9 @@ def test_what_people_ask_for_is_found_by_index_however_many_runs_are_kept() -> N
 
 
 def test_what_other_schedules_wait_for_is_found_by_index() -> None:
-    book = owned_book()
-    waits = plans(book, lambda: queries.open_scheduled_runs(book.db, SCHEDULE, 0, 5))
-    follows = plans(book, lambda: queries.dependants(book.db, "demo"))
+    driver = owned_checkpoint()
+    waits = plans(driver, lambda: queries.open_scheduled_runs(driver.db, SCHEDULE, 0, 5))
+    follows = plans(driver, lambda: queries.dependants(driver.db, "demo"))
     for (plan,), index in (
         (waits.values(), "runs_of_schedule (schedule_id=? AND state=?"),
         (follows.values(), "schedules_after"),
@@ -162,29 +162,29 @@ def test_what_other_schedules_wait_for_is_found_by_index() -> None:
 
 
 def test_tallies_are_what_counting_says() -> None:
-    book = owned_book(spec(retention_s=1, overlap="cancel_previous"), spec("other"))
+    driver = owned_checkpoint(spec(retention_s=1, overlap="cancel_previous"), spec("other"))
     for n in range(1, 8):
-        book.now_ms = n * 1_000
-        book.materialise(book.now_ms)
-        (run_id,) = slot_queue.queued_runs(book.db, SCHEDULE)[:1] or (None,)
-        if run_id is not None and book.claim(run_id).kind == "claimed" and n % 3:
-            book.admit(run_id)
+        driver.now_ms = n * 1_000
+        driver.materialise(driver.now_ms)
+        (run_id,) = slot_queue.queued_runs(driver.db, SCHEDULE)[:1] or (None,)
+        if run_id is not None and driver.claim(run_id).kind == "claimed" and n % 3:
+            driver.admit(run_id)
         if n % 2:
-            book.materialise(book.now_ms, name="other")
-    book.cancel(slot_queue.queued_runs(book.db, OTHER_SCHEDULE)[0])
-    book.now_ms = 20_000
-    book.do(Prune(SCHEDULE, 3_000, 100))
-    told = {state: count for state, count in queries.counts_by_state(book.db).items() if count}
-    counted = dict(book.db.execute("SELECT state, COUNT(*) FROM runs GROUP BY state").fetchall())
-    ranged = book.db.execute("SELECT SUM(count) FROM skips").fetchone()[0]
+            driver.materialise(driver.now_ms, name="other")
+    driver.cancel(slot_queue.queued_runs(driver.db, OTHER_SCHEDULE)[0])
+    driver.now_ms = 20_000
+    driver.do(Prune(SCHEDULE, 3_000, 100))
+    told = {state: count for state, count in queries.counts_by_state(driver.db).items() if count}
+    counted = dict(driver.db.execute("SELECT state, COUNT(*) FROM runs GROUP BY state").fetchall())
+    ranged = driver.db.execute("SELECT SUM(count) FROM skips").fetchone()[0]
     assert ranged
     assert len(counted) >= 3
     assert told == counted | {"Skipped": counted.get("Skipped", 0) + ranged}
 
 
 def test_a_walk_from_end_to_end_would_be_noticed() -> None:
-    book = owned_book()
-    (plan,) = plans(book, lambda: book.db.execute("SELECT reason FROM runs WHERE reason = 'x'").fetchall()).values()
+    driver = owned_checkpoint()
+    (plan,) = plans(driver, lambda: driver.db.execute("SELECT reason FROM runs WHERE reason = 'x'").fetchall()).values()
     assert scans(plan) == ["SCAN runs"]
 
 
@@ -200,21 +200,21 @@ def shapes(db: sqlite3.Connection) -> dict[str, object]:
     ["DROP INDEX attempts_open", "DROP TABLE drained", "ALTER TABLE endpoints ADD COLUMN later TEXT", "SELECT 1"],
 )
 def test_a_file_of_an_earlier_version_gets_what_this_program_knows_besides(missing: str) -> None:
-    book = owned_book()
-    wanted = shapes(book.db)
-    book.db.execute(missing)
-    schema.complete(book.db)
-    assert shapes(book.db) == wanted | ({"endpoints": shapes(book.db)["endpoints"]} if "later" in missing else {})
+    driver = owned_checkpoint()
+    wanted = shapes(driver.db)
+    driver.db.execute(missing)
+    schema.complete(driver.db)
+    assert shapes(driver.db) == wanted | ({"endpoints": shapes(driver.db)["endpoints"]} if "later" in missing else {})
 
 
 def test_a_column_that_is_missing_is_added_where_a_new_file_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    old = owned_book()
+    old = owned_checkpoint()
     last = "since_ms INTEGER NOT NULL, PRIMARY KEY"  # of the cluster's troubles
     later = [each.replace(last, last.replace("PRIMARY", "later INTEGER, PRIMARY")) for each in schema.STATEMENTS]
     monkeypatch.setattr(schema, "STATEMENTS", later)
     schema.expected_objects.cache_clear()
     schema.complete(old.db)
-    assert shapes(old.db) == shapes(Book().db)
+    assert shapes(old.db) == shapes(CheckpointDriver().db)
     schema.expected_objects.cache_clear()
 
 

@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.apply.new_runs import new_run
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cache import Cache
-from tests.rigs.checkpoint import SCHEDULE, Book, spec
+from tests.rigs.checkpoint import SCHEDULE, CheckpointDriver, spec
 from tests.rigs.in_memory import InMemory
 
 LAYERS = ("watermark", "existence check", "computed id", "unique index")
@@ -32,26 +32,26 @@ def planned_twice(patch: pytest.MonkeyPatch, left: str | None) -> tuple[int, str
         How many runs there are, and what refused the second one.
     """
     keeps_index = left == "unique index"
-    book = Book(InMemory() if keeps_index else WithoutIndex())
-    book.acquire()
-    book.apply(spec(overlap="allow", max_concurrent=9))
-    schedule = queries.schedule_named(book.db, "demo", "tick")
+    driver = CheckpointDriver(InMemory() if keeps_index else WithoutIndex())
+    driver.acquire()
+    driver.apply(spec(overlap="allow", max_concurrent=9))
+    schedule = queries.schedule_named(driver.db, "demo", "tick")
     assert schedule is not None
-    book.now_ms = AT_MS
+    driver.now_ms = AT_MS
     plan = Materialise(SCHEDULE, schedule.definition_revision, schedule.watermark_ms, AT_MS, (), (AT_MS,))
     if left != "existence check":
         patch.setattr(Cache, "has_run", lambda *_: False)
     if left != "computed id":
         drawn = count()
         patch.setattr(new_run, "run_id", lambda *_: f"drawn-{next(drawn)}")
-    assert book.do(plan).kind == "done"
+    assert driver.do(plan).kind == "done"
     if left != "watermark":
-        book.edit(f"UPDATE schedules SET watermark_ms = {schedule.watermark_ms}")
+        driver.execute_sql(f"UPDATE schedules SET watermark_ms = {schedule.watermark_ms}")
     try:
-        refused = book.do(plan).reason
+        refused = driver.do(plan).reason
     except sqlite3.IntegrityError as fault:
         refused = str(fault)
-    (runs,) = book.db.execute("SELECT COUNT(*) FROM runs").fetchone()
+    (runs,) = driver.db.execute("SELECT COUNT(*) FROM runs").fetchone()
     return runs, refused
 
 

@@ -8,22 +8,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.stories import STORIES, told
+from tests.rigs.stories import SCENARIO_FILES, run_scenario
 
 REWRITE = "FENCEPOST_REWRITE_STORIES"
 
 
-@pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", SCENARIO_FILES, ids=lambda path: path.stem)
 def test_story(path: Path) -> None:
     text = path.read_text()
     if os.environ.get(REWRITE):
-        path.write_text(told(text))
-    assert told(text) == path.read_text()
+        path.write_text(run_scenario(text))
+    assert run_scenario(text) == path.read_text()
 
 
 def test_there_are_stories_and_a_changed_answer_is_noticed() -> None:
-    assert len(STORIES) >= 10
-    text = STORIES[0].read_text()
+    assert len(SCENARIO_FILES) >= 10
+    text = SCENARIO_FILES[0].read_text()
     wrong = text.replace("done epoch=1", "done epoch=2", 1)
     assert wrong != text
-    assert told(wrong) != wrong
+    assert run_scenario(wrong) != wrong

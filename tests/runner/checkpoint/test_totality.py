@@ -55,7 +55,7 @@ from fencepost.worker.protocol import (
     Forfeit,
     WebhookTarget,
 )
-from tests.rigs.checkpoint import SCHEDULE, Book, delivering, hook, spec
+from tests.rigs.checkpoint import SCHEDULE, CheckpointDriver, spec, webhook_checkpoint, webhook_spec
 from tests.rigs.rows import endpoint
 
 INTS = st.one_of(st.integers(-2, 6), st.integers(0, 9).map(lambda n: n * 1_000), st.integers(-(1 << 63), (1 << 64) - 1))
@@ -133,7 +133,7 @@ def report(kind: type[AnyReport], draw: Any, db: Any, **said: st.SearchStrategy[
     return ReportOp(worker, kind(**of, **drawn, evidence=draw(TEXTS)))
 
 
-def any_op(draw: Any, book: Book) -> ops.Op:
+def any_op(draw: Any, driver: CheckpointDriver) -> ops.Op:
     makers = (
         _plan,
         _plan,
@@ -150,40 +150,40 @@ def any_op(draw: Any, book: Book) -> ops.Op:
         _recover,
         _other,
     )
-    op: ops.Op = draw(st.sampled_from(makers))(draw, book)
+    op: ops.Op = draw(st.sampled_from(makers))(draw, driver)
     return op
 
 
-def _claim(draw: Any, book: Book) -> ops.Op:
+def _claim(draw: Any, driver: CheckpointDriver) -> ops.Op:
     worker = draw(WORKERS)
     who = {"worker": worker, "incarnation": draw(LIVES), "ledger": f"{worker}-disk"}
-    return ClaimOp(**draw(about(book.db)), **who, authorities=("default", "gpu"))
+    return ClaimOp(**draw(about(driver.db)), **who, authorities=("default", "gpu"))
 
 
-def _finish(draw: Any, book: Book) -> ops.Op:
+def _finish(draw: Any, driver: CheckpointDriver) -> ops.Op:
     reasons = st.sampled_from([None, "exit", "timeout", "refused"])
     said = {"succeeded": st.booleans(), "reason": reasons, "exit_code": EXIT_CODES, "ended_ms": INSTANTS}
     answer = {"http_status": st.sampled_from([None, 410, 503]), "retry_after_ms": st.sampled_from([None, 9_000])}
-    return report(Finish, draw, book.db, **said, **answer, tail=TEXTS)
+    return report(Finish, draw, driver.db, **said, **answer, tail=TEXTS)
 
 
-def _stopped(draw: Any, book: Book) -> ops.Op:
+def _stopped(draw: Any, driver: CheckpointDriver) -> ops.Op:
     said = {"consumed": st.booleans(), "exit_code": EXIT_CODES, "ended_ms": INSTANTS}
-    return report(ConfirmStopped, draw, book.db, **said)
+    return report(ConfirmStopped, draw, driver.db, **said)
 
 
-def _lose(draw: Any, book: Book) -> ops.Op:
+def _lose(draw: Any, driver: CheckpointDriver) -> ops.Op:
     if draw(st.booleans()):
-        return report(CannotTell, draw, book.db)
-    return LoseOp(**draw(about(book.db)), why=draw(TEXTS), evidence=draw(TEXTS))
+        return report(CannotTell, draw, driver.db)
+    return LoseOp(**draw(about(driver.db)), why=draw(TEXTS), evidence=draw(TEXTS))
 
 
-def _cancel(draw: Any, book: Book) -> ops.Op:
-    return CancelOp(operation=draw(OPERATIONS), run_id=draw(about(book.db))["run_id"])
+def _cancel(draw: Any, driver: CheckpointDriver) -> ops.Op:
+    return CancelOp(operation=draw(OPERATIONS), run_id=draw(about(driver.db))["run_id"])
 
 
-def _plan(draw: Any, book: Book) -> ops.Op:
-    schedule = queries.schedule_named(book.db, "demo", draw(NAMES))
+def _plan(draw: Any, driver: CheckpointDriver) -> ops.Op:
+    schedule = queries.schedule_named(driver.db, "demo", draw(NAMES))
     if schedule is None or draw(st.integers(0, 5)) == 0:
         missed = st.builds(
             schedule_spec.Missed, first_ms=INTS, last_ms=INTS, count=INTS, reason=st.just("missed_window")
@@ -192,7 +192,7 @@ def _plan(draw: Any, book: Book) -> ops.Op:
         ranges, due, starts = (tuple(each) for each in lists)
         return Materialise(SCHEDULE, draw(INTS), draw(INTS), draw(INTS), ranges, due, draw(INTS), starts)
     after_ms = schedule.watermark_ms
-    due = tuple(range(after_ms + 1_000, book.now_ms + 1, 1_000))[:4]
+    due = tuple(range(after_ms + 1_000, driver.now_ms + 1, 1_000))[:4]
     until_ms = due[-1] if due else after_ms
     plan = (schedule.schedule_id, schedule.definition_revision, after_ms, until_ms)
     ranges = tuple(schedule_spec.Missed(at_ms, at_ms, 1, draw(st.sampled_from(REASONS))) for at_ms in due[1::3])
@@ -201,56 +201,56 @@ def _plan(draw: Any, book: Book) -> ops.Op:
     return Materialise(*plan, ranges, due, draw(st.integers(0, len(due))), starts)
 
 
-def _admit(draw: Any, book: Book) -> ops.Op:
-    where = draw(about(book.db))
-    run = queries.run(book.db, where["run_id"])
-    attempts = queries.attempts(book.db, where["run_id"])
+def _admit(draw: Any, driver: CheckpointDriver) -> ops.Op:
+    where = draw(about(driver.db))
+    run = queries.run(driver.db, where["run_id"])
+    attempts = queries.attempts(driver.db, where["run_id"])
     reservation = draw(st.sampled_from(["x1", "x2"]))
     if run is None or not attempts:
-        return report(Forfeit, draw, book.db)
-    binding = binding_of(queries.head(book.db), run, attempts[-1])
+        return report(Forfeit, draw, driver.db)
+    binding = binding_of(queries.head(driver.db), run, attempts[-1])
     return AdmitOp(worker=draw(st.sampled_from([binding.worker, "w2"])), binding=binding, reservation=reservation)
 
 
-def _attest(draw: Any, book: Book) -> ops.Op:
-    where = draw(about(book.db))
-    attempts = queries.attempts(book.db, where["run_id"])
+def _attest(draw: Any, driver: CheckpointDriver) -> ops.Op:
+    where = draw(about(driver.db))
+    attempts = queries.attempts(driver.db, where["run_id"])
     revision = attempts[-1].revision if attempts else draw(INTS)
     words = {"attester": draw(TEXTS), "statement": draw(TEXTS), "evidence": draw(TEXTS)}
     return AttestOp(operation=draw(OPERATIONS), **where, **words, row_revision=revision)
 
 
-def _recover(draw: Any, book: Book) -> ops.Op:
+def _recover(draw: Any, driver: CheckpointDriver) -> ops.Op:
     """What recovery staff and operators do in an incident, mostly about what there is."""
-    where, operation = draw(about(book.db)), draw(OPERATIONS)
+    where, operation = draw(about(driver.db)), draw(OPERATIONS)
     worker, life = draw(WORKERS), draw(LIVES)
-    left = attestable.of_incarnation(book.db, worker, life, 100)
+    left = attestable.of_incarnation(driver.db, worker, life, 100)
     rows = tuple(AttestedRow(each.run_id, each.n, each.revision) for each in left)
     words = {"attester": draw(TEXTS), "statement": draw(TEXTS), "evidence": draw(TEXTS)}
     made: tuple[ops.Op, ...] = (
         AttestIncarnationOp(operation, worker, life, "Rita", "gone", "ticket 7", rows),
         AttestIncarnationOp(operation, worker, life, **words, attempts=(AttestedRow(**where, row_revision=1),)),
         SetFrozen(operation, frozen=draw(st.integers(0, 3)) == 0),
-        _redeliver(draw, book, operation),
+        _redeliver(draw, driver, operation),
         Rerun(operation, where["run_id"], draw(st.booleans())),
     )
     return draw(st.sampled_from(made))
 
 
-def _redeliver(draw: Any, book: Book, operation: Operation) -> ops.Op:
+def _redeliver(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops.Op:
     missed = []
-    for row in queries.runs(book.db, schedule_id=None, state=None, limit=20):
-        schedule = queries.schedule(book.db, row.schedule_id)
+    for row in queries.runs(driver.db, schedule_id=None, state=None, limit=20):
+        schedule = queries.schedule(driver.db, row.schedule_id)
         if not hasattr(row, "run_id") and schedule is not None and draw(st.booleans()):
             rest = (schedule_spec.Missed(row.first_ms + 1, row.last_ms, row.count - 1, "missed_window"),)
             left = draw(st.sampled_from([(), rest]))
             revision = schedule.definition_revision
             missed.append(MissedInstants(row.schedule_id, revision, row.first_ms, (row.first_ms,), left))
-    return Redeliver(operation, (draw(about(book.db))["run_id"],), tuple(missed), draw(st.booleans()))
+    return Redeliver(operation, (draw(about(driver.db))["run_id"],), tuple(missed), draw(st.booleans()))
 
 
-def _other(draw: Any, book: Book) -> ops.Op:
-    where, operation = draw(about(book.db)), draw(OPERATIONS)
+def _other(draw: Any, driver: CheckpointDriver) -> ops.Op:
+    where, operation = draw(about(driver.db)), draw(OPERATIONS)
     name = {"namespace": "demo", "name": draw(NAMES)}
     made: tuple[ops.Op, ...] = (
         ops.Acquire(owner=draw(TEXTS)),
@@ -264,12 +264,12 @@ def _other(draw: Any, book: Book) -> ops.Op:
         EnableEndpoint(operation, "demo", "ledger"),
         SetEnabled(operation=operation, **name, enabled=draw(st.booleans()), catch_up=draw(st.booleans())),
         Trigger(operation=operation, **name, beside=draw(st.booleans())),
-        _backfill(draw, book, operation),
+        _backfill(draw, driver, operation),
         AcceptClock(operation),
         NoteBackup(operation, draw(TEXTS), draw(INTS)),
         Delete(operation, **name),
         FenceOp(**where, why=draw(TEXTS), worker=draw(MAYBE)),
-        report(Accept, draw, book.db, execution_id=TEXTS, started_ms=INSTANTS),
+        report(Accept, draw, driver.db, execution_id=TEXTS, started_ms=INSTANTS),
         CloseOp(run_id=where["run_id"]),
         ForgetOperations(before_ms=draw(INTS), limit=draw(INTS)),
         Note((Line(draw(TEXTS), draw(st.sampled_from([REFUSED, "other"])), draw(TEXTS)),)),
@@ -277,9 +277,9 @@ def _other(draw: Any, book: Book) -> ops.Op:
     return draw(st.sampled_from(made))
 
 
-def _backfill(draw: Any, book: Book, operation: Operation) -> ops.Op:
+def _backfill(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops.Op:
     name = draw(NAMES)
-    schedule = queries.schedule_named(book.db, "demo", name)
+    schedule = queries.schedule_named(driver.db, "demo", name)
     revision = INTS if schedule is None else st.just(schedule.definition_revision) | INTS
     return Backfill(operation, "demo", name, draw(revision), tuple(draw(st.lists(INTS, max_size=3))))
 
@@ -291,14 +291,14 @@ def allow(allowed: Counter[str], op: ops.Op) -> None:
         allowed[each.name] = max(allowed[each.name], limit)
 
 
-def check(book: Book, allowed: Counter[str]) -> None:
-    schedules = {each.schedule_id: each for each in queries.schedules_after(book.db, "", 100)}
-    restored = queries.head(book.db).restored_ms is not None
+def check(driver: CheckpointDriver, allowed: Counter[str]) -> None:
+    schedules = {each.schedule_id: each for each in queries.schedules_after(driver.db, "", 100)}
+    restored = queries.head(driver.db).restored_ms is not None
     going_on: Counter[str] = Counter()
-    for run in queries.runs(book.db, schedule_id=None, state=None, limit=1_000):
+    for run in queries.runs(driver.db, schedule_id=None, state=None, limit=1_000):
         if not hasattr(run, "run_id"):
             continue
-        attempts = queries.attempts(book.db, run.run_id)
+        attempts = queries.attempts(driver.db, run.run_id)
         status = derive_status(history_of(run, attempts))
         assert (status.state, status.reason) == (run.state, run.reason)
         assert (run.ended_ms is not None) == (run.state in TERMINAL)
@@ -319,12 +319,12 @@ def check(book: Book, allowed: Counter[str]) -> None:
         if run.state is RunState.PENDING:
             assert schedules[run.schedule_id].slot_run_id is not None, "11: in line, and nobody in front"
     assert all(restored or count <= allowed[name] for name, count in going_on.items()), "7: too many side by side"
-    tokens = [row[0] for row in book.db.execute("SELECT token FROM attempts WHERE token IS NOT NULL ORDER BY token")]
-    assert len(tokens) == len(set(tokens)) == queries.head(book.db).token_counter
+    tokens = [row[0] for row in driver.db.execute("SELECT token FROM attempts WHERE token IS NOT NULL ORDER BY token")]
+    assert len(tokens) == len(set(tokens)) == queries.head(driver.db).token_counter
     planned = (
         "SELECT schedule_id, scheduled_for_ms, COUNT(*) FROM runs WHERE scheduled_for_ms IS NOT NULL GROUP BY 1, 2"
     )
-    assert all(row[2] == 1 for row in book.db.execute(planned))
+    assert all(row[2] == 1 for row in driver.db.execute(planned))
 
 
 # How slow a shared machine is says nothing of the checkpoint.
@@ -335,9 +335,9 @@ def test_apply_is_total_deterministic_and_keeps_the_invariants(data: st.DataObje
     specs = (
         spec(retry=schedule_spec.Retry(attempts=2), jitter_ms=500),
         spec("other", overlap="allow", max_concurrent=2),
-        hook("hook", schedule_id="0190a0a0-0000-7000-8000-00000000000c"),
+        webhook_spec("hook", schedule_id="0190a0a0-0000-7000-8000-00000000000c"),
     )
-    first, second = delivering(*specs), delivering(*specs)
+    first, second = webhook_checkpoint(*specs), webhook_checkpoint(*specs)
     allowed = Counter({"tick": 1, "other": 2})
     for _ in range(data.draw(st.integers(1, 12))):
         first.now_ms += data.draw(st.sampled_from([0, 500, 1_000, 3_000, 3_600_000]))

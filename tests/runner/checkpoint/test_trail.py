@@ -44,76 +44,85 @@ from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.transaction import MAX_EVIDENCE_CHARS
 from fencepost.runner.schedule_spec import PoolSpec, Retry
 from fencepost.worker.protocol import Accept
-from tests.rigs.checkpoint import Book, delivering, hook, owned_book, rendered_events, spec
+from tests.rigs.checkpoint import (
+    CheckpointDriver,
+    owned_checkpoint,
+    rendered_events,
+    spec,
+    webhook_checkpoint,
+    webhook_spec,
+)
 from tests.rigs.jobs import submission
 from tests.rigs.rows import endpoint
 
 THIRD = "0190a0a0-0000-7000-8000-00000000000c"
 
 
-def trail(book: Book, run_id: str, op: str) -> list[tuple[int | None, str | None, str | None, str | None]]:
-    found = rendered_events(book.db, run_id=run_id, limit=100)
+def trail(
+    driver: CheckpointDriver, run_id: str, op: str
+) -> list[tuple[int | None, str | None, str | None, str | None]]:
+    found = rendered_events(driver.db, run_id=run_id, limit=100)
     return [(e.attempt, e.to_state, e.why, e.evidence) for e in reversed(found) if e.op == op]
 
 
 def test_one_line_tells_what_became_of_the_attempt_and_of_its_run_and_on_what_evidence() -> None:
-    book = owned_book()
-    run_id = book.admitted()
-    book.lose(run_id, evidence="the last poll heard does not list it")
-    assert trail(book, run_id, "lose") == [
+    driver = owned_checkpoint()
+    run_id = driver.admitted()
+    driver.lose(run_id, evidence="the last poll heard does not list it")
+    assert trail(driver, run_id, "lose") == [
         (1, "Unknown", "worker_out_of_contact", "the last poll heard does not list it")
     ]
-    (newest,) = rendered_events(book.db, run_id=run_id, limit=1)
+    (newest,) = rendered_events(driver.db, run_id=run_id, limit=1)
     assert newest.run_state == "Unknown"
 
 
 def test_what_a_worker_observed_and_said_is_evidence() -> None:
-    book = owned_book()
-    run_id = book.admitted()
-    book.report(Accept, run_id, execution_id="boot/1/2", started_ms=1_500, evidence="kept")
-    assert trail(book, run_id, "accept")[0][3] == "kept"
-    book.finish(run_id, succeeded=False, ended_ms=1_900, evidence="nothing of it is alive")
-    assert trail(book, run_id, "finish")[0] == (
+    driver = owned_checkpoint()
+    run_id = driver.admitted()
+    driver.report(Accept, run_id, execution_id="boot/1/2", started_ms=1_500, evidence="kept")
+    assert trail(driver, run_id, "accept")[0][3] == "kept"
+    driver.finish(run_id, succeeded=False, ended_ms=1_900, evidence="nothing of it is alive")
+    assert trail(driver, run_id, "finish")[0] == (
         *(1, "Failed", "exit", "exit code 1, ended 1970-01-01T00:00:01.900000Z; nothing of it is alive"),
     )
 
 
 def test_evidence_of_an_event_is_bounded() -> None:
-    book = owned_book()
-    run_id = book.admitted()
-    book.lose(run_id, evidence="x" * 50_000)
-    (line,) = trail(book, run_id, "lose")
+    driver = owned_checkpoint()
+    run_id = driver.admitted()
+    driver.lose(run_id, evidence="x" * 50_000)
+    (line,) = trail(driver, run_id, "lose")
     assert line[3] == "x" * MAX_EVIDENCE_CHARS
 
 
-def lost(book: Book, name: str, worker: str) -> str:
+def lost(driver: CheckpointDriver, name: str, worker: str) -> str:
     """Return a run whose only attempt is Unknown."""
-    (run_id,) = book.materialise(1_000, name=name).detail["runs"]
+    (run_id,) = driver.materialise(1_000, name=name).detail["runs"]
     assert isinstance(run_id, str)
-    book.claim(run_id, worker=worker)
-    book.admit(run_id, worker=worker.partition("/")[0])
-    book.lose(run_id)
+    driver.claim(run_id, worker=worker)
+    driver.admit(run_id, worker=worker.partition("/")[0])
+    driver.lose(run_id)
     return run_id
 
 
 def test_each_kind_of_change_is_on_the_trail_with_who_asked_for_it() -> None:
     """Each is asked for by somebody who is called like what they do."""
-    book = delivering(hook(retry=Retry(attempts=1)), spec("other"), spec("third", schedule_id=THIRD))
-    assert book.apply(endpoints=(endpoint("unused"),)).kind == "done"
-    failed = book.admitted(1_000)
-    book.finish(failed, succeeded=False)
-    one, _ = lost(book, "other", "w1/a"), lost(book, "third", "w2/b")
-    book.now_ms = 100_000  # no permit may be used any more
+    driver = webhook_checkpoint(webhook_spec(retry=Retry(attempts=1)), spec("other"), spec("third", schedule_id=THIRD))
+    assert driver.apply(endpoints=(endpoint("unused"),)).kind == "done"
+    failed = driver.admitted(1_000)
+    driver.finish(failed, succeeded=False)
+    one, _ = lost(driver, "other", "w1/a"), lost(driver, "third", "w2/b")
+    driver.now_ms = 100_000  # no permit may be used any more
     words, other = ("Rita", "gone", "ticket 7"), ("demo", "other")
-    (row,) = attestable.of_incarnation(book.db, "w2", "b", 9)
-    schedule = queries.schedule_named(book.db, *other)
+    (row,) = attestable.of_incarnation(driver.db, "w2", "b", 9)
+    schedule = queries.schedule_named(driver.db, *other)
     assert schedule is not None
     changes: tuple[Callable[[Operation], ops.Change], ...] = (
         lambda by: Redeliver(by, (failed,)),
-        lambda by: AttestOp(by, one, 1, *words, book.attempt(one).revision),
+        lambda by: AttestOp(by, one, 1, *words, driver.attempt(one).revision),
         lambda by: AttestIncarnationOp(by, "w2", "b", *words, (AttestedRow(row.run_id, 1, row.revision),)),
         lambda by: Rerun(by, one),
-        lambda by: replace(submission(book, delay_ms=1), operation=by),
+        lambda by: replace(submission(driver, delay_ms=1), operation=by),
         lambda by: CancelJob(by, "demo", "job:Order-42"),
         lambda by: CancelOp(by, one),
         lambda by: Backfill(by, *other, schedule.definition_revision, (500,)),
@@ -133,32 +142,32 @@ def test_each_kind_of_change_is_on_the_trail_with_who_asked_for_it() -> None:
         lambda by: RevokeCredential(by, "joincredential", older=False, hands_out=("worker",)),
     )
     for make in changes:
-        kind = type(make(book.operation())).__name__.lower()
-        result = book.do(make(book.operation(principal=kind)))
+        kind = type(make(driver.operation())).__name__.lower()
+        result = driver.do(make(driver.operation(principal=kind)))
         assert result.kind == "done", (kind, result)
-    told = {each.actor for each in rendered_events(book.db, run_id=None, limit=1_000)}
+    told = {each.actor for each in rendered_events(driver.db, run_id=None, limit=1_000)}
     assert {each.__name__.lower() for each in get_args(ops.Change)} <= told
 
 
 def test_of_refusals_the_newest_are_kept_and_nothing_else_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "MAX_REFUSALS", 3)
-    book = owned_book()
-    before = rendered_events(book.db, run_id=None, limit=100)
+    driver = owned_checkpoint()
+    before = rendered_events(driver.db, run_id=None, limit=100)
     for n in range(4):
-        book.do(Note((Line("unknown", REFUSED, f"a{n}"), Line("tina", REFUSED, f"b{n}"))))
-    book.do(Note((Line("olga", "replace_voter", "node2"),)))
-    found = [each for each in rendered_events(book.db, run_id=None, limit=100) if each not in before]
+        driver.do(Note((Line("unknown", REFUSED, f"a{n}"), Line("tina", REFUSED, f"b{n}"))))
+    driver.do(Note((Line("olga", "replace_voter", "node2"),)))
+    found = [each for each in rendered_events(driver.db, run_id=None, limit=100) if each not in before]
     assert [(each.actor, each.op, each.why) for each in found] == [
         ("olga", "replace_voter", "node2"),
         ("tina", "refused", "b3"),
         ("unknown", "refused", "a3"),
         ("tina", "refused", "b2"),
     ]
-    assert len(rendered_events(book.db, run_id=None, limit=100)) == len(before) + 4
+    assert len(rendered_events(driver.db, run_id=None, limit=100)) == len(before) + 4
 
 
 def test_the_changes_filter_includes_disk_replacements():
-    book = owned_book()
-    book.do(Note((Line("olga", "replace_voter", "node2"), Line("tina", REFUSED, "freeze"))))
-    changes = rendered_events(book.db, run_id=None, limit=100, changes=True)
+    driver = owned_checkpoint()
+    driver.do(Note((Line("olga", "replace_voter", "node2"), Line("tina", REFUSED, "freeze"))))
+    changes = rendered_events(driver.db, run_id=None, limit=100, changes=True)
     assert [each.op for each in changes] == ["replace_voter", "apply", "acquire"]

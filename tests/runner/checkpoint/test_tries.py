@@ -21,7 +21,7 @@ def answer(status: int = 200, **changes: object) -> Finish:
 
 
 def test_a_try_may_be_answered_for_a_minute_and_its_time_limit() -> None:
-    assert in_flight_until_ms(pairs.delivery_attempt(A.ADMITTED)) == pairs.ANSWERED_BY_MS
+    assert in_flight_until_ms(pairs.delivery_attempt(A.ADMITTED)) == pairs.DELIVERY_DEADLINE_MS
     assert in_flight_until_ms(pairs.delivery_attempt(A.CLAIMED)) is None
     assert in_flight_until_ms(pairs.in_state(A.ADMITTED)) is None, "nobody knows the time of a command"
 
@@ -32,13 +32,13 @@ def test_a_try_may_be_answered_for_a_minute_and_its_time_limit() -> None:
 )
 def test_a_lost_try_stays_until_its_time_is_over(state: A, becomes: A, lost: words.Command) -> None:
     before = pairs.delivery_attempt(state)
-    early, decision = step(before, lost, pairs.facts(), now_ms=pairs.ANSWERED_BY_MS - 1)
+    early, decision = step(before, lost, pairs.facts(), now_ms=pairs.DELIVERY_DEADLINE_MS - 1)
     assert (decision, early and early.state) == (words.Kept(Reason.MAY_BE_ANSWERED), state)
-    after, decision = step(before, lost, pairs.facts(), now_ms=pairs.ANSWERED_BY_MS)
+    after, decision = step(before, lost, pairs.facts(), now_ms=pairs.DELIVERY_DEADLINE_MS)
     assert after is not None
     assert isinstance(decision, words.Moved)
     assert (after.state, after.reason, after.unresolved) == (becomes, "no_answer", False)
-    assert after.ended_ms == pairs.ANSWERED_BY_MS
+    assert after.ended_ms == pairs.DELIVERY_DEADLINE_MS
 
 
 @pytest.mark.parametrize("proof_counts", [False, True])
@@ -51,9 +51,9 @@ def test_a_host_s_proof_ends_a_try_at_once(*, proof_counts: bool) -> None:
 
 
 def test_an_answer_is_kept_with_its_status() -> None:
-    refused = pairs.tried(answer(503, tail="busy"))
+    refused = pairs.delivery_after(answer(503, tail="busy"))
     assert (refused.state, refused.reason, refused.http_status, refused.tail) == (A.FAILED, "http", 503, "busy")
-    assert pairs.tried(answer(204)).state is A.SUCCEEDED
+    assert pairs.delivery_after(answer(204)).state is A.SUCCEEDED
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_an_answer_is_kept_with_its_status() -> None:
 def test_a_late_2xx_counts_while_the_run_waits(
     *, awaited: bool, report: Finish, generation: int, why: Reason | None
 ) -> None:
-    lost = pairs.tried(words.Lose("no_answer"), now_ms=pairs.ANSWERED_BY_MS)
+    lost = pairs.delivery_after(words.Lose("no_answer"), now_ms=pairs.DELIVERY_DEADLINE_MS)
     after, decision = step(lost, report, pairs.facts(awaited=awaited, generation=generation), now_ms=99_000)
     assert after is not None
     assert after.state is (A.SUCCEEDED if why is None else A.FAILED)
@@ -77,6 +77,6 @@ def test_a_late_2xx_counts_while_the_run_waits(
 
 
 def test_what_a_worker_saw_fail_never_succeeds_later_nor_does_a_command() -> None:
-    for ended in (pairs.tried(answer(500)), pairs.in_state(A.FAILED)):
+    for ended in (pairs.delivery_after(answer(500)), pairs.in_state(A.FAILED)):
         after, decision = step(ended, answer(), pairs.facts(awaited=True), now_ms=99_000)
         assert (after and after.state, decision) == (A.FAILED, words.Kept(Reason.NOT_AWAITED))

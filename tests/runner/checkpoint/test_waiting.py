@@ -7,10 +7,12 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import claimable as waiting
 from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, find_claimable
 from fencepost.worker.protocol import TaskTarget
-from tests.rigs.checkpoint import HOUR_MS, Book, owned_book, spec
+from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
 
 
-def many(book: Book, count: int, *, namespace: str = "demo", pool: str = "default", line: int = 1) -> None:
+def many(
+    driver: CheckpointDriver, count: int, *, namespace: str = "demo", pool: str = "default", line: int = 1
+) -> None:
     """Apply schedules with so many triggered runs each."""
     names = [f"s{n:05}" for n in range(count)]
     ids = [f"{namespace}-{pool}-{name}" for name in names]
@@ -19,25 +21,25 @@ def many(book: Book, count: int, *, namespace: str = "demo", pool: str = "defaul
             spec(name, schedule_id=one, namespace=namespace, pool=pool)
             for name, one in zip(names[at : at + 500], ids[at : at + 500], strict=True)
         ]
-        assert book.apply(*part, pools=(schedule_spec.PoolSpec(pool, 64),)).kind == "done"
-    triggers = [Trigger(book.operation(), namespace, name) for name in names for _ in range(line)]
+        assert driver.apply(*part, pools=(schedule_spec.PoolSpec(pool, 64),)).kind == "done"
+    triggers = [Trigger(driver.operation(), namespace, name) for name in names for _ in range(line)]
     for at in range(0, len(triggers), 500):
-        book.send(*triggers[at : at + 500])
+        driver.send(*triggers[at : at + 500])
 
 
-def seen(book: Book, served: waiting.ServedScopes, looks: int) -> list[list[Claimable]]:
+def seen(driver: CheckpointDriver, served: waiting.ServedScopes, looks: int) -> list[list[Claimable]]:
     found, walk = [], ScanCursor()
     for _ in range(looks):
-        one, walk = find_claimable(book.db, served, book.now_ms, walk)
+        one, walk = find_claimable(driver.db, served, driver.now_ms, walk)
         found.append(list(one))
     return found
 
 
 def test_a_schedule_offers_one_run_however_long_its_line() -> None:
-    book = owned_book(spec())
-    many(book, 3, line=40)
-    (look,) = seen(book, {"default": None}, 1)
-    offered = [book.run(one.run_id) for one in look]
+    driver = owned_checkpoint(spec())
+    many(driver, 3, line=40)
+    (look,) = seen(driver, {"default": None}, 1)
+    offered = [driver.run(one.run_id) for one in look]
     assert sorted(run.schedule for run in offered) == ["s00000", "s00001", "s00002"]
     assert all(run.holds_slot for run in offered)
     assert {(one.namespace, one.pool, one.attempt) for one in look} == {("demo", "default", 1)}
@@ -45,95 +47,95 @@ def test_a_schedule_offers_one_run_however_long_its_line() -> None:
 
 def test_what_runs_beside_slots_is_offered_run_by_run_up_to_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "MAX_SCHEDULES", 5)
-    book = owned_book(spec(overlap="allow", max_concurrent=8))
-    book.now_ms = 8_000
-    made = book.materialise(*range(1_000, 9_000, 1_000)).detail["runs"]
-    first, second = seen(book, {"default": None}, 2)
+    driver = owned_checkpoint(spec(overlap="allow", max_concurrent=8))
+    driver.now_ms = 8_000
+    made = driver.materialise(*range(1_000, 9_000, 1_000)).detail["runs"]
+    first, second = seen(driver, {"default": None}, 2)
     assert [one.run_id for one in first] == [one.run_id for one in second] == made[:5], "those due longest first"
     for run_id in made[:5]:
-        book.claim(run_id)
-    assert [[one.run_id for one in look] for look in seen(book, {"default": None}, 1)] == [made[5:]]
+        driver.claim(run_id)
+    assert [[one.run_id for one in look] for look in seen(driver, {"default": None}, 1)] == [made[5:]]
 
 
 def test_what_nobody_serves_is_not_looked_at() -> None:
-    book = owned_book(spec())
-    many(book, 4, namespace="a", pool="gpu")
-    many(book, 2, namespace="b")
-    many(book, 1, namespace="c")
-    (look,) = seen(book, {"default": frozenset({"b", "x"})}, 1)
+    driver = owned_checkpoint(spec())
+    many(driver, 4, namespace="a", pool="gpu")
+    many(driver, 2, namespace="b")
+    many(driver, 1, namespace="c")
+    (look,) = seen(driver, {"default": frozenset({"b", "x"})}, 1)
     assert [one.namespace for one in look] == ["b", "b"]
-    assert seen(book, {}, 1) == [[]]
+    assert seen(driver, {}, 1) == [[]]
 
 
 def test_looks_that_follow_each_other_see_every_schedule_and_go_round(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(waiting, "MAX_SCHEDULES", 20)
-    book = owned_book(spec())
-    many(book, 25)
-    first, second = ({one.run_id for one in look} for look in seen(book, {"default": None}, 2))
+    driver = owned_checkpoint(spec())
+    many(driver, 25)
+    first, second = ({one.run_id for one in look} for look in seen(driver, {"default": None}, 2))
     assert (len(first), len(second), len(first | second)) == (20, 20, 25)
 
 
 def test_a_look_ends_once_there_is_enough_for_the_room_that_there_is() -> None:
-    book = owned_book(spec())
-    many(book, 25)
+    driver = owned_checkpoint(spec())
+    many(driver, 25)
     statements: list[str] = []
-    book.db.set_trace_callback(statements.append)
-    found, walk = waiting.find_claimable(book.db, {"default": None}, book.now_ms, waiting.ScanCursor(), 2)
-    book.db.set_trace_callback(None)
+    driver.db.set_trace_callback(statements.append)
+    found, walk = waiting.find_claimable(driver.db, {"default": None}, driver.now_ms, waiting.ScanCursor(), 2)
+    driver.db.set_trace_callback(None)
     assert len(found) == 2
     assert sum("RECURSIVE" in each for each in statements) == 1
-    later, _ = waiting.find_claimable(book.db, {"default": None}, book.now_ms, walk, 2)
+    later, _ = waiting.find_claimable(driver.db, {"default": None}, driver.now_ms, walk, 2)
     assert {one.run_id for one in found}.isdisjoint(one.run_id for one in later)
 
 
 def test_a_look_goes_on_past_schedules_whose_slot_is_taken() -> None:
-    book = owned_book(spec())
-    many(book, 25, line=2)
-    ready = sorted(book.claimable())
+    driver = owned_checkpoint(spec())
+    many(driver, 25, line=2)
+    ready = sorted(driver.claimable())
     for run_id in ready[:-1]:
-        assert book.claim(run_id).kind == "claimed"
-    found, _ = waiting.find_claimable(book.db, {"default": None}, book.now_ms, waiting.ScanCursor(), 1)
+        assert driver.claim(run_id).kind == "claimed"
+    found, _ = waiting.find_claimable(driver.db, {"default": None}, driver.now_ms, waiting.ScanCursor(), 1)
     assert [one.run_id for one in found] == ready[-1:]
 
 
 def test_more_namespaces_than_one_look_takes_are_seen_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "MAX_SCOPES", 6)
-    book = owned_book(spec())
+    driver = owned_checkpoint(spec())
     for n in range(8):
-        many(book, 1, namespace=f"n{n:04}")
-    looks = seen(book, {"default": None}, 3)
+        many(driver, 1, namespace=f"n{n:04}")
+    looks = seen(driver, {"default": None}, 3)
     assert [len(look) for look in looks] == [6, 6, 6]
     assert len({one.namespace for look in looks[:2] for one in look}) == 8
     assert looks[2][0].namespace == "n0004", "round and round"
 
 
 def test_a_run_that_is_not_due_closed_or_held_is_not_offered() -> None:
-    book = owned_book(spec())
-    book.now_ms = 1_000
-    run_id = book.materialise(1_000).detail["runs"][0]
-    assert book.claimable() == [run_id]
-    book.now_ms = 2 * HOUR_MS
-    assert book.claimable() == [], "its window is over"
-    book.now_ms = 1_000
-    book.edit("UPDATE runs SET not_before_ms = 1010")
-    assert book.claimable() == []
-    book.now_ms = 1_010
-    assert book.claimable() == [run_id]
+    driver = owned_checkpoint(spec())
+    driver.now_ms = 1_000
+    run_id = driver.materialise(1_000).detail["runs"][0]
+    assert driver.claimable() == [run_id]
+    driver.now_ms = 2 * HOUR_MS
+    assert driver.claimable() == [], "its window is over"
+    driver.now_ms = 1_000
+    driver.execute_sql("UPDATE runs SET not_before_ms = 1010")
+    assert driver.claimable() == []
+    driver.now_ms = 1_010
+    assert driver.claimable() == [run_id]
 
 
 def test_every_step_of_a_look_is_a_seek() -> None:
-    book = owned_book(spec())
+    driver = owned_checkpoint(spec())
     values = {"pool": "p", "namespace": "n", "after_ms": 0, "after": "", "limit": 5, "now_ms": 0, "does": ""}
     values["only_notices"] = False
-    beside = [row[3] for row in book.db.execute(f"EXPLAIN QUERY PLAN {waiting._CONCURRENT}", values)]
+    beside = [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {waiting._CONCURRENT}", values)]
     assert [step for step in beside if step.startswith("SCAN") or "TEMP B-TREE" in step] == []
     assert "runs_beside" in beside[0], "in order, and no further than the limit"
-    plan = [row[3] for row in book.db.execute(f"EXPLAIN QUERY PLAN {waiting._HEADS}", values)]
+    plan = [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {waiting._HEADS}", values)]
     assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in plan) == 2, "the line is not walked"
     for statement, given in ((waiting._NEXT_NAMESPACE, ("p", "n")), (waiting._HAS_PENDING, ("p", "n"))):
-        plan += [row[3] for row in book.db.execute(f"EXPLAIN QUERY PLAN {statement}", given)]
+        plan += [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {statement}", given)]
     scans = [step for step in plan if step.startswith("SCAN") and step != "SCAN heads"]
     assert scans == []
     assert sum("runs_waiting" in step for step in plan) == 4
@@ -141,18 +143,18 @@ def test_every_step_of_a_look_is_a_seek() -> None:
 
 def test_calls_that_no_program_can_make_hide_no_other_work() -> None:
     """Ten thousand schedules of a program that is gone: neither a command nor another program's task waits for them."""
-    book = owned_book(spec("a-gone", schedule_id="a", target=TaskTarget("gone")))
+    driver = owned_checkpoint(spec("a-gone", schedule_id="a", target=TaskTarget("gone")))
     several = [spec(f"b{n}", schedule_id=f"b{n}", target=TaskTarget("gone")) for n in range(40)]
     last = [spec("close", schedule_id="y", target=TaskTarget("close")), spec("command", schedule_id="z")]
-    assert book.apply(*several, *last).kind == "done"
+    assert driver.apply(*several, *last).kind == "done"
     names = ["a-gone", *(each.name for each in (*several, *last))]
-    book.send(*(Trigger(book.operation(), "demo", name) for name in names))
+    driver.send(*(Trigger(driver.operation(), "demo", name) for name in names))
 
     def offered(*does: str) -> set[tuple[str, str | None]]:
         found, _ = find_claimable(
-            book.db, {"default": None}, book.now_ms, ScanCursor(), free_slots=2, capabilities=does
+            driver.db, {"default": None}, driver.now_ms, ScanCursor(), free_slots=2, capabilities=does
         )
-        return {(book.run(one.run_id).schedule, one.needs) for one in found}
+        return {(driver.run(one.run_id).schedule, one.needs) for one in found}
 
     assert offered("", "close") == {("close", "close"), ("command", None)}
     assert offered("") == {("command", None)}
@@ -166,23 +168,23 @@ def test_arguments_that_no_program_takes_hide_no_other_work(
 ) -> None:
     """The oldest runs are all of a form that no copy takes any more, and there is room for one run alone."""
     monkeypatch.setattr(waiting, "MAX_SCHEDULES", most)
-    book = owned_book(spec("a", schedule_id="a"))
+    driver = owned_checkpoint(spec("a", schedule_id="a"))
     old = [spec(f"b{n}", schedule_id=f"b{n}", overlap=overlap, target=TaskTarget("close", {"n": n})) for n in range(40)]
     new = spec("new", schedule_id="z", overlap=overlap, target=TaskTarget("close", {"month": "last"}))
-    assert book.apply(*old, new).kind == "done"
+    assert driver.apply(*old, new).kind == "done"
     names = [*(each.name for each in old), "new"]
-    book.send(*(Trigger(book.operation(), "demo", name) for name in names))
+    driver.send(*(Trigger(driver.operation(), "demo", name) for name in names))
 
     def is_taken(run: Claimable) -> bool:
         return b"month" in (run.call or b"")
 
     found, _ = find_claimable(
-        book.db,
+        driver.db,
         {"default": None},
-        book.now_ms,
+        driver.now_ms,
         ScanCursor(),
         free_slots=1,
         capabilities=("close",),
         is_runnable=is_taken,
     )
-    assert [book.run(one.run_id).schedule for one in found] == ["new"]
+    assert [driver.run(one.run_id).schedule for one in found] == ["new"]

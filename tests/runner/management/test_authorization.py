@@ -12,10 +12,10 @@ from tests.rigs.management import (
     VIEWER,
     cluster,
     decoded,
-    put_attempt,
-    put_event,
-    put_run,
-    put_schedule,
+    insert_attempt,
+    insert_event,
+    insert_run,
+    insert_schedule,
     spec,
 )
 
@@ -35,10 +35,10 @@ def test_the_table_keeps_what_the_roles_are_for() -> None:
 
 async def test_a_viewer_is_not_told_what_work_printed_or_said_of_itself() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec())
-    put_run(voter.db, "r1", spec(), NOW_MS, "Unknown")
-    put_attempt(voter.db, "r1", 1, "Unknown", tail="s3cret", evidence="raised ValueError(s3cret)")
-    put_event(voter.db, 12, "r1", "lose", evidence="raised ValueError(s3cret)")
+    insert_schedule(voter.db, spec())
+    insert_run(voter.db, "r1", spec(), NOW_MS, "Unknown")
+    insert_attempt(voter.db, "r1", 1, "Unknown", tail="s3cret", evidence="raised ValueError(s3cret)")
+    insert_event(voter.db, 12, "r1", "lose", evidence="raised ValueError(s3cret)")
     for path in ("/v1/runs/r1", "/v1/unknown", "/v1/events"):
         seen, withheld = [await voter.ask("GET", path, principal=each) for each in (OPERATOR, VIEWER)]
         assert (seen.status, withheld.status) == (200, 200)

@@ -9,7 +9,7 @@ from fencepost.cli.output import plain
 from fencepost.client.decoding import decode
 from fencepost.models.schedules import ExplainedForm, ScheduleForm
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, permitted
+from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, trigger_and_admit
 from tests.rigs.management import NOW_MS, Voter, decoded
 
 
@@ -17,7 +17,7 @@ async def started(**policy: object) -> tuple[Voter, LiveOwner, str]:
     """Return a cluster, and the run that holds the slot of its one schedule."""
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK | policy]}, 1)
-    return owner, live, await permitted(owner, live, "tick", 2)
+    return owner, live, await trigger_and_admit(owner, live, "tick", 2)
 
 
 async def listed(owner: Voter) -> dict[str, Any]:
@@ -79,7 +79,7 @@ async def test_side_by_side_only_as_many_uncertain_runs_as_may_go_on_block() -> 
     owner, live, run_id = await started(overlap="allow", max_concurrent=2)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     assert (await listed(owner))["blocked"] is None
-    other = await permitted(owner, live, "tick", 3)
+    other = await trigger_and_admit(owner, live, "tick", 3)
     assert (await listed(owner))["blocked"] is None
     live.commit(LoseOp(other, 1, "worker_out_of_contact"))
     assert (await listed(owner))["blocked"]["run_id"] == min(run_id, other)

@@ -11,7 +11,7 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.worker.protocol import Accept, Target, TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
-from tests.rigs.live_management import LiveOwner, change, live_cluster, permitted
+from tests.rigs.live_management import LiveOwner, change, live_cluster, trigger_and_admit
 from tests.rigs.management import TENANT, decoded
 from tests.rigs.rows import contact
 
@@ -140,7 +140,7 @@ async def test_a_stored_call_is_shown_as_it_is_written() -> None:
 async def test_who_looks_for_what_a_function_printed_is_told_where_it_is() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [CALL]}, 1)
-    run_id = await permitted(owner, live, "close", 2)
+    run_id = await trigger_and_admit(owner, live, "close", 2)
     accept = Accept(run_id=run_id, attempt=1, incarnation="a4", ledger="l1", execution_id="process 7", started_ms=1)
     live.commit(ReportOp("w1", accept))
     reply = await owner.ask("GET", f"/v1/runs/{run_id}/output")

@@ -21,8 +21,8 @@ from tests.rigs.management import (
     Voter,
     cluster,
     decoded,
-    put_run,
-    put_schedule,
+    insert_run,
+    insert_schedule,
     schedule_id,
     spec,
 )
@@ -180,11 +180,11 @@ async def test_a_change_at_a_follower_is_done_once_at_the_owner_with_the_callers
 
 async def test_an_unreachable_owner_is_certainly_not_done_and_a_lost_reply_is_unknown() -> None:
     owner, follower = cluster()
-    follower.relay.fails = Unreachable("refused")
+    follower.relay.error_before = Unreachable("refused")
     reply = await follower.ask("POST", "/v1/trigger", NAME)
     assert (reply.status, decoded(reply)["certainty"]) == (503, "not_done")
     assert owner.owner.ops == []
-    follower.relay.fails, follower.relay.loses = None, ReplyLost("cut off")
+    follower.relay.error_before, follower.relay.error_after = None, ReplyLost("cut off")
     reply = await follower.ask("POST", "/v1/trigger", NAME)
     assert (reply.status, decoded(reply)["certainty"]) == (503, "unknown")
     assert len(owner.owner.ops) == 1
@@ -320,8 +320,8 @@ async def test_an_apply_that_cannot_be_meant_is_refused_whole(body: object, word
 
 
 def stored(voter: Voter) -> None:
-    put_schedule(voter.db, spec("demo", "same", Every(60)))
-    put_schedule(voter.db, spec("demo", "tick", Every(61)))
+    insert_schedule(voter.db, spec("demo", "same", Every(60)))
+    insert_schedule(voter.db, spec("demo", "tick", Every(61)))
 
 
 async def test_a_dry_run_says_what_would_change_and_writes_nothing() -> None:
@@ -352,9 +352,9 @@ async def test_a_dry_run_refuses_an_unknown_pool_and_names_the_known_ones() -> N
 async def test_a_credential_for_some_namespaces_changes_nothing_else() -> None:
     voter, _ = cluster()
     for row in (spec("other", "tock"), spec()):
-        put_schedule(voter.db, row)
-    put_run(voter.db, "r1", spec("other", "tock"), NOW_MS, "Active")
-    put_run(voter.db, "r2", spec(), NOW_MS + 1, "Active")
+        insert_schedule(voter.db, row)
+    insert_run(voter.db, "r1", spec("other", "tock"), NOW_MS, "Active")
+    insert_run(voter.db, "r2", spec(), NOW_MS + 1, "Active")
     for path, body, status in (
         ("/v1/trigger", {"namespace": "other", "name": "tock"}, 403),
         ("/v1/disable", {"namespace": "other", "name": "tock"}, 403),
@@ -386,14 +386,14 @@ async def test_more_pools_than_one_apply_takes_are_refused_before_they_are_propo
 
 async def test_what_a_voter_that_is_behind_does_not_know_refuses_nothing() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec())
+    insert_schedule(voter.db, spec())
     ask = partial(voter.ask, "POST", "/v1/cancel", {"run_id": "r1"}, principal=TENANT)
     voter.node.barrier_raises = NotApplied(NotAppliedReason.NOT_LEADER)
     reply = await ask()
     assert (reply.status, decoded(reply)["certainty"]) == (503, "not_done")
 
     async def catches_up() -> int:
-        put_run(voter.db, "r1", spec(), NOW_MS, "Active")
+        insert_run(voter.db, "r1", spec(), NOW_MS, "Active")
         return 41
 
     voter.node.barrier = catches_up  # type: ignore[method-assign]

@@ -17,12 +17,12 @@ from fencepost.cluster.ports import PeerStatus, Status
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.management.api.routes import management_routes
-from tests.rigs.management import BEARERS, RECOVERY, TENANT, VIEWER, cluster, decoded, put_schedule, spec
+from tests.rigs.management import BEARERS, RECOVERY, TENANT, VIEWER, cluster, decoded, insert_schedule, spec
 
 
 async def test_a_voter_gives_its_own_tables_and_asks_nobody() -> None:
     owner, follower = cluster()
-    put_schedule(follower.db, spec())
+    insert_schedule(follower.db, spec())
     follower.node.barrier_raises = NotApplied(NotAppliedReason.NOT_LEADER)
     reply = await follower.ask("GET", "/v1/backup")
     assert reply.status == 200

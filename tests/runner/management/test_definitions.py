@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.management.api import apply
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, NamedDates
 from tests.rigs.live_management import change, live_cluster
-from tests.rigs.management import NOW_MS, Voter, cluster, decoded, put_schedule, spec
+from tests.rigs.management import NOW_MS, Voter, cluster, decoded, insert_schedule, spec
 
 TICK: dict[str, Any] = {"namespace": "demo", "name": "tick", "command": {"argv": ["true"]}}
 EVERY = TICK | {"every_s": 60}
@@ -227,7 +227,7 @@ async def rows(voter: Voter, **query: str) -> list[dict[str, Any]]:
 
 async def test_next_shows_what_runs_and_explains_what_does_not() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec(trigger=Cron("30 2 * * *"), timezone="Europe/Berlin", exclude=("2026-03-30",)))
+    insert_schedule(voter.db, spec(trigger=Cron("30 2 * * *"), timezone="Europe/Berlin", exclude=("2026-03-30",)))
     ran = await rows(voter, n="2", after="2026-03-28T12:00:00Z")
     assert [(row["at"], row["rule"]) for row in ran] == [
         ("2026-03-29T01:00:00Z", "gap"),
@@ -245,7 +245,7 @@ async def test_next_shows_what_runs_and_explains_what_does_not() -> None:
 
 async def test_next_shows_the_start_that_jitter_delays() -> None:
     voter, follower = cluster()
-    put_schedule(voter.db, spec(trigger=Every(3_600), jitter_ms=600_000))
+    insert_schedule(voter.db, spec(trigger=Every(3_600), jitter_ms=600_000))
     told = await rows(voter, n="5", explain="true")
     assert {row["rule"] for row in told} == {"jitter"}
     delays_s = [
@@ -259,7 +259,7 @@ async def test_next_shows_the_start_that_jitter_delays() -> None:
 
 async def test_next_stops_where_max_runs_does_and_knows_no_other_schedule() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec(max_runs=3))
+    insert_schedule(voter.db, spec(max_runs=3))
     voter.db.execute("UPDATE schedules SET planned_runs = 1")
     assert len(await rows(voter)) == len(await rows(voter, explain="true")) == 2
     assert await rows(voter, after="2026-01-01T00:01:30Z") == (await rows(voter))[1:], "the first is used up by then"

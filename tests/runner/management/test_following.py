@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Prune
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import Finish
-from tests.rigs.live_management import NAME, LiveOwner, change, live_cluster, permit
+from tests.rigs.live_management import NAME, LiveOwner, change, claim_and_admit, live_cluster
 from tests.rigs.management import NOW_MS, Voter, decoded
 
 HOUR_MS = 3_600_000
@@ -65,7 +65,7 @@ async def why(voter: Voter, name: str, first: str, last: str) -> list[tuple[str,
 async def test_each_instant_says_what_it_waits_for_and_why_it_did_not_run() -> None:
     owner, live = await started()
     plan(owner, live, 1)
-    permit(owner, live, one := newest(owner, "tick"))
+    claim_and_admit(owner, live, one := newest(owner, "tick"))
     for name in ("report", "mail"):
         ((what, says),) = await why(owner, name, "01:00", "01:00")
         assert (what, says) == (
@@ -81,7 +81,7 @@ async def test_each_instant_says_what_it_waits_for_and_why_it_did_not_run() -> N
     assert says.startswith("waits for demo/report: its run is waiting to start")
 
     plan(owner, live, 2)
-    permit(owner, live, two := newest(owner, "tick"))
+    claim_and_admit(owner, live, two := newest(owner, "tick"))
     end(live, two, succeeded=False)
     plan(owner, live, 3, Missed(NOW_MS + 3 * HOUR_MS, NOW_MS + 3 * HOUR_MS, 1, "missed_window"))
     failed = f"it runs after demo/tick, and that run failed; see `fencepost show {two}`"
@@ -101,7 +101,7 @@ async def test_each_instant_says_what_it_waits_for_and_why_it_did_not_run() -> N
 async def test_after_a_rename_nothing_that_may_have_run_is_said_to_want_a_backfill() -> None:
     owner, live = await started()
     plan(owner, live, 1)
-    permit(owner, live, one := newest(owner, "tick"))
+    claim_and_admit(owner, live, one := newest(owner, "tick"))
     renamed = [LOAD | {"name": "load"}, REPORT | {"after": "load"}]
     assert (await change(owner, "/v1/apply", {"schedules": renamed}, 2)).status == 200
     end(live, one, succeeded=True)
@@ -119,7 +119,7 @@ async def test_after_a_rename_nothing_that_may_have_run_is_said_to_want_a_backfi
 async def test_why_still_tells_of_a_deleted_one_when_the_other_is_forgotten() -> None:
     owner, live = await started(LOAD, REPORT)
     plan(owner, live, 1)
-    permit(owner, live, one := newest(owner, "tick"))
+    claim_and_admit(owner, live, one := newest(owner, "tick"))
     end(live, one, succeeded=False)
     row = queries.schedule_named(owner.db, "demo", "tick")
     assert row is not None
@@ -150,7 +150,7 @@ async def test_a_list_reads_what_others_run_after_once() -> None:
 async def test_next_lists_what_waits_and_then_what_the_other_plans() -> None:
     owner, live = await started()
     plan(owner, live, 1)
-    permit(owner, live, one := newest(owner, "tick"))
+    claim_and_admit(owner, live, one := newest(owner, "tick"))
     waits, comes = decoded(await owner.ask("GET", "/v1/next", **(NAME | {"name": "report"}), n="2"))
     assert (waits["at"], waits["skipped"]) == ("2026-01-01T01:00:00Z", None)
     assert waits["because"].startswith("waits for demo/tick: its run is still running")

@@ -19,8 +19,8 @@ from tests.rigs.management import (
     bearers_with_workers,
     cluster,
     decoded,
-    put_run,
-    put_schedule,
+    insert_run,
+    insert_schedule,
     spec,
 )
 
@@ -137,9 +137,9 @@ def put_watched(db: sqlite3.Connection) -> None:
     """One schedule whose success is overdue, with a run that waits, one that never ran, and one of another tenant."""
     late, other = spec(name="late", expect_s=3_600), spec("other", "tock")
     for row in (late, spec(name="new"), other):
-        put_schedule(db, row)
-    put_run(db, "0001", late, NOW_MS - 9_000_000, "Succeeded")
-    put_run(db, "0002", late, NOW_MS - 90_000, "Pending")
+        insert_schedule(db, row)
+    insert_run(db, "0001", late, NOW_MS - 9_000_000, "Succeeded")
+    insert_run(db, "0002", late, NOW_MS - 90_000, "Pending")
     db.execute("UPDATE runs SET ended_ms = created_ms + 5000 WHERE run_id = '0001'")
     db.execute("UPDATE schedules SET troubled_by = 'overdue', well_ms = ? WHERE name = 'late'", (NOW_MS - 8_995_000,))
 
@@ -160,8 +160,8 @@ async def test_each_schedule_says_when_it_succeeded_and_how_late_it_is() -> None
 
 async def test_nothing_is_expected_of_a_schedule_that_is_off_or_in_shadow() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec(name="off", expect_s=60), enabled=False)
-    put_schedule(voter.db, spec(name="shadow", expect_s=60, shadow=True))
+    insert_schedule(voter.db, spec(name="off", expect_s=60), enabled=False)
+    insert_schedule(voter.db, spec(name="shadow", expect_s=60, shadow=True))
     voter.db.execute("UPDATE schedules SET well_ms = 1, troubled_by = 'failed' WHERE name = 'off'")
     voter.db.execute("UPDATE schedules SET well_ms = 1 WHERE name = 'shadow'")
     names = {name.partition("{")[0] for name in await told(voter)}
@@ -180,7 +180,7 @@ async def test_a_tenant_is_told_of_its_own_schedules_alone() -> None:
 async def test_of_too_many_schedules_those_in_trouble_are_told_and_the_first_by_name() -> None:
     voter, _ = cluster()
     for n in range(300):
-        put_schedule(voter.db, spec(name=f"s{n:03}"))
+        insert_schedule(voter.db, spec(name=f"s{n:03}"))
     voter.db.execute("UPDATE schedules SET troubled_by = 'failed' WHERE name = 's299'")
 
     async def shown(**query: str) -> tuple[list[str], float]:

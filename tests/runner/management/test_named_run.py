@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.runner.management.api import run_reference
-from tests.rigs.management import NOW_MS, OPERATOR, TENANT, Voter, cluster, decoded, put_run, put_schedule, spec
+from tests.rigs.management import NOW_MS, OPERATOR, TENANT, Voter, cluster, decoded, insert_run, insert_schedule, spec
 
 ENDED = "01a281d5-c440-8111-92d6-d7e144518eb0"
 OPEN = "01a281d6-c440-8111-92d6-00004451ffff"
@@ -21,9 +21,9 @@ async def asked(voter: Voter, named: str, status: int = 200, **of: object) -> st
 def owner() -> Voter:
     owner, _ = cluster()
     for row in (spec(), spec("ops", "backup"), spec("ops", "idle")):
-        put_schedule(owner.db, row)
-    put_run(owner.db, ENDED, spec(), NOW_MS)
-    put_run(owner.db, OPEN, spec(), NOW_MS + 1, "Active")
+        insert_schedule(owner.db, row)
+    insert_run(owner.db, ENDED, spec(), NOW_MS)
+    insert_run(owner.db, OPEN, spec(), NOW_MS + 1, "Active")
     return owner
 
 
@@ -33,7 +33,7 @@ async def test_the_last_digits_do_however_many_runs_there_are(
 ) -> None:
     monkeypatch.setattr(run_reference, "BATCH_SIZE", at_once)
     for n in range(5):
-        put_run(owner.db, f"01a281d4-0000-8000-8000-00000000000{n}", spec(), NOW_MS - 1 - n)
+        insert_run(owner.db, f"01a281d4-0000-8000-8000-00000000000{n}", spec(), NOW_MS - 1 - n)
     for named in (ENDED, "44518eb0", "44518EB0", "d7e144518eb0", "92d6-d7e144518eb0"):
         assert await asked(owner, named) == ENDED
     assert await asked(owner, "4451ffff") == OPEN
@@ -42,7 +42,7 @@ async def test_the_last_digits_do_however_many_runs_there_are(
 
 
 async def test_of_several_none_is_taken_and_all_are_listed(owner: Voter) -> None:
-    put_run(owner.db, TWIN, spec("ops", "backup"), NOW_MS + 2, "Failed")
+    insert_run(owner.db, TWIN, spec("ops", "backup"), NOW_MS + 2, "Failed")
     said = await asked(owner, "44518eb0", 409)
     assert said == (
         f"2 runs end in 44518eb0: {ENDED} (demo/tick, 2026-01-01T00:00:00Z, Succeeded);"
@@ -54,7 +54,7 @@ async def test_of_several_none_is_taken_and_all_are_listed(owner: Voter) -> None
 
 
 async def test_a_schedule_stands_for_its_latest_run(owner: Voter) -> None:
-    put_run(owner.db, "01a281ff-0000-8111-92d6-00000000000a", spec(), NOW_MS + 3, "Skipped")
+    insert_run(owner.db, "01a281ff-0000-8111-92d6-00000000000a", spec(), NOW_MS + 3, "Skipped")
     assert await asked(owner, "demo/tick") == OPEN, "what was skipped did not run"
     assert "No run of ops/idle is retained" in await asked(owner, "ops/idle", 404)
     assert "There is no schedule" in await asked(owner, "ops/nothing", 404)

@@ -13,16 +13,16 @@ from fencepost.runner.checkpoint.ops.management_ops import Note
 from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import At
-from tests.rigs.checkpoint import owned_book, spec
+from tests.rigs.checkpoint import owned_checkpoint, spec
 from tests.rigs.console import console
 from tests.rigs.live_management import NAME
 from tests.rigs.management import RECOVERY, TENANT, TOKENS, decoded
-from tests.rigs.occurrences import FIXED, HOURLY, JOB, REPORT, Site, at, left
+from tests.rigs.occurrences import FIXED, HOURLY, JOB, REPORT, ScheduleDriver, at, omitted_hours
 
 
 @pytest.fixture
 def site():
-    return Site()
+    return ScheduleDriver()
 
 
 async def test_skipped_occurrences_run_once_in_any_order_of_backfills(site):
@@ -34,7 +34,7 @@ async def test_skipped_occurrences_run_once_in_any_order_of_backfills(site):
     await site.backfill(4, 4, include_skipped=True)
     assert queries.counts_by_state(site.db)["Skipped"] == 6
     assert [row["launch"] for row in await site.why(6, 7)] == ["never_launched", "deliberately_skipped"]
-    assert left(await site.backfill(1, 8, include_skipped=True)) == {1: "has_run", 4: "has_run", 7: "excluded"}
+    assert omitted_hours(await site.backfill(1, 8, include_skipped=True)) == {1: "has_run", 4: "has_run", 7: "excluded"}
     site.drain()
     await site.backfill(1, 8, include_skipped=True, force=True)
     assert site.drain() == [1, 4, 2, 3, 5, 6, 8]
@@ -78,7 +78,7 @@ async def test_rerun_launches_a_skipped_run_and_backfill_does_not_repeat_it(site
     site.advance(1, 1.5)
     await site.post("rerun", {"run_id": (await site.why(1, 1))[0]["run_id"]})
     assert site.drain() == [1]
-    assert left(await site.backfill(1, 1, include_skipped=True)) == {1: "has_run"}
+    assert omitted_hours(await site.backfill(1, 1, include_skipped=True)) == {1: "has_run"}
 
 
 async def test_cancel_previous_never_displaces_a_backfilled_run(site):
@@ -203,7 +203,7 @@ async def test_a_restored_skip_may_have_run(site):
     site.drain()
     site.advance(3, 3.5)
     site.restore(4.5)
-    assert left(await site.backfill(2, 4, include_skipped=True)) == dict.fromkeys((2, 3, 4), "restored")
+    assert omitted_hours(await site.backfill(2, 4, include_skipped=True)) == dict.fromkeys((2, 3, 4), "restored")
     for row in [*await site.why(2, 4), *await site.why(2, 4, "report")]:
         assert (row["launch"], row["says"]) == ("may_have_run", "it may have run before the cluster was restored")
     await site.backfill(2, 4, force=True)
@@ -239,7 +239,7 @@ async def test_pruned_history_needs_the_override_and_gets_fresh_attempt_numbers(
     site.advance(1, work=True)
     for hour in (1.2, 1.4):
         site.prune(hour)
-        assert left(await site.backfill(1, 1, include_skipped=True)) == {1: "pruned"}
+        assert omitted_hours(await site.backfill(1, 1, include_skipped=True)) == {1: "pruned"}
         await site.backfill(1, 1, force=True)
         site.drain()
     assert site.drain() == [1, 1, 1]
@@ -254,7 +254,7 @@ async def test_a_deleted_name_is_remembered_after_its_row_is_pruned(site, versio
     site.prune(32 * 24)
     assert (await site.apply(HOURLY))["schedules"][0]["outcome"] == "created"
     site.live.version = 2
-    assert left(await site.backfill(1, 2)) == {1: "pruned"}
+    assert omitted_hours(await site.backfill(1, 2)) == {1: "pruned"}
 
 
 @pytest.mark.parametrize("pruned", [False, True])
@@ -276,9 +276,9 @@ async def test_renaming_a_finished_one_shot_needs_the_override(site, pruned):
 
 
 def test_the_state_machine_refuses_a_one_shot_whose_twin_became_due_after_the_request_was_checked():
-    book = owned_book(spec(trigger=At((1_000,))))
-    book.a_run(1_000)
-    assert book.apply(spec("renamed", trigger=At((1_000,)))).reason == "already_ran"
+    driver = owned_checkpoint(spec(trigger=At((1_000,))))
+    driver.create_run(1_000)
+    assert driver.apply(spec("renamed", trigger=At((1_000,)))).reason == "already_ran"
 
 
 async def test_a_tenant_learns_nothing_about_one_shots_in_other_namespaces(site):

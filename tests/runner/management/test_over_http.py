@@ -11,7 +11,7 @@ from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.management.api.routes import management_routes
-from tests.rigs.management import BEARERS, KEY, NOW_MS, Voter, cluster, put_run, put_schedule, spec
+from tests.rigs.management import BEARERS, KEY, NOW_MS, Voter, cluster, insert_run, insert_schedule, spec
 
 OPERATOR = {"Authorization": "Bearer operator-token-0001"}
 
@@ -41,8 +41,8 @@ async def call(method: str, url: str, **more: Any) -> tuple[int, Any]:
 
 async def test_reads_over_a_socket(served: tuple[Voter, str]) -> None:
     voter, url = served
-    put_schedule(voter.db, spec())
-    put_run(voter.db, "r1", spec(), NOW_MS)
+    insert_schedule(voter.db, spec())
+    insert_run(voter.db, "r1", spec(), NOW_MS)
     status, rows = await call("GET", f"{url}/v1/runs?schedule=demo%2Ftick&limit=5", headers=OPERATOR)
     assert (status, [row["run_id"] for row in rows]) == (200, ["r1"])
     status, shown = await call("GET", f"{url}/v1/runs/r1", headers=OPERATOR)
@@ -54,8 +54,8 @@ async def test_a_follower_finds_the_latest_run_of_a_schedule_as_the_owner_does(s
     follower, url = served
     owner = follower.relay.voters["node2"]
     follower.owner.owned_by = owner.owner.owned_by = owner.node.name
-    put_schedule(owner.db, spec())
-    put_run(owner.db, "r1", spec(), NOW_MS)
+    insert_schedule(owner.db, spec())
+    insert_run(owner.db, "r1", spec(), NOW_MS)
     status, shown = await call("GET", f"{url}/v1/runs/demo%2Ftick", headers=OPERATOR)
     assert (status, shown["run_id"]) == (200, "r1")
 

@@ -17,11 +17,11 @@ from tests.rigs.management import (
     Voter,
     cluster,
     decoded,
-    put,
-    put_attempt,
-    put_event,
-    put_run,
-    put_schedule,
+    insert_attempt,
+    insert_event,
+    insert_row,
+    insert_run,
+    insert_schedule,
     spec,
 )
 
@@ -37,15 +37,15 @@ def run_id(at_ms: int, tail: int = 0) -> str:
 def filled(voter: Voter, count: int = 12) -> None:
     """Runs of two namespaces, two of each instant, and a skipped range that ends at a run's instant."""
     for row in (DEMO, OTHER):
-        put_schedule(voter.db, row)
+        insert_schedule(voter.db, row)
     for n in range(count):
         at_ms = NOW_MS + n * 1_000
-        put_run(voter.db, run_id(at_ms, 1), DEMO, at_ms, "Unknown" if n == 3 else "Succeeded")
-        put_run(voter.db, run_id(at_ms, 2), OTHER, at_ms)
+        insert_run(voter.db, run_id(at_ms, 1), DEMO, at_ms, "Unknown" if n == 3 else "Succeeded")
+        insert_run(voter.db, run_id(at_ms, 2), OTHER, at_ms)
         for row in (DEMO, OTHER):
-            put_event(voter.db, 2 * n + (row is OTHER) + 1, run_id(at_ms, 1 + (row is OTHER)), "materialise")
+            insert_event(voter.db, 2 * n + (row is OTHER) + 1, run_id(at_ms, 1 + (row is OTHER)), "materialise")
     for row, first_ms in ((DEMO, NOW_MS + 500), (OTHER, NOW_MS + 600), (DEMO, NOW_MS + 5_500)):
-        put(
+        insert_row(
             voter.db, "skips", schedule_id=row.schedule_id, first_ms=first_ms, last_ms=first_ms // 1_000 * 1_000 + 1_000,
             namespace=row.namespace, schedule=row.name, count=2, reason="overlap", revision=4,
             line_revision=4, line_ordinal=0,
@@ -96,7 +96,7 @@ async def test_what_comes_between_two_pages_moves_none_of_the_rows_behind_them()
     filled(voter)
     reply = await voter.ask("GET", "/v1/runs", limit="4")
     (whole,) = await pages(voter, "/v1/runs", limit="1000")
-    put_run(voter.db, run_id(NOW_MS + 60_000), DEMO, NOW_MS + 60_000)
+    insert_run(voter.db, run_id(NOW_MS + 60_000), DEMO, NOW_MS + 60_000)
     after = await voter.ask("GET", "/v1/runs", limit="1000", before=reply.headers["Fencepost-Next"])
     assert decoded(reply) + decoded(after) == whole
 
@@ -122,7 +122,7 @@ async def test_no_page_of_what_a_human_may_attest_looks_at_more_than_the_bound(m
     filled(voter)
     for n in range(12):
         for tail, worker in ((1, "w1"), (2, f"w{1 + n % 2}")):
-            put_attempt(voter.db, run_id(NOW_MS + n * 1_000, tail), 1, "Unknown", worker=worker)
+            insert_attempt(voter.db, run_id(NOW_MS + n * 1_000, tail), 1, "Unknown", worker=worker)
     listed = await pages(voter, "/v1/unknown", parameter="after", principal=TENANT, limit="4")
     assert [row["run_id"] for part in listed for row in part] == [run_id(NOW_MS + n * 1_000, 1) for n in range(12)]
     assert any(len(part) < 4 for part in listed[:-1]), "what is of others counts among what is looked at"
@@ -148,7 +148,7 @@ async def test_schedules_by_name_and_only_those_of_the_credential() -> None:
     voter, _ = cluster()
     for namespace in ("demo", "other"):
         for n in range(5):
-            put_schedule(voter.db, spec(namespace, f"s{n}"))
+            insert_schedule(voter.db, spec(namespace, f"s{n}"))
     parts = await pages(voter, "/v1/schedules", parameter="after", limit="3")
     names = [f"{row['namespace']}/{row['name']}" for part in parts for row in part]
     assert names == [f"{namespace}/s{n}" for namespace in ("demo", "other") for n in range(5)]
@@ -209,7 +209,7 @@ async def test_what_monitors_ask_all_the_time_costs_the_same_however_many_schedu
     async def steps(schedules: int) -> int:
         voter, _ = cluster()
         for n in range(schedules):
-            put_schedule(voter.db, spec("demo", f"s{n}"))
+            insert_schedule(voter.db, spec("demo", f"s{n}"))
         counted = [0]
 
         def count() -> None:
@@ -244,7 +244,7 @@ async def test_runs_of_a_worker_are_those_that_it_had_an_attempt_of(monkeypatch:
     voter, _ = cluster()
     filled(voter)
     for n, worker in ((1, "w1"), (2, "w2"), (7, "w1/2"), (9, "w1")):
-        put_attempt(voter.db, run_id(NOW_MS + n * 1_000, 1), 1, "Succeeded", worker=worker)
+        insert_attempt(voter.db, run_id(NOW_MS + n * 1_000, 1), 1, "Succeeded", worker=worker)
     parts = await pages(voter, "/v1/runs", worker="w1", limit="1")
     found = [row["scheduled_for"] for part in parts for row in part]
     assert found == [format_timestamp(NOW_MS + n * 1_000) for n in (9, 7, 1)]
@@ -257,7 +257,7 @@ SOME = {"billing/close": "troubled", "billing/old": "disabled", "billing/tax": "
 def some_schedules(voter: Voter) -> None:
     for name, how in SOME.items():
         row = spec(*name.split("/"))
-        put_schedule(voter.db, row, enabled=how != "disabled")
+        insert_schedule(voter.db, row, enabled=how != "disabled")
         if how == "troubled":
             voter.db.execute("UPDATE schedules SET troubled_by = 'failed' WHERE schedule_id = ?", (row.schedule_id,))
 
@@ -306,7 +306,7 @@ async def test_a_schedule_says_what_came_of_its_newest_instants_oldest_first() -
 
 async def test_a_definition_is_told_its_own_changes() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, DEMO)
+    insert_schedule(voter.db, DEMO)
     told = {
         "apply": "demo/tick: cron, retry",
         "disable": "demo/tick",
@@ -314,9 +314,9 @@ async def test_a_definition_is_told_its_own_changes() -> None:
         "delete": "demo/tick2",
     }
     for revision, (op, why) in enumerate(told.items(), 1):
-        put_event(voter.db, revision, None, op)
+        insert_event(voter.db, revision, None, op)
         voter.db.execute("UPDATE events SET why = ? WHERE revision = ?", (why, revision))
-    put_event(voter.db, 9, run_id(NOW_MS), "trigger")
+    insert_event(voter.db, 9, run_id(NOW_MS), "trigger")
     found = decoded(await voter.ask("GET", "/v1/events", schedule="demo/tick"))
     assert [row["why"] for row in found] == [*told.values()][2::-1]
 
@@ -326,6 +326,6 @@ async def test_the_unknown_list_pages_through_a_worker_instance() -> None:
     filled(voter)
     ids = [run_id(NOW_MS + n * 1_000, 1) for n in range(3)]
     for each in ids:
-        put_attempt(voter.db, each, 1, "Unknown", worker="web/3")
+        insert_attempt(voter.db, each, 1, "Unknown", worker="web/3")
     listed = await pages(voter, "/v1/unknown", parameter="after", limit="1")
     assert [row["run_id"] for part in listed for row in part] == ids

@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Manual
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.json_schema import schedule_file_schema
-from tests.rigs.checkpoint import owned_book, spec
+from tests.rigs.checkpoint import owned_checkpoint, spec
 from tests.rigs.console import console
 from tests.rigs.live_management import NAME, change, key, live_cluster
 from tests.rigs.management import VIEWER, decoded
@@ -71,8 +71,8 @@ async def test_each_target_kind_receives_the_values_in_an_existing_field(target,
 
 
 def test_scheduled_runs_receive_the_defaults():
-    book = owned_book(spec(params={"days": Param("integer", 7)}))
-    assert payload(book.db, book.a_run())["env"] == {"PARAM_DAYS": "7"}
+    driver = owned_checkpoint(spec(params={"days": Param("integer", 7)}))
+    assert payload(driver.db, driver.create_run())["env"] == {"PARAM_DAYS": "7"}
 
 
 async def test_a_skipped_run_is_audited_and_rerun_with_its_values_after_an_edit():

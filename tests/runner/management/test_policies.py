@@ -9,7 +9,7 @@ from fencepost.models.definitions import RetryBody
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.management.definitions.policies import InvalidDefinition, checked_retention, checked_retry
 from fencepost.runner.schedule_spec import Retry
-from tests.rigs.management import NOW_MS, cluster, decoded, put_run, put_schedule, spec
+from tests.rigs.management import NOW_MS, cluster, decoded, insert_run, insert_schedule, spec
 
 TICK: dict[str, Any] = {"namespace": "demo", "name": "tick", "every_s": 60, "command": {"argv": ["true"]}}
 WHOLE = {"attempts": 3, "backoff_ms": 2_000, "factor": 1.5, "max_ms": 60_000, "on_exit_codes": [75, -9, 75]}
@@ -68,8 +68,8 @@ def test_every_factor_of_three_decimals_is_kept_exactly() -> None:
 async def test_a_run_and_a_schedule_state_their_policy() -> None:
     voter, _ = cluster()
     row = spec(retry=Retry(3, 2_000, 1_500, 60_000, (-9, 75)), retention_s=3_600, keep=50)
-    put_schedule(voter.db, row)
-    put_run(voter.db, "r1", row, NOW_MS)
+    insert_schedule(voter.db, row)
+    insert_run(voter.db, "r1", row, NOW_MS)
     voter.db.execute("UPDATE runs SET attempts_allowed = 2, factor_milli = 2500, on_exit_codes = '-9,75'")
     stated = decoded(await voter.ask("GET", "/v1/schedules"))[0]
     told = {"attempts": 3, "backoff_ms": 2_000, "factor": 1.5, "max_ms": 60_000, "on_exit_codes": [-9, 75]}

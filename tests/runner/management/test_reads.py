@@ -18,26 +18,26 @@ from tests.rigs.management import (
     Voter,
     cluster,
     decoded,
-    put,
-    put_attempt,
-    put_event,
-    put_run,
-    put_schedule,
+    insert_attempt,
+    insert_event,
+    insert_row,
+    insert_run,
+    insert_schedule,
     spec,
 )
-from tests.rigs.night import a_bad_night, voters
+from tests.rigs.night import build_incident, voters
 
 ROWS_AT_ONCE = Page((), None).rows_per_step
 
 
 def filled(voter: Voter, runs: int = 2) -> None:
     tick, other = spec(), spec("other", "tock", Cron("30 2 * * *"), timezone="Europe/Berlin")
-    put_schedule(voter.db, tick, slot="r1")
-    put_schedule(voter.db, other, enabled=False)
+    insert_schedule(voter.db, tick, slot="r1")
+    insert_schedule(voter.db, other, enabled=False)
     for n in range(runs):
-        put_run(voter.db, f"r{n}", tick, NOW_MS + n * 60_000)
-        put_event(voter.db, n + 1, f"r{n}", "materialise")
-    put_attempt(
+        insert_run(voter.db, f"r{n}", tick, NOW_MS + n * 60_000)
+        insert_event(voter.db, n + 1, f"r{n}", "materialise")
+    insert_attempt(
         voter.db,
         "r1",
         1,
@@ -47,10 +47,10 @@ def filled(voter: Voter, runs: int = 2) -> None:
         ended_ms=NOW_MS + 1_000,
         exit_code=0,
     )
-    put_run(voter.db, "r0x", other, NOW_MS + 30_000, "Unknown", manual=True)
-    put_event(voter.db, 90, "r0x", "trigger")
-    put_event(voter.db, 91, None, "acquire")
-    put(
+    insert_run(voter.db, "r0x", other, NOW_MS + 30_000, "Unknown", manual=True)
+    insert_event(voter.db, 90, "r0x", "trigger")
+    insert_event(voter.db, 91, None, "acquire")
+    insert_row(
         voter.db, "skips", schedule_id=tick.schedule_id, first_ms=NOW_MS - 120_000, last_ms=NOW_MS - 60_000,
         namespace="demo", schedule="tick", count=2, reason="overlap", revision=4,
         line_revision=4, line_ordinal=0,
@@ -157,7 +157,7 @@ async def test_schedules_tell_what_comes_next_and_nothing_of_their_commands() ->
 
 async def test_a_schedule_whose_zone_this_voter_does_not_know_is_still_listed() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec(timezone="Mars/Olympus"))
+    insert_schedule(voter.db, spec(timezone="Mars/Olympus"))
     (row,) = decoded(await voter.ask("GET", "/v1/schedules"))
     assert row["next"] is None
 
@@ -165,7 +165,7 @@ async def test_a_schedule_whose_zone_this_voter_does_not_know_is_still_listed() 
 async def test_show_says_what_is_known_and_what_is_not() -> None:
     voter, _ = cluster()
     filled(voter)
-    put_attempt(voter.db, "r0x", 1, "Unknown", reason="worker_out_of_contact", evidence="pid 9 gone")
+    insert_attempt(voter.db, "r0x", 1, "Unknown", reason="worker_out_of_contact", evidence="pid 9 gone")
     shown: Any = decoded(await voter.ask("GET", "/v1/runs/r0x", principal=RECOVERY))
     assert shown["state"] == "Unknown"
     assert shown["attempts"][0]["row_revision"] == 12
@@ -179,9 +179,9 @@ async def test_show_says_what_is_known_and_what_is_not() -> None:
 
 async def test_show_says_what_a_pending_run_waits_for() -> None:
     voter, _ = cluster()
-    put_schedule(voter.db, spec(), slot="r0")
+    insert_schedule(voter.db, spec(), slot="r0")
     for n, state in enumerate(("Active", "Pending", "Pending")):
-        put_run(voter.db, f"r{n}", spec(), NOW_MS - 3_000 + n * 1_000, state)
+        insert_run(voter.db, f"r{n}", spec(), NOW_MS - 3_000 + n * 1_000, state)
     shown = [decoded(await voter.ask("GET", f"/v1/runs/r{n}"))["waits_for"] for n in range(3)]
     assert shown == [None, *["its turn: run r0 of the same schedule is not finished"] * 2]
     voter.db.execute("UPDATE schedules SET slot_run_id = NULL")
@@ -256,7 +256,7 @@ async def test_a_follower_relays_once_with_the_callers_own_bearer() -> None:
 async def test_where_no_owner_is_reached_the_own_checkpoint_answers_and_says_so(fault: Exception) -> None:
     _, follower = cluster()
     filled(follower)
-    follower.relay.fails = fault
+    follower.relay.error_before = fault
     reply = await follower.ask("GET", "/v1/runs", limit="1")
     assert reply.status == 200
     assert reply.headers["Fencepost-Stale"] == "40"
@@ -388,7 +388,7 @@ async def test_no_voter_is_ready_while_the_disks_of_most_are_nearly_full() -> No
 async def test_a_long_list_of_schedules_is_worked_out_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     voter, _ = cluster()
     for n in range(3 * ROWS_AT_ONCE):
-        put_schedule(voter.db, spec("demo", f"s{n:03}"))
+        insert_schedule(voter.db, spec("demo", f"s{n:03}"))
     looked: list[None] = []
 
     def counted(*asked: Any) -> Any:
@@ -441,7 +441,7 @@ async def test_of_all_that_one_credential_asks_at_once_the_loop_works_out_one_th
 
 
 async def test_status_names_what_is_not_well_to_those_who_may_see_it() -> None:
-    owner, _ = voters(a_bad_night().db)
+    owner, _ = voters(build_incident().db)
     form = decoded(await owner.ask("GET", "/v1/status"))
     assert form["unresolved"] == 2
     assert [(each["name"], each["by"]) for each in form["troubled"]] == [

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources.recovery import ATTESTING_DOES_NOT
 from fencepost.worker.protocol import CannotTell
-from tests.rigs.live_management import TICK, LiveOwner, change, live_cluster, permitted
+from tests.rigs.live_management import TICK, LiveOwner, change, live_cluster, trigger_and_admit
 from tests.rigs.management import RECOVERY, TOKENS, Voter, decoded
 
 STATEMENT = {"attester": "Rita", "statement": "the host burnt", "evidence": "ticket 7"}
@@ -22,7 +22,7 @@ async def lost(names: tuple[str, ...] = ("tick", "tock")) -> tuple[Voter, Voter,
     owner, follower, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK | {"name": name} for name in names]}, 1)
     for n, name in enumerate(names, 2):
-        run_id = await permitted(owner, live, name, n)
+        run_id = await trigger_and_admit(owner, live, name, n)
         assert live.commit(LoseOp(run_id, 1, "worker_out_of_contact")).kind == "recorded"
         of_it = {"run_id": run_id, "attempt": 1, "incarnation": "a4", "ledger": "l1"}
         assert live.commit(ReportOp("w1", CannotTell(**of_it, evidence="its host was restarted"))).kind == "evidence"
@@ -129,7 +129,7 @@ async def test_another_list_is_refused_with_the_one_that_there_is() -> None:
 async def test_an_incarnation_that_is_not_lost_yet_is_refused_in_words() -> None:
     owner, _, live = await lost(("tick",))
     await change(owner, "/v1/apply", {"schedules": [TICK | {"name": "tock"}]}, 5)
-    await permitted(owner, live, "tock", 6)
+    await trigger_and_admit(owner, live, "tock", 6)
     rows = rows_of(await unknown(owner))
     refused = await change(owner, WHOLE, LOST | {"attempts": rows}, 9, principal=RECOVERY)
     assert (refused.status, decoded(refused)["reason"]) == (409, "still_open")

@@ -56,7 +56,7 @@ async def test_what_became_of_it_is_said_with_its_certainty(
     fault: BaseException, status: int, certainty: str, words: str
 ) -> None:
     owner, _ = cluster()
-    owner.node.replace_answers = fault
+    owner.node.replace_result = fault
     reply = await owner.ask("POST", PATH, {"voter": "node2"})
     assert (reply.status, decoded(reply)["certainty"]) == (status, certainty)
     assert words in decoded(reply)["detail"]

@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol.targets import Target
-from tests.rigs.live_management import change, key, live_cluster, permit
+from tests.rigs.live_management import change, claim_and_admit, key, live_cluster
 from tests.rigs.management import NOW_MS, OPERATOR, TOKENS, cluster, decoded
 
 APP = Principal("app", "operator", frozenset({"demo"}), targets=("task:billing.*", "webhook:orders"))
@@ -199,7 +199,7 @@ async def test_definitions_and_output_are_readable_only_within_the_scope(api):
     mine, theirs = await api.start("mine", CHARGE), await api.start("theirs", FORBIDDEN["command"])
     await api.done("/v1/apply", schedule("hook", ORDERS))
     for run_id, tail in ((mine, "visible"), (theirs, "s3cret")):
-        permit(api.voter, api.owner, run_id)
+        claim_and_admit(api.voter, api.owner, run_id)
         api.voter.db.execute("UPDATE attempts SET tail = ? WHERE run_id = ?", (tail, run_id))
     for path, status in (("theirs", 403), ("orders", 404), ("hook", 200), (f"/v1/runs/{theirs}", 200)):
         target = path if path.startswith("/") else f"/v1/schedules/demo/{path}"

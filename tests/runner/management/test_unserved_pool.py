@@ -8,7 +8,7 @@ from fencepost.runner.management.api.resources import runs
 from fencepost.runner.schedule_spec import PoolSpec
 from tests.rigs.clock import simulate
 from tests.rigs.management import OPERATOR
-from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 
 def waits_for(one: Voter, run_id: str, drained: Collection[str] = ()) -> str:
@@ -22,7 +22,7 @@ def test_show_says_that_no_worker_serves_the_pool_once_all_had_time_to_come() ->
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600, pool="gpu"), pools=(PoolSpec("gpu", 4),))
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             plain = FakeWorker(one, pools=frozenset({"default"}))
             await plain.poll()
             generic = "a worker of pool gpu that has a free slot; see `fencepost status`"

@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
-from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, permitted
+from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, trigger_and_admit
 from tests.rigs.management import NOW_MS, TENANT, Voter, decoded
 
 HOUR_MS = 3_600_000
@@ -96,7 +96,7 @@ async def test_what_keeps_the_schedule_from_running_is_said_of_all_that_is_to_co
     first, _ = rows = await why(owner, "01:00:00", "02:00:00")
     assert words(rows) == ["disabled", "disabled"]
     assert first["says"].startswith("the schedule was disabled then; `fencepost backfill demo/tick")
-    run_id = await permitted(owner, live, "tick", 6)
+    run_id = await trigger_and_admit(owner, live, "tick", 6)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     (row,) = await why(owner, "03:00:00", "03:00:00")
     assert (row["what"], row["run_id"]) == ("blocked", run_id)

@@ -6,16 +6,16 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.explain import unknown_because, waiting_reason
 from fencepost.runner.management.forms.fact_text import LOSS_REASONS
 from fencepost.runner.schedule_spec import POD, REMOTE
-from tests.rigs.management import NOW_MS, cluster, put_attempt, put_run, put_schedule, spec
+from tests.rigs.management import NOW_MS, cluster, insert_attempt, insert_run, insert_schedule, spec
 
 CERTAIN = set(AttemptState) - {AttemptState.UNKNOWN, AttemptState.CANCELLING, AttemptState.QUIESCED}
 
 
 def unknown() -> tuple[Run, Attempt]:
     voter, _ = cluster()
-    put_schedule(voter.db, spec(), slot="r1")
-    put_run(voter.db, "r1", spec(), NOW_MS, "Unknown")
-    put_attempt(voter.db, "r1", 1, "Unknown", reason="cannot_tell")
+    insert_schedule(voter.db, spec(), slot="r1")
+    insert_run(voter.db, "r1", spec(), NOW_MS, "Unknown")
+    insert_attempt(voter.db, "r1", 1, "Unknown", reason="cannot_tell")
     run = queries.run(voter.db, "r1")
     assert run is not None
     return run, queries.attempts(voter.db, "r1")[0]

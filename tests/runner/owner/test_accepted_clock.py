@@ -190,7 +190,7 @@ def test_another_owner_believes_a_leap_no_sooner() -> None:
             await asyncio.sleep(100)
             one.node.depose()
             other.node.elect()
-            await other.driving()
+            await other.wait_until_owner()
             await asyncio.sleep(30)
             assert other.runner.clock_state() == "clock_stepped"
             assert planned(other) <= 3

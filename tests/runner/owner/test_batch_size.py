@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, TARGET_COMMAND_S, next_batch_size
 from fencepost.runner.owner.turn import MAX_DRAINED
 from fencepost.worker.protocol import MAX_ITEMS, Answers, Reports
-from tests.rigs.admission import words
+from tests.rigs.admission import cannot_tell_reports
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, running, voter
 
@@ -50,7 +50,7 @@ def test_a_thousand_words_at_once_cost_no_slow_owner_its_leadership() -> None:
 
             one.node.propose = slowly
             worker = FakeWorker(one)
-            said = await one.admission.reports(worker.principal, Reports(1, 1, list(words(MAX_ITEMS))))
+            said = await one.admission.reports(worker.principal, Reports(1, 1, list(cannot_tell_reports(MAX_ITEMS))))
             assert isinstance(said, Answers)
             assert len(said.items) == MAX_ITEMS
 

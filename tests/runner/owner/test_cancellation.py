@@ -19,7 +19,7 @@ from fencepost.worker.protocol import Claim
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
 from tests.rigs.rows import spec
-from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
 
 CONTACT_S = 30.0
 
@@ -31,7 +31,7 @@ async def cancelled(one: Voter, run_id: str, key: str = "c1") -> OpResult:
 async def started(one: Voter, **policies: Any) -> tuple[FakeWorker, Claim]:
     """Return a worker with the permit of the one attempt of a manual run."""
     await one.apply(tick(every_s=86_400, **policies))
-    await triggered(one)
+    await trigger_run(one)
     worker = FakeWorker(one)
     return worker, await worker.launched()
 
@@ -103,7 +103,7 @@ def test_c54b_completion_then_cancel_is_refused_with_the_state(*, succeeded: boo
 def test_c54c_cancelled_between_claim_and_permit_it_gets_no_permit() -> None:
     async def story(one: Voter) -> None:
         await one.apply(tick(every_s=86_400))
-        run_id = await triggered(one)
+        run_id = await trigger_run(one)
         worker = FakeWorker(one)
         claim = await worker.claim()
         assert (await cancelled(one, run_id)).detail["state"] == "Cancelled"
@@ -122,7 +122,7 @@ def test_c54c_cancelled_between_permit_and_start_the_worker_says_that_it_never_b
         assert (stop.run_id, stop.attempt) == (run_id, 1)
         again = await worker.permit(claim)
         assert (again.kind, again.token) == ("denied", None), "a repeated ask is not granted any more"
-        answer = await worker.report(worker.never_began(claim))
+        answer = await worker.report(worker.stopped_before_launch(claim))
         assert (answer.kind, state(one, run_id)) == ("recorded", "Cancelled")
 
     story_of(story)

@@ -4,24 +4,24 @@ import pytest
 
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
-from tests.rigs.checkpoint import Book, spec
+from tests.rigs.checkpoint import CheckpointDriver, spec
 
 A_CALL = 10  # steps of SQLite's machine
 
 
 def steps_of_a_look(waiting: int, *, looks: bool) -> int:
     """Count what one turn reads while so many runs wait for a worker."""
-    book = Book()
-    book.acquire()
+    driver = CheckpointDriver()
+    driver.acquire()
     names = [f"s{n}" for n in range(waiting)]
-    book.apply(*(spec(name, schedule_id=name) for name in names))
-    book.now_ms = 1_000
+    driver.apply(*(spec(name, schedule_id=name) for name in names))
+    driver.now_ms = 1_000
     for name in names:
-        book.materialise(1_000, name=name)
-    assert queries.counts_by_state(book.db)["Pending"] == waiting
+        driver.materialise(1_000, name=name)
+    assert queries.counts_by_state(driver.db)["Pending"] == waiting
     nothing = frozenset[tuple[str, str]]()
     wants = TurnQuery(
-        book.now_ms,
+        driver.now_ms,
         edited=nothing,
         enabled=False,
         schedules=(),
@@ -38,8 +38,8 @@ def steps_of_a_look(waiting: int, *, looks: bool) -> int:
         calls += 1
         return 0
 
-    book.db.set_progress_handler(count, A_CALL)
-    read_view(book.db, wants, book.machine)
+    driver.db.set_progress_handler(count, A_CALL)
+    read_view(driver.db, wants, driver.machine)
     return A_CALL * calls
 
 

@@ -12,7 +12,7 @@ from fencepost.worker.protocol import Claim, CommandTarget, WebhookTarget
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
 from tests.rigs.rows import endpoint, webhook
-from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
 
 LOST_S = 61.0  # a minute for the permit, and the endpoint's second
 
@@ -37,7 +37,7 @@ def states(one: Voter, run_id: str) -> list[str]:
 def test_only_workers_that_serve_webhooks_get_deliveries_and_only_those_for_commands_get_commands() -> None:
     async def story(one: Voter) -> None:
         await one.apply(tick("command", every_s=3_600), key="k2")
-        delivery, command = await triggered(one), await triggered(one, "t2", "command")
+        delivery, command = await trigger_run(one), await trigger_run(one, "t2", "command")
         for serves, run_id, kind in ((["command"], command, CommandTarget), (["webhook"], delivery, WebhookTarget)):
             worker = FakeWorker(one, name=f"w-{serves[0]}", incarnation=serves[0], ledger=serves[0], serves=serves)
             claim = await worker.claim()
@@ -49,7 +49,7 @@ def test_only_workers_that_serve_webhooks_get_deliveries_and_only_those_for_comm
 
 def test_a_claim_tells_the_body_that_was_frozen_and_the_endpoint_as_it_stands() -> None:
     async def story(one: Voter) -> None:
-        await triggered(one)
+        await trigger_run(one)
         await one.apply(webhook(body="later"), endpoints=(endpoint(url="https://mended.example"),), key="k2")
         claim = await FakeWorker(one).claim()
         assert isinstance(claim.target, WebhookTarget)
@@ -61,7 +61,7 @@ def test_a_claim_tells_the_body_that_was_frozen_and_the_endpoint_as_it_stands() 
 
 def test_c55_a_delivery_whose_worker_is_lost_is_made_again_by_another_under_the_same_key() -> None:
     async def story(one: Voter) -> None:
-        run_id = await triggered(one)
+        run_id = await trigger_run(one)
         first = await FakeWorker(one).launched()
         began_s = elapsed_s()
         other = FakeWorker(one, name="w2", incarnation="i2", ledger="l2")
@@ -71,7 +71,7 @@ def test_c55_a_delivery_whose_worker_is_lost_is_made_again_by_another_under_the_
         second = await other.launched()
         assert (second.binding.run_id, second.binding.attempt) == (run_id, 2)
         assert second.idempotency_key == first.idempotency_key
-        assert (await other.report(other.answered(second))).kind == "recorded"
+        assert (await other.report(other.http_result(second))).kind == "recorded"
         assert states(one, run_id) == ["Succeeded", "Failed", "Succeeded"]
 
     story_of(story)
@@ -79,7 +79,7 @@ def test_c55_a_delivery_whose_worker_is_lost_is_made_again_by_another_under_the_
 
 def test_a_worker_that_cannot_tell_is_believed_and_nothing_waits_for_a_human() -> None:
     async def story(one: Voter) -> None:
-        run_id = await triggered(one)
+        run_id = await trigger_run(one)
         worker = FakeWorker(one)
         claim = await worker.launched()
         assert (await worker.report(worker.cannot_tell(claim))).kind == "evidence"
@@ -97,12 +97,12 @@ def test_the_next_owner_gives_a_lost_try_up_once_its_worker_would_have_been_hear
         async with running(one, two):
             await one.apply(webhook(), endpoints=(endpoint(),))
             await one.runner.submit(SetEnabled(operation("off"), "demo", "tick", enabled=False))
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             await FakeWorker(one).launched()
             await asyncio.sleep(40)
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             other = FakeWorker(two, name="w2", incarnation="i2", ledger="l2")
             assert await _claimed_within(other, 30 + 3) == (run_id, 2)
 
@@ -116,18 +116,18 @@ def test_a_try_goes_on_although_the_clocks_were_set_forward_before_the_next_owne
         async with running(one, two):
             await one.apply(webhook(), endpoints=(endpoint(timeout_ms=60_000),))
             await one.runner.submit(SetEnabled(operation("off"), "demo", "tick", enabled=False))
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             worker = FakeWorker(one)
             claim = await worker.launched()
             two.clock.step_ms += 200_000
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             worker.voter = two
             for _ in range(8):
                 assert (await worker.poll(5.0)).claims == []
             assert states(two, run_id) == ["Active", "Admitted"]
-            await worker.report(worker.answered(claim))
+            await worker.report(worker.http_result(claim))
             assert states(two, run_id) == ["Succeeded", "Succeeded"]
 
     simulate(whole)
@@ -137,7 +137,7 @@ def test_a_wave_of_instants_reaches_the_worker_within_the_places_of_its_endpoint
     async def story(one: Voter) -> None:
         await one.apply(endpoints=(endpoint(places=3),), key="k2")
         for n in range(8):
-            await triggered(one, f"t{n}")
+            await trigger_run(one, f"t{n}")
         worker, seen = FakeWorker(one, slots=50), []
         while len(seen) < 8:
             claims = [await worker.launched()]
@@ -145,7 +145,7 @@ def test_a_wave_of_instants_reaches_the_worker_within_the_places_of_its_endpoint
             assert len(claims) <= 3
             for claim in claims:
                 seen.append(claim.binding.run_id)
-                await worker.report(worker.answered(claim))
+                await worker.report(worker.http_result(claim))
                 worker.drop(claim)
         assert len(set(seen)) == 8
 
@@ -160,18 +160,18 @@ def test_an_endpoint_that_never_answers_holds_up_no_other() -> None:
         schedules = [webhook(name, to=name, trigger=schedule_spec.Every(3_600)) for name in names]
         await one.apply(*schedules, endpoints=tuple(endpoint(name, timeout_ms=30_000) for name in names), key="k2")
         for n in range(20):
-            await triggered(one, f"dead{n}", "dead")
+            await trigger_run(one, f"dead{n}", "dead")
         worker = FakeWorker(one, slots=8)
         stuck = [await worker.launched() for _ in range(4)]
         assert {_goes_to(claim) for claim in stuck} == {"dead"}
         for name in healthy:
             for n in range(5):
-                await triggered(one, f"{name}{n}", name)
+                await trigger_run(one, f"{name}{n}", name)
         began_s = elapsed_s()
         for _ in range(50):
             claim = await worker.launched()
             assert _goes_to(claim) in healthy
-            await worker.report(worker.answered(claim))
+            await worker.report(worker.http_result(claim))
             worker.drop(claim)
         assert elapsed_s() - began_s < 10, "a try of the dead one lasts 30 s"
 
@@ -192,7 +192,7 @@ async def _claimed_within(worker: FakeWorker, longest_s: float) -> tuple[str, in
 
 def test_c65_whatever_is_answered_or_lost_each_request_has_the_same_id_and_body() -> None:
     async def story(one: Voter) -> None:
-        run_id, seen = await triggered(one), []
+        run_id, seen = await trigger_run(one), []
         worker = FakeWorker(one)
         for status in (500, 500, 200, 200):
             claim = await asyncio.wait_for(_next_claim(worker), LOST_S + 10)
@@ -201,12 +201,12 @@ def test_c65_whatever_is_answered_or_lost_each_request_has_the_same_id_and_body(
             if len(seen) == 3:  # it was taken, and the worker dies before anybody hears of that
                 worker = FakeWorker(one, incarnation="i2", life=2)
                 continue
-            await worker.report(worker.answered(claim, status))
+            await worker.report(worker.http_result(claim, status))
             worker.drop(claim)
         assert len({(key, body) for key, body, _ in seen}) == 1
         assert [n for *_, n in seen] == [1, 2, 3, 4]
         assert states(one, run_id)[0] == "Succeeded"
-        other = await triggered(one, "t2")
+        other = await trigger_run(one, "t2")
         claim = await worker.claim()
         assert (claim.binding.run_id, claim.idempotency_key == seen[0][0]) == (other, False)
 

@@ -3,9 +3,9 @@
 import pytest
 
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
-from tests.rigs.checkpoint import owned_book
+from tests.rigs.checkpoint import owned_checkpoint
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
 
 
 async def drain(one: Voter, key: str, *, drained: bool = True, worker: str = "w1") -> dict[str, object]:
@@ -19,7 +19,7 @@ def test_a_drained_worker_keeps_what_it_has_and_gets_nothing_more() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
-            first = await triggered(one, "ta", "a")
+            first = await trigger_run(one, "ta", "a")
             worker = FakeWorker(one)
             claim = await worker.launched()
             assert await drain(one, "d1") == {
@@ -30,7 +30,7 @@ def test_a_drained_worker_keeps_what_it_has_and_gets_nothing_more() -> None:
                 "unknown": 0,
             }
             assert (await drain(one, "d2"))["unchanged"]
-            second = await triggered(one, "tb", "b")
+            second = await trigger_run(one, "tb", "b")
             for life in (worker, FakeWorker(one, incarnation="i2", life=2)):  # a restart is no way around it
                 assert (await life.poll(1.0)).claims == []
             other = FakeWorker(one, name="w2", ledger="l2")
@@ -38,7 +38,7 @@ def test_a_drained_worker_keeps_what_it_has_and_gets_nothing_more() -> None:
             await worker.report(worker.finish(claim))
             assert first in {run.run_id for run in one.runs() if run.state.value == "Succeeded"}
             assert (await drain(one, "d3", drained=False))["open_attempts"] == 0
-            third = await triggered(one, "tc", "a")
+            third = await trigger_run(one, "tc", "a")
             assert {each.binding.run_id for each in [await FakeWorker(one, incarnation="i3", life=3).claim()]} <= {
                 third
             }
@@ -54,7 +54,7 @@ def test_the_name_of_a_credential_drains_all_copies_that_share_it_and_their_own_
             first, second = (FakeWorker(one, f"web/0000000{n}", f"i{n}", f"l{n}") for n in (1, 2))
             for name, idle, taker in (("web/00000001", [first], second), ("web", [first, second], None)):
                 await drain(one, f"drain {name}", worker=name)
-                run_id = await triggered(one, f"t {name}", "a")
+                run_id = await trigger_run(one, f"t {name}", "a")
                 for each in idle:
                     assert (await each.poll(1.0)).claims == []
                 if taker is not None:
@@ -85,7 +85,7 @@ def test_what_is_no_worker_s_name_is_refused(name: str) -> None:
 
 
 def test_what_may_still_live_on_a_host_counts_though_its_worker_was_given_up() -> None:
-    book = owned_book()
-    book.lose(book.admitted())
-    answer = book.do(SetDrained(book.operation(), "w1", drained=True))
+    driver = owned_checkpoint()
+    driver.lose(driver.admitted())
+    answer = driver.do(SetDrained(driver.operation(), "w1", drained=True))
     assert (answer.detail["open_attempts"], answer.detail["unknown"]) == (1, 1)

@@ -44,7 +44,7 @@ async def take_over(new: Voter, *old: Voter) -> None:
     for one in old:
         one.node.depose(new.node.name)
     new.node.elect()
-    await new.driving()
+    await new.wait_until_owner()
 
 
 def told(one: Voter) -> list[tuple[int | None, str]]:

@@ -67,7 +67,7 @@ def test_hanging_work_of_one_namespace_never_keeps_another_ones_run_waiting() ->
             one.node.depose()
             await asyncio.sleep(1)
             one.node.elect()
-            await one.driving()
+            await one.wait_until_owner()
             await stays_idle(worker)
             since_s = elapsed_s()
             await one.runner.submit(Trigger(operation("due"), "b", "b"))

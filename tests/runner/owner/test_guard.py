@@ -10,7 +10,7 @@ from fencepost.cluster.errors import OutcomeUnknown
 from fencepost.runner.owner.ticker import Ticker
 from fencepost.worker.protocol import NotOwner, Reports
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
 def test_a_fault_in_a_turn_ends_the_runner_and_with_it_the_process() -> None:
@@ -95,11 +95,11 @@ def test_a_report_is_answered_after_its_commit_and_not_at_all_if_leadership_ends
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker = FakeWorker(one)
             claim = await worker.launched()
             message = Reports(1, worker.next_number(), [worker.finish(claim)])
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             async with asyncio.TaskGroup() as group:
                 asked = group.create_task(unknown(one.admission.reports(worker.principal, message)))
                 await asyncio.sleep(0.1)

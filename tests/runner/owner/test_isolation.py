@@ -16,7 +16,7 @@ from fencepost.runner.owner.proposer import MAX_REFUSED
 from fencepost.runner.owner.quarantine import QUARANTINE_S, Quarantine
 from fencepost.worker.protocol import Answers, Reports
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
 
 
 def materialises(op: ops.Op) -> bool:
@@ -101,9 +101,9 @@ def test_a_claim_that_cannot_be_applied_takes_no_slot_from_the_next_run() -> Non
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
-            first = await triggered(one, "ta", "a")
+            first = await trigger_run(one, "ta", "a")
             one.node.fails_trial = lambda op: isinstance(op, ClaimOp) and op.run_id == first
-            second = await triggered(one, "tb", "b")
+            second = await trigger_run(one, "tb", "b")
             claim = await FakeWorker(one, slots=1).claim()
             assert claim.binding.run_id == second
 
@@ -118,7 +118,7 @@ def test_a_workers_word_that_cannot_be_applied_leaves_the_others_of_its_list_ans
             worker = FakeWorker(one)
             claims = []
             for name in "ab":
-                await triggered(one, f"t{name}", name)
+                await trigger_run(one, f"t{name}", name)
                 claims.append(await worker.launched())
             bad = claims[0].binding.run_id
             one.node.fails_trial = lambda op: isinstance(op, ReportOp) and op.report.run_id == bad
@@ -161,11 +161,11 @@ def test_a_proposal_that_was_not_appended_in_time_is_not_done_and_the_tenure_goe
     async def story() -> None:
         one = voter(stalled_s=60.0)
         async with running(one):
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             with pytest.raises(NotApplied) as late:
                 await one.apply(tick())
             assert late.value.why is NotAppliedReason.EXPIRED
-            one.node.flowing.set()
+            one.node.unblocked.set()
             assert (await one.apply(tick())).kind == "done"
             assert one.runner.epoch == 1
 

@@ -81,7 +81,7 @@ def test_urgent_operations_go_before_the_ordinary_and_the_owners_own_come_last()
             await one.apply(tick())
             run_id = (await one.runner.submit(trigger("t1"))).detail["run_id"]
             await asyncio.sleep(1.6)
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             async with asyncio.TaskGroup() as group:
                 group.create_task(one.runner.submit(trigger("t2")))
                 await asyncio.sleep(0.6)  # in flight, and held there while the schedule falls due
@@ -89,7 +89,7 @@ def test_urgent_operations_go_before_the_ordinary_and_the_owners_own_come_last()
                 group.create_task(one.runner.submit(CancelOp(operation("c1"), run_id)))
                 await asyncio.sleep(0.01)
                 mark = len(one.log.commands)
-                one.node.flowing.set()
+                one.node.unblocked.set()
             commands = [kinds(command) for command in one.log.commands[mark:]]
             assert commands[:2] == [["Trigger"], ["CancelOp", "Trigger", "Materialise"]]
 
@@ -108,7 +108,7 @@ def test_an_edit_first_puts_on_record_what_is_due_before_it(edit: ops.Op) -> Non
         one = voter()
         async with running(one):
             await one.apply(tick())
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             async with asyncio.TaskGroup() as group:
                 group.create_task(one.runner.submit(trigger("t1")))
                 await asyncio.sleep(0.9)
@@ -116,7 +116,7 @@ def test_an_edit_first_puts_on_record_what_is_due_before_it(edit: ops.Op) -> Non
                 group.create_task(one.runner.submit(edit))
                 await asyncio.sleep(0.09)
                 one.clock.step_ms += 3_000  # less than a step that would be doubted
-                one.node.flowing.set()
+                one.node.unblocked.set()
             await asyncio.sleep(0.1)
             commands = one.log.commands[mark:]
             assert [kinds(command) for command in commands] == [["Trigger"], ["Materialise", type(edit).__name__]]
@@ -173,13 +173,13 @@ def test_when_another_owner_came_between_nothing_is_done_and_it_starts_over_from
         one = voter()
         async with running(one):
             head = one.log.commands[-1]
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             async with asyncio.TaskGroup() as group:
                 refused = group.create_task(_outcome(one, tick()))
                 await asyncio.sleep(0.01)
                 acquire = ops.Command(1, one.runner.epoch or 0, 1, head.now_ms, "node2", (ops.Acquire("node2"),))
                 one.log.append(ops.encode(acquire))
-                one.node.flowing.set()
+                one.node.unblocked.set()
             assert isinstance(refused.result(), NotApplied)
             await asyncio.sleep(0.2)
             assert one.runner.epoch == 3
@@ -206,7 +206,7 @@ def test_a_lost_reply_is_unknown_and_the_same_key_tells_later() -> None:
             assert isinstance(await _outcome(one, tick()), OutcomeUnknown)
             with pytest.raises(NotApplied):
                 await one.apply(tick())
-            await one.driving()
+            await one.wait_until_owner()
             again = await one.apply(tick())
             assert (again.kind, again.again) == ("done", True)
             assert one.runner.epoch == 2
@@ -218,7 +218,7 @@ def test_lost_leadership_answers_the_proposed_as_unknown_and_the_waiting_as_not_
     async def story() -> None:
         one = voter()
         async with running(one):
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             async with asyncio.TaskGroup() as group:
                 proposed = group.create_task(_outcome(one, tick()))
                 await asyncio.sleep(0.01)
@@ -238,7 +238,7 @@ def test_stopping_the_process_answers_every_caller() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             loop = asyncio.get_running_loop()
             asked = [loop.create_task(_outcome(one, tick()))]
             await asyncio.sleep(0.01)

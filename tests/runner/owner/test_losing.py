@@ -9,7 +9,7 @@ from fencepost.runner.workers.registry import IncarnationRefused
 from fencepost.worker.protocol import CannotTell, Claim, PermitRequest, Reports
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
-from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
 def test_a_claim_without_a_permit_is_fenced_after_15_s_and_given_again() -> None:
@@ -18,7 +18,7 @@ def test_a_claim_without_a_permit_is_fenced_after_15_s_and_given_again() -> None
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one, slots=1)
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.claim()
             begun = elapsed_s()
             second = await _other_claim(worker, claim)
@@ -45,7 +45,7 @@ def test_a_silent_worker_is_lost_after_30_s_and_its_late_result_still_counts() -
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.launched()
             await worker.poll()
             await asyncio.sleep(29)
@@ -66,11 +66,11 @@ def test_a_stalled_owner_does_not_take_its_own_deafness_for_a_workers_death() ->
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            await triggered(one)
+            await trigger_run(one)
             await worker.launched()
             await worker.poll()
             loop = asyncio.get_running_loop()
-            loop._jumping.now_s += 3_600.0
+            loop._timekeeper.now_s += 3_600.0
             await asyncio.sleep(5)
             assert one.states() == ["Active"]
             await worker.poll()
@@ -86,7 +86,7 @@ def test_time_in_which_nothing_could_be_committed_is_nobodys_silence() -> None:
         async with running(one):
             await one.apply(tick("a", every_s=3_600), tick("busy"))
             worker = FakeWorker(one, pools=frozenset({"default"}), slots=1)
-            await triggered(one, name="a")
+            await trigger_run(one, name="a")
             await worker.launched()
             await worker.poll()
             real = one.node.propose
@@ -113,12 +113,12 @@ def test_nobody_is_lost_for_silence_in_a_turn_that_leaves_callers_waiting(monkey
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.launched()
             mark = len(one.log.commands)
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             async with asyncio.TaskGroup() as group:
-                group.create_task(triggered(one, "t2"))
+                group.create_task(trigger_run(one, "t2"))
                 await asyncio.sleep(0.1)  # its turn is in flight while the worker becomes silent and speaks at last
                 owned = one.runner.owned
                 assert owned is not None
@@ -126,7 +126,7 @@ def test_nobody_is_lost_for_silence_in_a_turn_that_leaves_callers_waiting(monkey
                 said = [CannotTell(run_id="x", attempt=1, incarnation="i1", ledger="l1"), worker.finish(claim)]
                 group.create_task(one.admission.reports(worker.principal, Reports(1, 50, said)))
                 await asyncio.sleep(0.1)
-                one.node.flowing.set()
+                one.node.unblocked.set()
             proposed = [op for command in one.log.commands[mark:] for op in command.ops]
             finished = proposed.index(ReportOp(worker.principal.name, said[1]))
             lost_before = [op for op in proposed[:finished] if isinstance(op, ReportOp | LoseOp)]
@@ -143,12 +143,12 @@ def test_at_a_takeover_silence_counts_from_the_takeover() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             await FakeWorker(one).launched()
             await asyncio.sleep(25)
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             await asyncio.sleep(29)
             assert two.states() == ["Active"]
             await asyncio.sleep(3)
@@ -165,9 +165,9 @@ def test_a_new_incarnation_settles_what_the_older_one_left_at_once() -> None:
             old = FakeWorker(one, slots=3)
             seen = []
             for name in "ab":
-                await triggered(one, f"t-{name}", name)
+                await trigger_run(one, f"t-{name}", name)
                 seen.append(await old.launched())
-            await triggered(one, "t-c", "c")
+            await trigger_run(one, "t-c", "c")
             claimed = await old.claim()
             new = FakeWorker(one, incarnation="i2", life=2, slots=0)
             new.hold(seen[0], "accepted", observable=True)
@@ -192,7 +192,7 @@ def test_an_attempt_that_its_own_incarnation_does_not_list_is_lost() -> None:
         async with running(one):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.launched()
             early = worker.message()
             worker.drop(claim)

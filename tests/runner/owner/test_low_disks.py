@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabl
 from fencepost.runner.owner.successor import has_disk_space
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY
-from tests.rigs.runner import FakeWorker, cancel, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, cancel, operation, running, tick, trigger_run, voter
 
 LOW = [PeerStatus(each.name, True, 1, each.disk_id, "voter", low=True) for each in HEALTHY]
 
@@ -30,7 +30,7 @@ def test_nothing_new_begins_and_what_makes_room_goes_on_until_there_is_space() -
         async with running(one):
             await one.apply(tick(every_s=3_600), tick("quick"), tick("gone", 3_600))
             worker = FakeWorker(one, slots=3)
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             claim = await worker.launched()
             one.node.others = LOW
             await asyncio.sleep(2)

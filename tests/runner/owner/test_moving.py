@@ -13,7 +13,7 @@ from fencepost.runner.workers.registry import Contact
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY, FakeLog
 from tests.rigs.rows import attempt, contact
-from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 
 def heard(**silent_s: float) -> list[Contact]:
@@ -82,7 +82,7 @@ async def launched(one: Voter, *names: str) -> list[FakeWorker]:
     await one.apply(*(tick(name, 3_600) for name in names))
     workers = [FakeWorker(one, name, ledger=f"l-{name}", slots=1) for name in names]
     for worker in workers:
-        await triggered(one, f"t-{worker.name}", worker.name)
+        await trigger_run(one, f"t-{worker.name}", worker.name)
         await worker.launched()
     for worker in workers:
         await worker.poll()
@@ -104,7 +104,7 @@ def test_leadership_moves_once_and_the_next_owner_loses_them_after_its_own_30_s(
             assert not one.runner.is_owner
             assert reasons(one) == {("Admitted", None)}, "moved instead of losing them"
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             await asyncio.sleep(29)
             assert reasons(two) == {("Admitted", None)}
             await asyncio.sleep(3)
@@ -122,7 +122,7 @@ def test_who_is_back_for_the_next_owner_is_not_lost() -> None:
             workers = await launched(one, "a", "b")
             await asyncio.sleep(40)
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             for worker in workers:
                 worker.voter = two
             for _ in range(12):
@@ -142,7 +142,7 @@ def test_an_owner_that_leads_again_after_a_move_that_failed_loses_them() -> None
             await launched(one, "a", "b")
             await asyncio.sleep(40)
             one.node.elect()
-            await one.driving()
+            await one.wait_until_owner()
             await asyncio.sleep(35)
             assert reasons(one) == {("Unknown", "worker_out_of_contact")}
             assert one.node.transfers == [2.0]

@@ -21,14 +21,14 @@ from fencepost.runner.planning.due_schedules import (
 )
 from fencepost.runner.planning.next_fire_times import NextFireTimes
 from tests.rigs.clock import simulate
-from tests.rigs.occurrences import JOB, Site
+from tests.rigs.occurrences import JOB, ScheduleDriver
 from tests.rigs.rows import NOON_MS, schedule
 from tests.rigs.runner import FakeWorker, operation, running, tick, voter
 
 
 async def deferred_site(overlap, outage_s=0, version=2):
     """Plan five one-second occurrences at once; the first `outage_s` fell due in an outage and the rest under load."""
-    site = Site()
+    site = ScheduleDriver()
     await site.apply(JOB | {"every_s": 1, "overlap": overlap})
     (row,) = queries.schedules(site.db)
     site.clock.now_ms += 5_000

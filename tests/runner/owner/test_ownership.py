@@ -22,7 +22,7 @@ def test_nothing_is_acquired_or_served_without_leadership() -> None:
             await asyncio.sleep(5)
             assert acquisitions(log) == ["node1"]
             assert (two.runner.is_owner, two.runner.epoch, two.runner.owner()) == (False, None, "node1")
-            reply = await FakeWorker(two).not_owner()
+            reply = await FakeWorker(two).poll_non_owner()
             assert (reply.owner, len(reply.urls)) == ("node1", 2)
 
     simulate(story)
@@ -37,7 +37,7 @@ def test_a_takeover_fences_the_old_owner_by_epoch_and_forgets_what_was_only_in_m
             assert [contact.name for contact in one.runner.workers()] == ["w1"]
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             assert (one.runner.is_owner, two.runner.epoch) == (False, 2)
             assert one.runner.workers() == two.runner.workers() == []
             with pytest.raises(NotApplied):
@@ -66,15 +66,15 @@ def test_a_leader_that_cannot_acquire_in_time_steps_down() -> None:
         one = voter()
         async with asyncio.TaskGroup() as group:
             task = group.create_task(one.runner.run())
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             one.node.elect()
             await asyncio.sleep(1.9)
             assert one.node.resigned == []
             await asyncio.sleep(0.2)
             assert one.node.resigned == ["the checkpoint was not acquired within 2 s"]
-            one.node.flowing.set()
+            one.node.unblocked.set()
             one.node.elect()
-            await one.driving()
+            await one.wait_until_owner()
             task.cancel()
 
     simulate(story)
@@ -86,7 +86,7 @@ def test_an_owner_stuck_in_one_turn_steps_down_and_an_idle_one_does_not() -> Non
         async with running(one):
             await asyncio.sleep(60)
             assert one.node.resigned == []
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             with pytest.raises(OutcomeUnknown):
                 await one.apply(tick())
             assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
@@ -100,7 +100,7 @@ def test_standing_down_finishes_the_turn_under_way_and_never_owns_again() -> Non
         one = voter()
         one.node.others = HEALTHY
         async with running(one):
-            one.node.flowing.clear()
+            one.node.unblocked.clear()
             async with asyncio.TaskGroup() as group:
                 proposed = group.create_task(one.apply(tick()))
                 await asyncio.sleep(0.01)
@@ -108,7 +108,7 @@ def test_standing_down_finishes_the_turn_under_way_and_never_owns_again() -> Non
                 await asyncio.sleep(0.01)
                 assert not standing_down.done()
                 assert not one.runner.is_owner
-                one.node.flowing.set()
+                one.node.unblocked.set()
             assert proposed.result().kind == "done"
             assert (one.node.transfers, one.node.resigned) == ([2.0], [])
             assert one.runner.owner() == "node2"

@@ -19,7 +19,7 @@ from fencepost.worker.protocol import Fences, Permits, Reports
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import CLUSTER_ID
 from tests.rigs.rows import NOON_MS, schedule
-from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
 
 
 @asynccontextmanager
@@ -151,7 +151,7 @@ def test_a_worker_is_told_to_stop_what_was_cancelled_before_the_restore() -> Non
         async with running(image):
             worker = FakeWorker(image)
             await image.apply(tick(every_s=3_600))
-            run_id = await triggered(image)
+            run_id = await trigger_run(image)
             claim = await worker.launched()
             await image.runner.submit(CancelOp(operation("c1"), run_id))
         async with restored(image, after_s=5) as one:

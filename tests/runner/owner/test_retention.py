@@ -14,9 +14,9 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner import retention
 from fencepost.runner.owner.retention import RetentionScan, ScanResult, scan_expired
 from fencepost.runner.owner.trusted_time import TimeEstimate
-from tests.rigs.checkpoint import Book, spec
+from tests.rigs.checkpoint import CheckpointDriver, spec
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 DAY_MS = 86_400_000
 
@@ -58,7 +58,7 @@ def test_a_takeover_with_clocks_that_are_not_believed_forgets_nothing() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600, retention_s=60))
-            await triggered(one, "t1")
+            await trigger_run(one, "t1")
             await one.runner.submit(CancelOp(Operation("operator", "c1", "d"), one.runs()[0].run_id))
             owned = one.runner.owned
             assert owned is not None
@@ -76,18 +76,18 @@ def test_a_takeover_with_clocks_that_are_not_believed_forgets_nothing() -> None:
     simulate(story)
 
 
-def full_book(schedules: int, runs_each: int) -> Book:
-    book = Book(now_ms=DAY_MS)
-    book.acquire()
+def full_checkpoint(schedules: int, runs_each: int) -> CheckpointDriver:
+    driver = CheckpointDriver(now_ms=DAY_MS)
+    driver.acquire()
     names = [f"s{n:03d}" for n in range(schedules)]
-    assert book.apply(*(spec(name, schedule_id=name, retention_s=60) for name in names)).kind == "done"
+    assert driver.apply(*(spec(name, schedule_id=name, retention_s=60) for name in names)).kind == "done"
     for name in names:
         for n in range(runs_each):
             key = f"{DAY_MS:012x}"
-            operation = book.operation(f"{key[:8]}-{key[8:]}-7000-8000-{n:04x}{name.encode().hex()}")
-            made = book.do(Trigger(operation, "demo", name))
-            book.cancel(made.detail["run_id"])
-    return book
+            operation = driver.operation(f"{key[:8]}-{key[8:]}-7000-8000-{n:04x}{name.encode().hex()}")
+            made = driver.do(Trigger(operation, "demo", name))
+            driver.cancel(made.detail["run_id"])
+    return driver
 
 
 def grow(sweep: RetentionScan, schedule_id: str, runs: int) -> None:
@@ -95,12 +95,12 @@ def grow(sweep: RetentionScan, schedule_id: str, runs: int) -> None:
     sweep.on_committed(Materialise(schedule_id, 1, 0, 0, missed=(), due=()), made, 0.0)
 
 
-def forget(book: Book, sweep: RetentionScan, served_s: float) -> list[str]:
+def forget(driver: CheckpointDriver, sweep: RetentionScan, served_s: float) -> list[str]:
     """Propose and commit what the sweep has to forget at an instant; return of which schedules."""
-    prunes = sweep.due_prunes(served_s, book.now_ms, lambda _: False)
+    prunes = sweep.due_prunes(served_s, driver.now_ms, lambda _: False)
     assert sum(op.limit for op in prunes) <= retention.MAX_ROWS
     for op in prunes:
-        sweep.on_committed(op, book.do(op), served_s)
+        sweep.on_committed(op, driver.do(op), served_s)
     return [op.schedule_id for op in prunes]
 
 
@@ -108,8 +108,8 @@ def test_one_look_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pyt
     monkeypatch.setattr(retention, "MAX_SCANNED", 10)
     monkeypatch.setattr(retention, "MAX_PRUNES", 3)
     monkeypatch.setattr(retention, "MAX_ROWS", 6)
-    book = full_book(25, 3)
-    book.now_ms = DAY_MS + 30 * DAY_MS
+    driver = full_checkpoint(25, 3)
+    driver.now_ms = DAY_MS + 30 * DAY_MS
     sweep = RetentionScan(60.0)
     assert sweep.due_cursor(0.0) is None, "a new owner has better things to do"
     looks = []
@@ -117,7 +117,7 @@ def test_one_look_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pyt
         served_s = sweep.at_s
         after = sweep.due_cursor(served_s)
         assert after is not None
-        looks.append(scan_expired(book.db, after, book.now_ms, book.now_ms))
+        looks.append(scan_expired(driver.db, after, driver.now_ms, driver.now_ms))
         sweep.record_scan(looks[-1], served_s)
         assert sweep.at_s - served_s == (retention.NEXT_SCAN_S if looks[-1].reached else 60.0)
     names = [f"s{n:03d}" for n in range(25)]
@@ -125,10 +125,10 @@ def test_one_look_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pyt
     served_s, turns = 100.0, []
     while (wait_s := sweep.wait_s(served_s)) is not None:
         served_s += wait_s
-        turns.append(forget(book, sweep, served_s))
+        turns.append(forget(driver, sweep, served_s))
     assert all(0 < len(each) <= 3 for each in turns)
     assert [name for each in turns for name in each][:25] == names, "each has its turn before any has a second one"
-    assert book.db.execute("SELECT COUNT(*) FROM runs").fetchone() == (0,)
+    assert driver.db.execute("SELECT COUNT(*) FROM runs").fetchone() == (0,)
 
 
 def test_who_had_something_to_forget_has_its_turn_after_a_handful_of_runs() -> None:
@@ -232,8 +232,8 @@ def test_a_number_that_was_lowered_is_reached_in_one_go() -> None:
 
 
 def test_deleted_schedules_are_swept_too() -> None:
-    book = full_book(1, 1)
-    book.do(Delete(book.operation(), "demo", "s000"))
+    driver = full_checkpoint(1, 1)
+    driver.do(Delete(driver.operation(), "demo", "s000"))
     later_ms = 31 * DAY_MS
-    assert scan_expired(book.db, "", later_ms, later_ms) == ScanResult(("s000",), None)
-    assert scan_expired(book.db, "s000", later_ms, later_ms) == ScanResult((), None)
+    assert scan_expired(driver.db, "", later_ms, later_ms) == ScanResult(("s000",), None)
+    assert scan_expired(driver.db, "s000", later_ms, later_ms) == ScanResult((), None)

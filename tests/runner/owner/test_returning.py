@@ -6,14 +6,14 @@ import pytest
 
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
-from tests.rigs.runner import FakeWorker, Voter, cancel, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, cancel, running, tick, trigger_run, voter
 
 
 async def launched(one: Voter) -> tuple[FakeWorker, str]:
     """Return a worker and the run that it works on."""
     await one.apply(tick(every_s=3_600))
     worker = FakeWorker(one)
-    await triggered(one)
+    await trigger_run(one)
     claim = await worker.launched()
     return worker, claim.binding.run_id
 
@@ -68,7 +68,7 @@ def test_a_worker_that_took_up_what_was_handed_over_and_dies_is_given_up_by_the_
             await next_life(worker).poll()
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             await asyncio.sleep(29)
             assert two.states() == ["Active"]
             await asyncio.sleep(3)

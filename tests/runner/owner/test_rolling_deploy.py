@@ -6,7 +6,7 @@ from fencepost.runner.schedule_spec import CatchUp
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, running, tick, trigger_run, voter
 
 QUARTER, MONTH = (TaskForm("close", (Parameter(name),)) for name in ("quarter", "month"))
 CALL = TaskTarget("close", {"month": "last"})
@@ -19,7 +19,7 @@ def test_a_run_waits_for_the_new_copy_while_the_old_one_is_idle() -> None:
             old = FakeWorker(one, "web/old", tasks=[QUARTER])
             await old.poll()
             await one.apply(tick(every_s=3_600, target=CALL))
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             assert (await old.poll(wait_s=4.0)).claims == []
             new = FakeWorker(one, "web/new", "i2", "l2", tasks=[MONTH], slots=1)
             claim = await new.launched()
@@ -37,7 +37,7 @@ def test_where_none_comes_the_catch_up_window_ends_the_waiting() -> None:
         async with running(one):
             old = FakeWorker(one, "web/old", tasks=[QUARTER])
             await one.apply(tick(every_s=3_600, target=CALL, catch_up=CatchUp(window_s=120)))
-            await triggered(one)
+            await trigger_run(one)
             for states in (["Pending"], ["Skipped"]):
                 for _ in range(20):
                     assert (await old.poll(wait_s=4.0)).claims == []

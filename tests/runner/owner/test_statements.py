@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
-from tests.rigs.runner import FakeWorker, Voter, cancel, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, cancel, operation, running, tick, trigger_run, voter
 
 
 async def attest(one: Voter, key: str) -> OpResult:
@@ -21,7 +21,7 @@ def test_a_worker_that_is_heard_at_its_work_stands_against_a_statement_whoever_o
         async with running(one, two):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             await worker.launched()
             await worker.poll()
             await asyncio.sleep(65)  # it stood still, and its permit is void by now
@@ -34,7 +34,7 @@ def test_a_worker_that_is_heard_at_its_work_stands_against_a_statement_whoever_o
 
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             unheard = await attest(two, "a2")
             assert (unheard.reason, "w1 has not polled" in str(unheard.detail["heard"])) == ("still_alive", True)
             worker.voter = two
@@ -54,13 +54,13 @@ def test_a_new_owner_believes_a_statement_once_a_living_worker_would_have_been_h
         async with running(one, two):
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             await worker.launched()
             await worker.poll()
             await asyncio.sleep(65)
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             assert (await attest(two, "a1")).reason == "still_alive"
             await asyncio.sleep(31)
             assert (await attest(two, "a2")).kind == "done"

@@ -9,7 +9,7 @@ from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY
-from tests.rigs.runner import FakeWorker, Voter, cancel, elapsed_s, operation, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, cancel, elapsed_s, operation, running, tick, trigger_run, voter
 
 
 async def stopped(one: Voter) -> float:
@@ -25,12 +25,12 @@ def test_with_a_successor_leadership_moves_at_once_whatever_runs() -> None:
         one.node.others = HEALTHY
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            await triggered(one)
+            await trigger_run(one)
             worker = FakeWorker(one)
             await worker.launched()
             assert await stopped(one) < 0.1
             assert one.node.transfers == [2.0]
-            assert (await worker.not_owner()).owner == "node2", "it says who owns until it exits"
+            assert (await worker.poll_non_owner()).owner == "node2", "it says who owns until it exits"
 
     simulate(story)
 
@@ -41,7 +41,7 @@ def test_without_one_reports_are_taken_to_the_last_and_nothing_new_begins() -> N
         async with running(one):
             await one.apply(tick(every_s=3_600), tick("quick"), tick("waiting", 3_600))
             worker = FakeWorker(one, slots=2)
-            await triggered(one)
+            await trigger_run(one)
             claim = await worker.launched()
             async with asyncio.TaskGroup() as group:
                 stopping = group.create_task(stopped(one))
@@ -73,9 +73,9 @@ def test_a_claim_made_before_may_still_be_permitted_and_a_cancel_comes_to_its_en
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
             worker = FakeWorker(one, slots=2)
-            first = await triggered(one, "ta", "a")
+            first = await trigger_run(one, "ta", "a")
             running_one = await worker.launched()
-            await triggered(one, "tb", "b")
+            await trigger_run(one, "tb", "b")
             claimed = await worker.claim()
             worker.hold(claimed)
             async with asyncio.TaskGroup() as group:
@@ -99,7 +99,7 @@ def test_it_waits_30_s_at_most_and_no_longer_once_a_successor_is_there_or_leader
             one = voter()
             async with running(one):
                 await one.apply(tick(every_s=3_600))
-                await triggered(one)
+                await trigger_run(one)
                 await FakeWorker(one).launched()
                 async with asyncio.TaskGroup() as group:
                     stopping = group.create_task(stopped(one))
@@ -122,7 +122,7 @@ def test_a_claim_that_was_committed_in_the_last_turn_is_waited_for() -> None:
             await one.apply(tick(every_s=3_600))
             worker = FakeWorker(one)
             await worker.poll()
-            await triggered(one)
+            await trigger_run(one)
             while not one.attempts():  # noqa: ASYNC110 -- virtual time: up to the very commit of the claim
                 await asyncio.sleep(0.0005)
             async with asyncio.TaskGroup() as group:
@@ -142,7 +142,7 @@ def test_what_was_handed_over_is_not_waited_for() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             worker = FakeWorker(one)
             await worker.launched()
             await worker.report(worker.handed_over(run_id))

@@ -21,7 +21,7 @@ from fencepost.runner.schedule_spec import Cron, Every
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
 from tests.rigs.rows import NOON_MS, schedule, spec
-from tests.rigs.runner import Voter, operation, running, tick, triggered, voter
+from tests.rigs.runner import Voter, operation, running, tick, trigger_run, voter
 
 RARE = Cron("0 0 29 2 */7")
 
@@ -186,7 +186,7 @@ def test_a_new_owner_of_a_thousand_rare_schedules_reckons_in_slices_and_serves_m
         answered_at: list[int] = []
 
         def ask() -> None:
-            asked.append(asyncio.get_running_loop().create_task(triggered(two)))
+            asked.append(asyncio.get_running_loop().create_task(trigger_run(two)))
             asked[0].add_done_callback(lambda _: answered_at.append(len(looks)))
 
         seen = shares(two, looks, ask)

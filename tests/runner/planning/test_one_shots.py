@@ -142,7 +142,7 @@ def test_c29_after_its_end_nothing_brings_it_back(at_ms: int, end: Callable[[Vot
             ended = [(at_ms, await end(one))]
             one.node.depose("node2")
             two.node.elect()
-            await two.driving()
+            await two.wait_until_owner()
             await two.apply(definition, key="k2")
             await asyncio.sleep(61)
             assert told(two) == ended

@@ -13,7 +13,7 @@ from fencepost.runner.planning.due_schedules import next_fire_time_of, plan_due
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, TriggerSpec
 from tests.rigs.clock import simulate
 from tests.rigs.rows import MINUTE_MS, NOON_MS, schedule, spec
-from tests.rigs.runner import FakeWorker, Voter, operation, running, triggered, voter
+from tests.rigs.runner import FakeWorker, Voter, operation, running, trigger_run, voter
 
 HOUR_MS = 60 * MINUTE_MS
 TENS = Cron("*/10 * * * * *")
@@ -85,7 +85,7 @@ def test_a_trigger_runs_in_the_shadow() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", TENS, shadow=True))
-            await triggered(one)
+            await trigger_run(one)
             claim = await FakeWorker(one).launched()
             await asyncio.sleep(15)
             assert one.states() == ["Active"], claim

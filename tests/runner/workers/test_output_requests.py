@@ -8,7 +8,7 @@ import pytest
 from fencepost.runner.workers.output_requests import MAX_PENDING, RESPONSE_TIMEOUT_S, OutputRequests, OutputUnavailable
 from fencepost.worker.protocol import VERSION, OutputPiece, Outputs, OutputWanted
 from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
 def piece(of: OutputWanted, data: bytes = b"so far") -> OutputPiece:
@@ -20,7 +20,7 @@ def test_a_question_answers_the_held_poll_at_once_and_its_answer_reaches_who_ask
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            run_id = await triggered(one)
+            run_id = await trigger_run(one)
             worker = FakeWorker(one)
             await worker.launched()
             held = asyncio.ensure_future(worker.poll(5.0))

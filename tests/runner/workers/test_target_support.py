@@ -12,7 +12,7 @@ from fencepost.worker.protocol.targets import CommandTarget, Endpoint, RemoteTar
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.clock import simulate
 from tests.rigs.management import OPERATOR
-from tests.rigs.runner import FakeWorker, running, tick, triggered, voter
+from tests.rigs.runner import FakeWorker, running, tick, trigger_run, voter
 
 SHOP = EndpointSpec("demo", "shop", Endpoint("https://shop.example", 5_000), 1)
 TASKS = [TaskForm("close", ())]
@@ -25,7 +25,7 @@ def test_waiting_deliveries_do_not_hide_those_that_an_old_worker_supports():
             put = tick("put", 3_600, target=WebhookTarget("shop", method="PUT"))
             await one.apply(put, tick("post", 3_600, target=WebhookTarget("shop")), endpoints=(SHOP,))
             for n, name in enumerate(("put", "put", "put", "post")):
-                await triggered(one, f"t{n}", name)
+                await trigger_run(one, f"t{n}", name)
                 await asyncio.sleep(1)  # simulated time
             assert (await FakeWorker(one, extensions=frozenset()).claim()).schedule == "post"
 
@@ -58,7 +58,7 @@ def test_a_run_waits_for_an_upgraded_worker_and_shows_why(monkeypatch, target, f
             await old.poll()
             await one.apply(tick(every_s=every_s, target=target), endpoints=(SHOP,))
             if every_s > 1:
-                await triggered(one)
+                await trigger_run(one)
             await poll_without_claims(old)
             (run_id,) = one.log.db.execute("SELECT MIN(run_id) FROM runs WHERE state = 'Pending'").fetchone()
             shown = runs.show_run(

@@ -43,7 +43,7 @@ from fencepost.worker.protocol import (
 )
 from fencepost.worker.timing import DAY_S, Timing
 from tests.rigs.clock import VirtualClock, VirtualLoop
-from tests.rigs.worker import BEGAN_MS, claim
+from tests.rigs.worker import START_MS, claim
 
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 ENDED = StoreOutcome(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9))
@@ -112,7 +112,7 @@ class Place:
 
 @pytest.fixture
 def place(loop: VirtualLoop, folder: Path) -> Iterator[Place]:
-    clock, timing, owner = VirtualClock(BEGAN_MS, loop), Timing(retention_s=30 * DAY_S, prune_every_s=3_600), Owner()
+    clock, timing, owner = VirtualClock(START_MS, loop), Timing(retention_s=30 * DAY_S, prune_every_s=3_600), Owner()
     ledger = Ledger.open(folder / "w1", worker="w1", clock=clock, randomness=Random(1))
     life = Incarnation(worker="w1", ledger=ledger.id, life=ledger.life, lineage=Lineage("c", 3), randomness=Random(2))
     deleted: list[tuple[str, int]] = []
@@ -228,6 +228,6 @@ def test_rows_are_counted_anew_when_a_ledger_is_opened(place: Place, folder: Pat
     place.put("r3", CONSUME, answer=None)
     counted = place.ledger.answered_count
     place.ledger.close()
-    again = Ledger.open(folder / "w1", worker="w1", clock=VirtualClock(BEGAN_MS, place.loop), randomness=Random(1))
+    again = Ledger.open(folder / "w1", worker="w1", clock=VirtualClock(START_MS, place.loop), randomness=Random(1))
     assert again.answered_count == counted == 2
     again.close()

@@ -19,7 +19,7 @@ from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Acknowledge, Fence, Reserve
 from fencepost.worker.protocol import Held, Poll
 from tests.rigs.clock import VirtualClock, VirtualLoop
-from tests.rigs.worker import BEGAN_MS, claim
+from tests.rigs.worker import START_MS, claim
 
 MOST = 3
 RETURNING = [
@@ -35,7 +35,7 @@ RETURNING = [
 @contextmanager
 def ledger(loop: VirtualLoop) -> Iterator[Ledger]:
     with TemporaryDirectory() as folder:
-        one = Ledger.open(Path(folder), worker="w1", clock=VirtualClock(BEGAN_MS, loop), randomness=Random(1))
+        one = Ledger.open(Path(folder), worker="w1", clock=VirtualClock(START_MS, loop), randomness=Random(1))
         try:
             yield one
         finally:
@@ -64,23 +64,23 @@ def test_a_listing_that_passes_for_whole_is_what_the_worker_holds(story: list[tu
     """Rows come, change and go, polls and answers are lost, and two voters take turns to own; each remembers what it heard."""
     with (
         closing(VirtualLoop()) as loop,
-        ledger(loop) as book,
+        ledger(loop) as driver,
         patch.object(held_listing, "MAX_ITEMS", MOST),
         patch("fencepost.runner.workers.registry.MAX_ITEMS", MOST),
     ):
-        listing = HeldListing(book, lambda row: poll_entry(row, "i1"))
+        listing = HeldListing(driver, lambda row: poll_entry(row, "i1"))
         owners, owner, number = [WorkerRegistry(), WorkerRegistry()], 0, 0
 
         def poll(fate: str) -> Contact | None:
             nonlocal number
             number += 1
-            message = Poll(1, "i1", book.id, 1, number, 1, 4, listing.next_entries(), since=listing.since)
+            message = Poll(1, "i1", driver.id, 1, number, 1, 4, listing.next_entries(), since=listing.since)
             assert len(message.held) <= MOST
             if fate == "unheard":
                 return None
             contact = heard(owners[owner], message)
             if contact.complete:
-                assert contact.held == truth(book)
+                assert contact.held == truth(driver)
             if fate == "lost" or (fate == "answered" and not contact.known):
                 listing.restart()
             elif fate == "answered":
@@ -93,20 +93,20 @@ def test_a_listing_that_passes_for_whole_is_what_the_worker_holds(story: list[tu
             elif what == "poll":
                 poll(str(which))
             else:
-                act(loop, book, what, (f"r{which}", 1))
-        for _ in range(2 + 2 * len(truth(book))):
+                act(loop, driver, what, (f"r{which}", 1))
+        for _ in range(2 + 2 * len(truth(driver))):
             last = poll("answered")
         assert last is not None
         assert last.complete, "left in peace, it is told all"
 
 
-def truth(book: Ledger) -> dict[Key, Held]:
-    return {(row.binding.run_id, row.binding.attempt): poll_entry(row, "i1") for row in book.unanswered()}
+def truth(driver: Ledger) -> dict[Key, Held]:
+    return {(row.binding.run_id, row.binding.attempt): poll_entry(row, "i1") for row in driver.unanswered()}
 
 
-def act(loop: VirtualLoop, book: Ledger, what: str, key: Key) -> None:
+def act(loop: VirtualLoop, driver: Ledger, what: str, key: Key) -> None:
     """Do it where the row allows."""
     if what == "reserve":
-        loop.run_until_complete(book.step(*key, Reserve(claim(key, incarnation="i1", ledger=book.id).binding, "x")))
-    elif book.row(*key) is not None:
-        loop.run_until_complete(book.step(*key, Fence("why") if what == "fence" else Acknowledge("recorded")))
+        loop.run_until_complete(driver.step(*key, Reserve(claim(key, incarnation="i1", ledger=driver.id).binding, "x")))
+    elif driver.row(*key) is not None:
+        loop.run_until_complete(driver.step(*key, Fence("why") if what == "fence" else Acknowledge("recorded")))

@@ -68,8 +68,8 @@ def test_a_worker_gives_back_what_it_cannot_read_says_why_and_launches_the_rest(
 
     world.owner.alter = later
     world.owner.ready = [("strange", 1), ("known", 1)]
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     strange, known = (world.owner.attempts[name, 1] for name in ("strange", "known"))
     assert (known.state, strange.state, strange.reason) == ("Succeeded", "Failed", "not_started")
-    assert "too old" in strange.heard[-1].tail  # type: ignore[union-attr]
+    assert "too old" in strange.reports[-1].tail  # type: ignore[union-attr]
     assert world.submitted["strange", 1] == 0

@@ -26,6 +26,6 @@ def test_the_pause_that_was_asked_for_is_kept(kind: str, loop: VirtualLoop, worl
 
     setattr(world, kind, busy_once)
     world.owner.ready = [("r1", 1)]
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts["r1", 1].state == "Succeeded"
     assert round(times[1] - times[0], 6) >= PAUSE_S

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.engine import cgroup
-from tests.rigs.cgroups import CAN_BE_MADE, delegated
+from tests.rigs.cgroups import CAN_CREATE_CGROUPS, delegated_cgroup
 
 ROOT = Path(__file__).parents[3]
 LIFE = """
@@ -16,7 +16,6 @@ import subprocess, sys
 from pathlib import Path
 Path(sys.argv[1], "cgroup.procs").write_text("0")  # as systemd starts it
 from fencepost.worker.engine import cgroup
-from tests.rigs.cgroups import CAN_BE_MADE, delegated
 for line in sys.stdin:
     word, *rest = line.split()
     if word == "enter":
@@ -33,9 +32,9 @@ for line in sys.stdin:
 
 @pytest.fixture
 def unit(tmp_path: Path) -> Iterator[Path]:
-    if not CAN_BE_MADE:
+    if not CAN_CREATE_CGROUPS:
         pytest.skip("no cgroups of version 2 can be made here")
-    with delegated(tmp_path.name) as made:
+    with delegated_cgroup(tmp_path.name) as made:
         yield made
 
 

@@ -17,8 +17,19 @@ from fencepost.worker.engine import host
 from fencepost.worker.engine.base import Refused, WorkRef
 from fencepost.worker.engine.output import MAX_BYTES
 from fencepost.worker.protocol import CommandTarget, SecretName
-from tests.rigs.commands import ended, engine, fifo, handles, keepers, output, shell, start, submit, up
-from tests.rigs.receiver import keep_secret
+from tests.rigs.commands import (
+    count_open_fds,
+    engine,
+    fifo,
+    keepers,
+    output,
+    run_to_completion,
+    shell,
+    start,
+    submit,
+    wait_until_up,
+)
+from tests.rigs.receiver import write_secret
 from tests.rigs.worker import claim
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
@@ -56,7 +67,7 @@ def holding(folder: Path, words: bytes) -> list[Path]:
 
 
 async def test_a_variable_may_name_a_secret_which_reaches_the_command_alone(folder: Path) -> None:
-    keep_secret(folder, "api", "s3cret")
+    write_secret(folder, "api", "s3cret")
     outcome = await shell(folder, 'test "$TOKEN" = s3cret && exit 7', env={"TOKEN": SecretName("api")})
     assert outcome.exit_code == 7
     assert holding(folder, b"s3cret") == [folder / "secrets" / "demo" / "api"], "no record of the keeper holds it"
@@ -84,7 +95,7 @@ async def test_limits_and_umask_are_the_command_s_and_nobody_else_s(folder: Path
     for number, given in enumerate((limits, {})):
         said = folder / f"said{number}"
         script = f"(umask; ulimit -n; ulimit -v; ulimit -t) > {said}"
-        assert (await ended(one, f"r{number}", "sh", "-c", script, **given)).succeeded
+        assert (await run_to_completion(one, f"r{number}", "sh", "-c", script, **given)).succeeded
     assert (folder / "said0").read_text().split() == ["0027", "99", str(512 << 10), "77"]
     own = await asyncio.to_thread(
         subprocess.run, ["sh", "-c", "umask; ulimit -n; ulimit -v; ulimit -t"], capture_output=True, check=True
@@ -102,7 +113,7 @@ async def test_a_command_that_uses_up_its_cpu_is_killed(folder: Path) -> None:
 async def test_a_command_runs_as_a_user_that_the_worker_allows_and_as_no_other(folder: Path) -> None:
     one = engine(folder, users={"nobody"})
     assert (
-        await ended(one, folder.name, "sh", "-c", "id -un; id -Gn; cd /; echo $HOME $USER", user="nobody")
+        await run_to_completion(one, folder.name, "sh", "-c", "id -un; id -Gn; cd /; echo $HOME $USER", user="nobody")
     ).succeeded
     home = pwd.getpwnam("nobody").pw_dir
     assert output(folder).read_text() == f"nobody\nnogroup\n{home} nobody\n"
@@ -140,12 +151,12 @@ async def test_what_cannot_start_is_refused(
     folder: Path, argv: tuple[str, ...], target: dict[str, object], why: str
 ) -> None:
     one = engine(folder)
-    await ended(one, "before", "true")
-    before = handles()
+    await run_to_completion(one, "before", "true")
+    before = count_open_fds()
     with pytest.raises(Refused, match=why):
         await submit(one, "r1", *argv, **target)
-    assert handles() == before
-    assert (await ended(one, "after", "true")).succeeded
+    assert count_open_fds() == before
+    assert (await run_to_completion(one, "after", "true")).succeeded
 
 
 async def test_output_that_cannot_be_kept_does_not_disturb_the_command(folder: Path) -> None:
@@ -183,14 +194,14 @@ async def test_c52c_a_flood_is_cut_and_the_exit_code_is_kept(folder: Path) -> No
 
 async def test_nothing_is_left_of_many_commands_in_a_row(folder: Path) -> None:
     one = engine(folder)
-    await ended(one, "first", "true")
+    await run_to_completion(one, "first", "true")
     (keeper,) = keepers(folder)
-    before = handles(), handles(keeper[0])
+    before = count_open_fds(), count_open_fds(keeper[0])
     threads = set(threading.enumerate())
     for number in range(200):
-        assert (await ended(one, f"r{number}", "echo", "hi")).succeeded
+        assert (await run_to_completion(one, f"r{number}", "echo", "hi")).succeeded
     assert keepers(folder) == [keeper], "one was enough"
-    assert (handles(), handles(keeper[0])) == before
+    assert (count_open_fds(), count_open_fds(keeper[0])) == before
     assert set(threading.enumerate()) <= threads  # those of earlier tests may exit
     assert not host.descendants(keeper), "not even a zombie"
 
@@ -198,7 +209,7 @@ async def test_nothing_is_left_of_many_commands_in_a_row(folder: Path) -> None:
 async def test_the_receipt_names_the_process_and_proves_its_end(folder: Path) -> None:
     so_far = fifo(folder)
     work = await start(folder, "sh", "-c", f"echo up > {so_far}; sleep 1000")
-    await up(so_far)
+    await wait_until_up(so_far)
     boot, pid, started = work.receipt.execution_id.split("/")
     assert boot == host.boot_id()
     found = host.read_process(int(pid))

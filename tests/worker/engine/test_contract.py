@@ -13,19 +13,19 @@ from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import kind_of
 from tests.rigs import pods
 from tests.rigs.commands import HostClock
-from tests.rigs.engines import RIGS, Rig
+from tests.rigs.engines import HARNESSES, EngineHarness
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
 
-@pytest.fixture(params=[pytest.param(name, marks=pods.MARKS if name == "pods" else []) for name in RIGS])
-async def rig(request: pytest.FixtureRequest, folder: Path) -> AsyncIterator[Rig]:
-    made = RIGS[request.param](folder)
+@pytest.fixture(params=[pytest.param(name, marks=pods.MARKS if name == "pods" else []) for name in HARNESSES])
+async def rig(request: pytest.FixtureRequest, folder: Path) -> AsyncIterator[EngineHarness]:
+    made = HARNESSES[request.param](folder)
     async with getattr(made, "running", nullcontext)():
         yield made
 
 
-def permission(rig: Rig, **options: float) -> LaunchCapability:
+def permission(rig: EngineHarness, **options: float) -> LaunchCapability:
     return LaunchCapability(rig.run_id, 1, 7, mint=MINT, **options)
 
 
@@ -37,29 +37,29 @@ async def end_of(work: Work) -> Outcome:
     return outcome
 
 
-async def observing(rig: Rig, work: Work) -> "asyncio.Task[Outcome]":
+async def observing(rig: EngineHarness, work: Work) -> "asyncio.Task[Outcome]":
     """Observe work, which begins with that at the latest."""
     task = asyncio.ensure_future(end_of(work))
-    await rig.until_begun()
+    await rig.wait_for_launch()
     return task
 
 
-async def test_a_permission_is_good_for_one_submission_of_its_own_attempt(rig: Rig) -> None:
-    async with rig.life() as engine:
+async def test_a_permission_is_good_for_one_submission_of_its_own_attempt(rig: EngineHarness) -> None:
+    async with rig.incarnation() as engine:
         with pytest.raises(CapabilityMisuse):
             await engine.submit(LaunchCapability("r2", 1, 7, mint=MINT), rig.claim())
-        assert rig.begun() == 0
+        assert rig.launch_count() == 0
         once = permission(rig)
         ended = await observing(rig, await engine.submit(once, rig.claim()))
         with pytest.raises(CapabilityMisuse):
             await engine.submit(once, rig.claim())
-        rig.end()
+        rig.finish_job()
         assert (await ended).succeeded
-        assert rig.begun() == 1
+        assert rig.launch_count() == 1
 
 
-async def test_nothing_begins_once_its_permission_is_void(rig: Rig) -> None:
-    async with rig.life() as engine:
+async def test_nothing_begins_once_its_permission_is_void(rig: EngineHarness) -> None:
+    async with rig.incarnation() as engine:
         try:
             outcome = await end_of(
                 await engine.submit(permission(rig, expires_at_s=HostClock().mono_s() - 1), rig.claim())
@@ -68,21 +68,21 @@ async def test_nothing_begins_once_its_permission_is_void(rig: Rig) -> None:
             pass
         else:
             assert not outcome.succeeded
-        assert rig.begun() == 0
+        assert rig.launch_count() == 0
 
 
-async def test_what_cannot_be_started_is_refused_and_spends_its_permission(rig: Rig) -> None:
-    async with rig.life() as engine:
+async def test_what_cannot_be_started_is_refused_and_spends_its_permission(rig: EngineHarness) -> None:
+    async with rig.incarnation() as engine:
         once = permission(rig)
         with pytest.raises(Refused):
-            await engine.submit(once, rig.impossible())
+            await engine.submit(once, rig.unstartable_claim())
         with pytest.raises(CapabilityMisuse):
             await engine.submit(once, rig.claim())
-        assert rig.begun() == 0
+        assert rig.launch_count() == 0
 
 
-async def test_a_stop_is_confirmed_when_nothing_of_the_work_is_alive(rig: Rig) -> None:
-    async with rig.life() as engine:
+async def test_a_stop_is_confirmed_when_nothing_of_the_work_is_alive(rig: EngineHarness) -> None:
+    async with rig.incarnation() as engine:
         work = await engine.submit(permission(rig), rig.claim())
         ended = await observing(rig, work)
         work.stop()
@@ -93,8 +93,8 @@ async def test_a_stop_is_confirmed_when_nothing_of_the_work_is_alive(rig: Rig) -
         assert not outcome.before_stop
 
 
-async def test_work_that_is_stopped_at_once_ends_or_never_begins(rig: Rig) -> None:
-    async with rig.life() as engine:
+async def test_work_that_is_stopped_at_once_ends_or_never_begins(rig: EngineHarness) -> None:
+    async with rig.incarnation() as engine:
         work = await engine.submit(permission(rig), rig.claim())
         work.stop()
         assert not (await end_of(work)).succeeded
@@ -102,8 +102,10 @@ async def test_work_that_is_stopped_at_once_ends_or_never_begins(rig: Rig) -> No
 
 
 @pytest.mark.parametrize("receipt_kept", [True, False])
-async def test_the_next_life_sees_the_real_end_or_knows_that_it_cannot(rig: Rig, *, receipt_kept: bool) -> None:
-    async with rig.life() as engine:
+async def test_the_next_life_sees_the_real_end_or_knows_that_it_cannot(
+    rig: EngineHarness, *, receipt_kept: bool
+) -> None:
+    async with rig.incarnation() as engine:
         work = await engine.submit(permission(rig), rig.claim())
         receipt = work.receipt
         assert receipt is not None
@@ -112,18 +114,18 @@ async def test_the_next_life_sees_the_real_end_or_knows_that_it_cannot(rig: Rig,
         observer.cancel()
         await asyncio.wait([observer])
         kind = kind_of(rig.claim().target)
-    async with rig.life() as engine:
+    async with rig.incarnation() as engine:
         known = receipt.execution_id if receipt_kept else None
         trace = WorkRef(rig.run_id, 1, known, kind, claim=rig.claim(), consumed_ms=receipt.started_ms)
         await taken_up(rig, engine, trace)
         assert engine.check_liveness(trace).alive is False
 
 
-async def taken_up(rig: Rig, engine: Engine, trace: WorkRef) -> None:
+async def taken_up(rig: EngineHarness, engine: Engine, trace: WorkRef) -> None:
     work = engine.reattach(trace)
     assert (work is not None) == (trace.kind in OUTLIVES_WORKER)
     if work is not None:
         assert await rig.is_alive()
-        rig.end()
+        rig.finish_job()
         assert (await end_of(work)).succeeded
-        assert rig.begun() == 1
+        assert rig.launch_count() == 1

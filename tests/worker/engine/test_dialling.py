@@ -11,7 +11,7 @@ import pytest
 from fencepost.worker.engine import address_filter
 from fencepost.worker.engine.address_filter import AddressBlocked, check_address
 from fencepost.worker.engine.base import Refused
-from tests.rigs.receiver import LOOPBACK, delivery, receiver, sent, webhooks
+from tests.rigs.receiver import LOOPBACK, delivery_claim, receiver, run_delivery, webhook_engine
 
 INSIDE = [
     "http://[::ffff:127.0.0.1]/",
@@ -53,9 +53,9 @@ async def test_c68_no_spelling_of_an_inside_address_is_dialled(
         raise AssertionError("it was dialled")
 
     monkeypatch.setattr(asyncio.get_running_loop(), "sock_connect", connects)
-    async with webhooks(tmp_path, open_to=()) as engine:
+    async with webhook_engine(tmp_path, allowed_networks=()) as engine:
         try:
-            outcome = await sent(engine, delivery(url))
+            outcome = await run_delivery(engine, delivery_claim(url))
         except Refused:
             return
     assert (outcome.succeeded, outcome.reason) == (False, "refused")
@@ -79,8 +79,8 @@ async def test_c68_a_name_with_one_inside_address_among_public_ones_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = answers(monkeypatch, "93.184.215.14", "127.0.0.1")
-    async with receiver() as at, webhooks(tmp_path, open_to=()) as engine:
-        outcome = await sent(engine, delivery(f"http://mixed.example:{at.port}/"))
+    async with receiver() as at, webhook_engine(tmp_path, allowed_networks=()) as engine:
+        outcome = await run_delivery(engine, delivery_claim(f"http://mixed.example:{at.port}/"))
     assert (outcome.reason, at.received, asked) == ("refused", [], ["mixed.example"])
     assert "127.0.0.1 is blocked" in outcome.tail
     assert "networks" in outcome.tail
@@ -98,16 +98,16 @@ async def test_c68_an_address_is_judged_when_it_is_dialled_too(tmp_path: Path, m
             real(text, allowed)
 
     monkeypatch.setattr(address_filter, "check_address", once_public)
-    async with receiver() as at, webhooks(tmp_path, open_to=()) as engine:
-        outcome = await sent(engine, delivery(f"http://rebinding.example:{at.port}/"))
+    async with receiver() as at, webhook_engine(tmp_path, allowed_networks=()) as engine:
+        outcome = await run_delivery(engine, delivery_claim(f"http://rebinding.example:{at.port}/"))
     assert (outcome.reason, at.received) == ("refused", [])
 
 
 async def test_allowed_networks_are_reached_by_name_and_number(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answers(monkeypatch, "127.0.0.1")
-    async with receiver() as at, webhooks(tmp_path, open_to=LOOPBACK) as engine:
+    async with receiver() as at, webhook_engine(tmp_path, allowed_networks=LOOPBACK) as engine:
         for host in ("ledger.example", "127.0.0.1", "[::ffff:127.0.0.1]"):
-            outcome = await sent(engine, delivery(f"http://{host}:{at.port}/"))
+            outcome = await run_delivery(engine, delivery_claim(f"http://{host}:{at.port}/"))
             assert outcome.succeeded, outcome
 
 
@@ -138,11 +138,13 @@ async def test_a_name_whose_servers_are_silent_holds_up_no_other(
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port))]
 
     monkeypatch.setattr(address_filter.socket, "getaddrinfo", getaddrinfo)
-    async with receiver() as at, webhooks(tmp_path) as engine, asyncio.TaskGroup() as group:
-        silent = [group.create_task(sent(engine, delivery(f"http://silent{n}.example/"))) for n in range(50)]
+    async with receiver() as at, webhook_engine(tmp_path) as engine, asyncio.TaskGroup() as group:
+        silent = [
+            group.create_task(run_delivery(engine, delivery_claim(f"http://silent{n}.example/"))) for n in range(50)
+        ]
         await asyncio.sleep(0)
         try:
-            assert (await sent(engine, delivery(f"http://well.example:{at.port}/"))).succeeded
+            assert (await run_delivery(engine, delivery_claim(f"http://well.example:{at.port}/"))).succeeded
             assert not any(each.done() for each in silent)
         finally:
             release.set()

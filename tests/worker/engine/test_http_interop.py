@@ -23,8 +23,8 @@ from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import build_request
 from fencepost.worker.protocol.targets import extensions_of
 from tests.rigs.clock import VirtualClock, simulate
-from tests.rigs.receiver import delivery, keep_secret, receiver, sent, webhooks
-from tests.rigs.remote_engines import job, remote
+from tests.rigs.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
+from tests.rigs.remote_engines import remote_claim, remote_engine
 
 METHODS = pytest.mark.parametrize("method", ["GET", "POST", "PUT", "PATCH", "DELETE"])
 
@@ -40,10 +40,10 @@ def with_method(claim, method):
 @METHODS
 async def test_every_method_carries_the_idempotency_key_and_a_signature(tmp_path, method):
     key = bytes(range(32))
-    keep_secret(tmp_path, "signing", f"whsec_{b64encode(key).decode()}")
-    async with receiver() as server, webhooks(tmp_path) as engine:
-        claim = with_method(delivery(f"{server.url}/cron?a=1", sign_with=("signing",)), method)
-        assert (await sent(engine, claim)).succeeded
+    write_secret(tmp_path, "signing", f"whsec_{b64encode(key).decode()}")
+    async with receiver() as server, webhook_engine(tmp_path) as engine:
+        claim = with_method(delivery_claim(f"{server.url}/cron?a=1", sign_with=("signing",)), method)
+        assert (await run_delivery(engine, claim)).succeeded
     (request,) = server.received
     assert (request.line, request.body) == (f"{method} /cron?a=1 HTTP/1.1", b"" if method == "GET" else b"{}")
     assert ("content-type" in request.names()) == (method != "GET")
@@ -54,8 +54,8 @@ async def test_every_method_carries_the_idempotency_key_and_a_signature(tmp_path
 
 @METHODS
 async def test_a_dropped_connection_is_not_retried_within_an_attempt(tmp_path, method):
-    async with receiver(b"") as server, webhooks(tmp_path) as engine:
-        outcome = await sent(engine, with_method(delivery(server.url), method))
+    async with receiver(b"") as server, webhook_engine(tmp_path) as engine:
+        outcome = await run_delivery(engine, with_method(delivery_claim(server.url), method))
     assert (outcome.reason, len(server.received)) == ("no_answer", 1)
 
 
@@ -79,12 +79,12 @@ def test_an_invalid_method_or_a_get_with_a_body_is_rejected(tmp_path, keys, erro
 
 async def test_large_response_headers_are_accepted(tmp_path):
     answer = response(200, f"Content-Security-Policy: {'a' * 60_000}\r\n")
-    async with receiver(answer) as server, webhooks(tmp_path) as engine:
-        assert (await sent(engine, delivery(server.url))).succeeded
+    async with receiver(answer) as server, webhook_engine(tmp_path) as engine:
+        assert (await run_delivery(engine, delivery_claim(server.url))).succeeded
 
 
 def test_a_user_without_a_password_is_followed_by_a_colon(tmp_path):
-    request = build_request(delivery("http://apikey@127.0.0.1/"), SecretFiles(tmp_path), now_ms=0)
+    request = build_request(delivery_claim("http://apikey@127.0.0.1/"), SecretFiles(tmp_path), now_ms=0)
     assert request.headers["Authorization"] == "Basic YXBpa2V5Og=="
 
 
@@ -100,15 +100,15 @@ def test_a_user_without_a_password_is_followed_by_a_colon(tmp_path):
 )
 def test_apply_rejects_whatever_sending_rejects(tmp_path, url, header):
     with pytest.raises(Refused) as sending:
-        build_request(delivery(url, headers={header: "x"}), SecretFiles(tmp_path), now_ms=0)
+        build_request(delivery_claim(url, headers={header: "x"}), SecretFiles(tmp_path), now_ms=0)
     with pytest.raises(InvalidDefinition) as applying:
         endpoint_spec(EndpointBody(namespace="a", name="hook", sign_with=(), url=url, headers={header: "x"}))
     assert str(sending.value) == f"endpoint hook: {applying.value}"
 
 
 async def remote_outcome(folder, submission, status=b""):
-    async with receiver(submission) as server, remote(folder) as engine, asyncio.timeout(20):
-        work = await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), job(server.url))
+    async with receiver(submission) as server, remote_engine(folder) as engine, asyncio.timeout(20):
+        work = await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), remote_claim(server.url))
         server.answer = status
         return await work.observe(), [each.line.split()[:2] for each in server.received]
 
@@ -147,7 +147,7 @@ def test_a_throttled_status_poll_waits_for_retry_after(folder):
 
     async def observe():
         engine = Throttling(SecretFiles(folder), networks=(), clock=VirtualClock(0))
-        await RemoteJob(engine, job("http://127.0.0.1"), None, 0).observe()
+        await RemoteJob(engine, remote_claim("http://127.0.0.1"), None, 0).observe()
 
     simulate(observe)
     assert polled_s[1] - polled_s[0] == pytest.approx(120)

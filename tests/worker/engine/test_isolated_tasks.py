@@ -105,13 +105,13 @@ async def test_cancellation_stops_the_process(folder, name, grace_s, evidence):
 async def test_a_timeout_stops_the_process(folder):
     work = await submit(engine(folder, 0.05), "deaf", folder.name, timeout_ms=300, folder=str(folder))
     assert (await work.observe()).reason == "timeout"
-    assert commands.living(folder) == []
+    assert commands.live_processes(folder) == []
 
 
 async def test_the_next_incarnation_collects_the_result(folder):
     work = await submit(engine(folder), "deaf", folder.name, folder=str(folder))
     await started(folder)
-    commands.opened.close()
+    commands.cleanup_stack.close()
     successor, trace = engine(folder), WorkRef(folder.name, 1, work.receipt.execution_id)
     assert successor.check_liveness(trace).alive
     assert successor.late_outcome(trace) is None

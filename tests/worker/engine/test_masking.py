@@ -8,8 +8,8 @@ from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.masking import Masker, mask_text
 from fencepost.worker.protocol import SecretName
 from tests.rigs.commands import output, shell
-from tests.rigs.receiver import delivery, keep_secret, receiver, sent, submitted, webhooks
-from tests.rigs.remote_engines import TOKEN, job, remote
+from tests.rigs.receiver import delivery_claim, receiver, run_delivery, submit_delivery, webhook_engine, write_secret
+from tests.rigs.remote_engines import TOKEN, remote_claim, remote_engine
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_ordinary_output_is_not_delayed():
 @pytest.mark.processes
 @pytest.mark.usefixtures("kill_leftovers")
 async def test_a_secret_printed_in_two_writes_reaches_no_file(folder):
-    keep_secret(folder, "db", "hunter2")
+    write_secret(folder, "db", "hunter2")
     script = 'printf "is hun"; until [ -s "$OUT" ]; do sleep 0.01; done; printf "ter2 h"; echo "$PW $PLAIN" >&2; exit 2'
     outcome = await shell(folder, script, env={"PW": SecretName("db"), "PLAIN": "shown", "OUT": str(output(folder))})
     assert (output(folder).read_text(), outcome.tail) == ("is [hidden] h", "[hidden] shown")
@@ -59,16 +59,18 @@ async def test_a_secret_printed_in_two_writes_reaches_no_file(folder):
 
 async def test_a_response_cannot_echo_short_or_signing_secrets(folder):
     key = "QUJD" * 8
-    keep_secret(folder, "pin", "4711")
-    keep_secret(folder, "signing", f"whsec_{key}")
+    write_secret(folder, "pin", "4711")
+    write_secret(folder, "signing", f"whsec_{key}")
     response = f"HTTP/1.1 401 No\r\nContent-Length: 45\r\n\r\npin 4711 key {key}".encode()
-    async with receiver(response) as endpoint, webhooks(folder) as engine:
-        outcome = await sent(engine, delivery(endpoint.url, headers={"Pin": SecretName("pin")}, sign_with=("signing",)))
+    async with receiver(response) as endpoint, webhook_engine(folder) as engine:
+        outcome = await run_delivery(
+            engine, delivery_claim(endpoint.url, headers={"Pin": SecretName("pin")}, sign_with=("signing",))
+        )
     assert outcome.tail == "pin [hidden] key [hidden]"
 
 
 async def test_a_status_url_with_a_secret_is_not_stored(folder):
     response = f"HTTP/1.1 202 Accepted\r\nLocation: /jobs/1?token={TOKEN}\r\nContent-Length: 0\r\n\r\n".encode()
-    async with receiver(response) as endpoint, remote(folder) as engine:
-        work = await submitted(engine, job(endpoint.url))
+    async with receiver(response) as endpoint, remote_engine(folder) as engine:
+        work = await submit_delivery(engine, remote_claim(endpoint.url))
     assert work.receipt.execution_id.startswith("?submission=")

@@ -23,19 +23,19 @@ from fencepost.worker.engine.record import Limits, Record
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import CommandTarget
 from tests.rigs.commands import (
-    beside,
-    ended,
+    cleanup_stack,
     engine,
     fifo,
     is_alive,
     keepers,
-    living,
-    opened,
+    live_processes,
     output,
-    pid_from,
+    read_process_from,
+    run_to_completion,
+    spawn_unrelated,
     start,
     submit,
-    up,
+    wait_until_up,
 )
 from tests.rigs.processes import wait_for
 from tests.rigs.worker import claim
@@ -58,7 +58,7 @@ asyncio.run(main())
 async def killed_worker(folder: Path, script: str, timeout_ms: int = 0) -> None:
     """Let a worker start a command, and die of SIGKILL once it has."""
     words = [sys.executable, "-c", KILLED, str(folder), str(Path(__file__).parents[3]), script, str(timeout_ms)]
-    assert await asyncio.to_thread(beside(*words).wait) == -signal.SIGKILL
+    assert await asyncio.to_thread(spawn_unrelated(*words).wait) == -signal.SIGKILL
 
 
 def taken_up(folder: Path) -> CommandWork:
@@ -101,7 +101,7 @@ async def test_the_next_life_reports_the_real_result_and_all_of_the_output(folde
     await killed_worker(folder, f"echo before; read go < {go}; head -c 300000 /dev/zero; echo after; exit {code}")
     work = taken_up(folder)
     assert work.receipt is not None
-    (command,) = living(folder)
+    (command,) = live_processes(folder)
     assert work.receipt.execution_id == f"{host.boot_id()}/{command.pid}/{command.started_ticks}"
     await asyncio.to_thread(go.write_text, "go\n")
     outcome = await end_of(work)
@@ -124,12 +124,12 @@ async def test_what_ended_while_no_worker_was_there_is_known(folder: Path) -> No
 async def test_the_next_life_stops_it(folder: Path) -> None:
     so_far = fifo(folder)
     await killed_worker(folder, f"setsid env -i sh -c 'echo up > {so_far}; sleep 303' & sleep 600")
-    await up(so_far)
+    await wait_until_up(so_far)
     work = taken_up(folder)
     work.stop()
     outcome = await end_of(work)
     assert (outcome.succeeded, outcome.exit_code, outcome.before_stop) == (False, -signal.SIGTERM, False)
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 async def test_its_time_limit_holds_without_a_worker(folder: Path) -> None:
@@ -143,7 +143,7 @@ async def test_a_later_life_may_die_too(folder: Path) -> None:
     await killed_worker(folder, f"read go < {go}")
     for _ in range(2):
         taken_up(folder)
-        opened.close()
+        cleanup_stack.close()
     work = taken_up(folder)
     await asyncio.to_thread(go.write_text, "go\n")
     assert (await end_of(work)).succeeded
@@ -155,7 +155,7 @@ async def test_both_killed_leaves_no_outcome_and_nothing_that_can_be_found(folde
     host.send_signal(keeper, signal.SIGKILL)
     with pytest.raises(OutcomeUnknown, match=r"supervisor .* died"):
         await end_of(taken_up(folder))
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 @pytest.mark.parametrize("restarted", [False, True])
@@ -165,16 +165,16 @@ async def test_an_end_that_is_proved_late_is_known_after_all(folder: Path, *, re
     os.mkfifo(go)
     one = engine(folder)
     work = await submit(one, folder.name, "sh", "-c", f"echo $$ > {so_far}; read go < {go}; exit 7")
-    command = await pid_from(so_far)
-    outsider = beside("sleep", "1000", stdout=Path(f"/proc/{command.pid}/fd/1"))
+    command = await read_process_from(so_far)
+    outsider = spawn_unrelated("sleep", "1000", stdout=Path(f"/proc/{command.pid}/fd/1"))
     await asyncio.to_thread(go.write_text, "go\n")
     with pytest.raises(OutcomeUnknown, match="still holds its output open"):
         await work.observe()
     work.release()
     if restarted:
-        opened.close()
+        cleanup_stack.close()
         one = engine(folder)
-    assert (await ended(one, "r2", "true")).succeeded
+    assert (await run_to_completion(one, "r2", "true")).succeeded
     assert one.late_outcome(WorkRef(folder.name, 1, None)) is None
     (keeper,) = {key for key in keepers(folder) if key[0] == kept_by(folder, folder.name)}
     outsider.kill()
@@ -190,13 +190,13 @@ async def test_an_end_that_is_proved_late_is_known_after_all(folder: Path, *, re
 async def test_a_command_that_was_handed_over_and_not_begun_never_begins_late(folder: Path) -> None:
     """Its keeper stands still while the worker hands it over and ends."""
     one = engine(folder)
-    await ended(one, "before", "true")
+    await run_to_completion(one, "before", "true")
     (keeper,) = keepers(folder)
     host.send_signal(keeper, signal.SIGSTOP)
     handing = asyncio.ensure_future(submit(one, folder.name, "touch", str(folder / "started")))
     await asyncio.sleep(0)  # it is on its way now
     handing.cancel()
-    opened.close()
+    cleanup_stack.close()
     assert engine(folder).reattach(WorkRef(folder.name, 1, None)) is None, "there is no record of it"
     host.send_signal(keeper, signal.SIGCONT)
     await until_dead(keeper)
@@ -233,7 +233,7 @@ async def test_a_keeper_that_stood_still_just_before_the_start_never_begins_late
     )
     if worker == "ended":
         asked.cancel()
-        opened.close()
+        cleanup_stack.close()
     await asyncio.sleep(void_s - time.clock_gettime(time.CLOCK_BOOTTIME))
     host.send_signal(found[0], signal.SIGCONT)
     await until_dead(found[0])
@@ -246,13 +246,13 @@ async def test_a_keeper_that_stood_still_just_before_the_start_never_begins_late
 async def test_a_command_whose_worker_died_as_it_was_about_to_begin_is_no_failure_of_it(folder: Path) -> None:
     """Its keeper has taken the job, and finds the worker gone."""
     one = engine(folder)
-    await ended(one, "before", "true")
+    await run_to_completion(one, "before", "true")
     (keeper,) = keepers(folder)
     host.send_signal(keeper, signal.SIGSTOP)
     handing = asyncio.ensure_future(submit(one, folder.name, "touch", str(folder / "started")))
     await asyncio.sleep(0)  # it is on its way now
     handing.cancel()
-    opened.close()
+    cleanup_stack.close()
     host.send_signal(keeper, signal.SIGCONT)
     await until_dead(keeper)
     outcome = await end_of(taken_up(folder))
@@ -276,7 +276,7 @@ async def test_an_exit_that_came_before_the_stop_is_the_result(folder: Path) -> 
     deaf = f'trap "" TERM; echo $$ > {so_far}; while :; do sleep 0.1; done'
     limits = Limits(leftover_grace_s=5.0, drain_s=0.2)
     work = await start(folder, "sh", "-c", f"sh -c '{deaf}' & read go < {go}", limits=limits)
-    left = await pid_from(so_far)
+    left = await read_process_from(so_far)
     (record,) = [read_record(path) for path in (folder / "keepers").iterdir()]
     assert record is not None
     assert record.command is not None
@@ -286,13 +286,13 @@ async def test_an_exit_that_came_before_the_stop_is_the_result(folder: Path) -> 
     work.stop()
     outcome = await end_of(work)
     assert (outcome.succeeded, outcome.exit_code, outcome.before_stop) == (True, 0, True)
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 async def test_an_exit_wins_though_its_keeper_meets_it_together_with_the_stop(folder: Path) -> None:
     go = fifo(folder)
     work = await start(folder, "sh", "-c", f"read go < {go}")
-    ((keeper, command),) = [(key, each.key) for key in keepers(folder) for each in living(folder)]
+    ((keeper, command),) = [(key, each.key) for key in keepers(folder) for each in live_processes(folder)]
     host.send_signal(keeper, signal.SIGSTOP)
     await asyncio.to_thread(go.write_text, "go\n")
     await until_dead(command)
@@ -306,7 +306,7 @@ async def test_what_a_cleanup_starts_has_the_same_grace(folder: Path) -> None:
     so_far, cleaned = fifo(folder), folder / "cleaned"
     script = f"trap \"sh -c 'sleep 0.6; echo cleaned > {cleaned}'; exit 0\" TERM; echo up > {so_far}; while :; do sleep 0.05; done"
     work = await start(folder, "sh", "-c", script)
-    await up(so_far)
+    await wait_until_up(so_far)
     work.stop()
     assert not (await end_of(work)).before_stop
     assert cleaned.read_text() == "cleaned\n"
@@ -319,14 +319,14 @@ async def test_a_late_stop_meets_no_other_command(folder: Path) -> None:
     (keeper,) = keepers(folder)
     work.stop()
     await end_of(work)
-    assert (await ended(one, "r2", "true")).succeeded
+    assert (await run_to_completion(one, "r2", "true")).succeeded
     assert keeper not in keepers(folder)
 
 
 @pytest.mark.parametrize("who", ["keeper", "nursery"])
 async def test_the_next_command_starts_though_what_would_start_it_was_killed(folder: Path, who: str) -> None:
     one = engine(folder)
-    await ended(one, "r1", "true")
+    await run_to_completion(one, "r1", "true")
     (keeper,) = keepers(folder)
     found = host.read_process(keeper[0])
     assert found is not None
@@ -334,7 +334,7 @@ async def test_the_next_command_starts_though_what_would_start_it_was_killed(fol
     if who == "nursery":
         host.send_signal(nursery, signal.SIGKILL)
     host.send_signal(keeper, signal.SIGKILL)
-    assert (await ended(one, "r2", "true")).succeeded
+    assert (await run_to_completion(one, "r2", "true")).succeeded
 
 
 @pytest.mark.parametrize("who", ["worker", "keeper"])
@@ -356,7 +356,7 @@ async def test_a_host_without_room_refuses_one_command_and_no_more(
             await submit(one, "r2", "true")
     finally:
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
-    assert (await ended(one, "r3", "true")).succeeded
+    assert (await run_to_completion(one, "r3", "true")).succeeded
     busy.stop()
     assert (await end_of(busy)).exit_code == -signal.SIGTERM, "it was not disturbed"
 

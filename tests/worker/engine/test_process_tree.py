@@ -16,7 +16,19 @@ from fencepost.worker.engine.base import OutcomeUnknown, WorkRef
 from fencepost.worker.engine.command import CommandWork
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.outcome import Outcome
-from tests.rigs.commands import beside, engine, fifo, is_alive, keepers, living, output, pid_from, shell, start, up
+from tests.rigs.commands import (
+    engine,
+    fifo,
+    is_alive,
+    keepers,
+    live_processes,
+    output,
+    read_process_from,
+    shell,
+    spawn_unrelated,
+    start,
+    wait_until_up,
+)
 from tests.rigs.processes import wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
@@ -40,19 +52,19 @@ async def end_of(work: CommandWork) -> Outcome:
 
 async def until_orphaned(folder: Path) -> None:
     """Wait until the parents of a started `DAEMON` have exited, leaving only it and the command."""
-    await asyncio.to_thread(wait_for, "the daemon's parents to exit", lambda: len(living(folder)) == 2)
+    await asyncio.to_thread(wait_for, "the daemon's parents to exit", lambda: len(live_processes(folder)) == 2)
 
 
 @ESCAPES
 async def test_c50_an_escapee_ends_with_a_stop(folder: Path, escape: str) -> None:
     so_far = fifo(folder)
     work = await start(folder, "sh", "-c", f"{escape.format(so_far=so_far)} sleep 600", limits=SHORT)
-    escaped = await pid_from(so_far)
+    escaped = await read_process_from(so_far)
     work.stop()
     outcome = await end_of(work)
     assert (outcome.succeeded, outcome.reason) == (False, "exit")
     assert not is_alive(escaped)
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 @ESCAPES
@@ -60,13 +72,13 @@ async def test_c50_an_escapee_ends_with_a_timeout(folder: Path, escape: str) -> 
     so_far = fifo(folder)
     script = f"kill -STOP $PPID; {escape.format(so_far=so_far)} sleep 600"  # no timeout before the escape
     starting = asyncio.ensure_future(start(folder, "sh", "-c", script, limits=SHORT, timeout_ms=1_500))
-    escaped = await pid_from(so_far)
+    escaped = await read_process_from(so_far)
     (keeper,) = keepers(folder)
     host.send_signal(keeper, signal.SIGCONT)
     outcome = await end_of(await starting)
     assert (outcome.succeeded, outcome.reason) == (False, "timeout")
     assert not is_alive(escaped)
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 @ESCAPES
@@ -74,13 +86,13 @@ async def test_c50_an_escapee_ends_with_its_command(folder: Path, escape: str) -
     so_far, go = fifo(folder), folder / "go"
     os.mkfifo(go)
     work = await start(folder, "sh", "-c", f"{escape.format(so_far=so_far)} read go < {go}", limits=SHORT)
-    escaped = await pid_from(so_far)
+    escaped = await read_process_from(so_far)
     await asyncio.to_thread(go.write_text, "go\n")
     outcome = await end_of(work)
     assert outcome.succeeded
     assert "background process(es)" in outcome.evidence
     assert not is_alive(escaped)
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 async def test_two_attempts_at_once_never_end_each_others_processes(folder: Path) -> None:
@@ -90,22 +102,22 @@ async def test_two_attempts_at_once_never_end_each_others_processes(folder: Path
         each.mkdir()
         so_far = fifo(each)
         works.append(await start(each, "sh", "-c", f"{DAEMON.format(so_far=so_far)} exec sleep 600"))
-        escaped.append(await pid_from(so_far))
+        escaped.append(await read_process_from(so_far))
         await until_orphaned(each)
-    trees = [{each.pid for each in living(one)} for one in folders]
+    trees = [{each.pid for each in live_processes(one)} for one in folders]
     assert escaped[0].pid in trees[0]
     assert trees[0].isdisjoint(trees[1])
     works[0].stop()
     await end_of(works[0])
-    assert living(folders[0]) == []
-    assert {each.pid for each in living(folders[1])} == trees[1], "all of the other is alive"
+    assert live_processes(folders[0]) == []
+    assert {each.pid for each in live_processes(folders[1])} == trees[1], "all of the other is alive"
     works[1].stop()
     await end_of(works[1])
     assert [is_alive(each) for each in escaped] == [False, False]
 
 
 async def test_a_child_of_the_worker_itself_is_left_alone(folder: Path) -> None:
-    own = beside("sleep", "1000")
+    own = spawn_unrelated("sleep", "1000")
     await shell(folder, "sleep 300 & exit 0")
     assert own.poll() is None
     own.kill()
@@ -118,11 +130,11 @@ async def test_a_tree_that_lost_its_keeper_has_no_outcome(folder: Path) -> None:
     os.mkfifo(go)
     script = f"{SESSION.format(so_far=first)} read pid < {first}; echo $pid > {so_far}; read go < {go}; kill -KILL $PPID; sleep 600"
     work = await start(folder, "sh", "-c", script, limits=SHORT)
-    escaped = await pid_from(so_far)
+    escaped = await read_process_from(so_far)
     await asyncio.to_thread(go.write_text, "go\n")  # only now: a keeper that is killed before it told has no work
     with pytest.raises(OutcomeUnknown, match=r"supervisor .* died"):
         await end_of(work)
-    assert living(folder) == [], "what can be found was ended"
+    assert live_processes(folder) == [], "what can be found was ended"
     assert is_alive(escaped), "what cannot be found is the reason"
     host.send_signal(escaped.key, signal.SIGKILL)
 
@@ -135,7 +147,7 @@ async def test_what_sigkill_does_not_end_in_time_is_named(folder: Path, *, stopp
     limits = Limits(stop_grace_s=0.0, leftover_grace_s=0.0, kill_s=0.0, drain_s=0.2)
     script = f"{SESSION.format(so_far=so_far)} read go < {go}"
     work = await start(folder, "sh", "-c", script, limits=limits)
-    escaped = await pid_from(so_far)
+    escaped = await read_process_from(so_far)
     if stopped:
         work.stop()
     else:
@@ -149,8 +161,8 @@ async def test_a_process_outside_the_tree_that_holds_the_output_is_named(folder:
     so_far, go = fifo(folder), folder / "go"
     os.mkfifo(go)
     work = await start(folder, "sh", "-c", f"echo $$ > {so_far}; read go < {go}")
-    command = await pid_from(so_far)
-    outsider = beside("sleep", "1000", stdout=Path(f"/proc/{command.pid}/fd/1"))
+    command = await read_process_from(so_far)
+    outsider = spawn_unrelated("sleep", "1000", stdout=Path(f"/proc/{command.pid}/fd/1"))
     await asyncio.to_thread(go.write_text, "go\n")
     with pytest.raises(OutcomeUnknown, match=rf"still holds its output open: process\(es\) {outsider.pid}$"):
         await end_of(work)
@@ -162,24 +174,24 @@ async def test_a_process_outside_the_tree_that_holds_the_output_is_named(folder:
 async def test_c50_a_stop_ends_children_and_grandchildren(folder: Path) -> None:
     so_far = fifo(folder)
     work = await start(folder, "sh", "-c", f'sleep 1000 & sh -c "sleep 1000 & echo up > {so_far}; wait" & wait')
-    await up(so_far)
-    assert len(living(folder)) == 4
+    await wait_until_up(so_far)
+    assert len(live_processes(folder)) == 4
     work.stop()
     work.stop()
     async with asyncio.timeout(60):
         outcome = await work.observe()
     assert (outcome.succeeded, outcome.exit_code) == (False, -signal.SIGTERM)
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 async def test_c50_a_child_that_left_the_session_is_ended_too(folder: Path) -> None:
     so_far = fifo(folder)
     work = await start(folder, "sh", "-c", f"setsid sh -c 'echo up > {so_far}; sleep 1000' & wait")
-    await up(so_far)
+    await wait_until_up(so_far)
     work.stop()
     async with asyncio.timeout(60):
         await work.observe()
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 async def test_a_stop_is_felt_by_what_ignores_sigterm_after_the_grace(folder: Path) -> None:
@@ -187,19 +199,19 @@ async def test_a_stop_is_felt_by_what_ignores_sigterm_after_the_grace(folder: Pa
     deaf = f"trap '' TERM; echo up > {so_far}; while :; do sleep 1; done"
     script = f'trap "" TERM; sh -c "{deaf}" & while :; do wait; done'
     work = await start(folder, "sh", "-c", script, limits=Limits(stop_grace_s=0.1, drain_s=0.2))
-    await up(so_far)
+    await wait_until_up(so_far)
     work.stop()
     async with asyncio.timeout(60):
         outcome = await work.observe()
     assert outcome.exit_code == -signal.SIGKILL
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 async def test_a_stop_leaves_time_to_clean_up(folder: Path) -> None:
     so_far = fifo(folder)
     script = f"trap 'echo cleaned; exit 0' TERM; echo up > {so_far}; while :; do sleep 0.05; done"
     work = await start(folder, "sh", "-c", script)
-    await up(so_far)
+    await wait_until_up(so_far)
     work.stop()
     async with asyncio.timeout(60):
         outcome = await work.observe()
@@ -214,13 +226,13 @@ async def test_c52a_a_grandchild_that_holds_stdout_does_not_hang_it(folder: Path
     assert output(folder).read_text() == "hi\n"
     assert "killed 1 background process(es)" in outcome.evidence
     assert output(folder, "err").read_text() == f"fencepost: {outcome.evidence}\n"
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 async def test_c52b_a_timeout_ends_the_tree(folder: Path) -> None:
     outcome = await shell(folder, "sleep 300 & wait", timeout_ms=100)
     assert (outcome.succeeded, outcome.reason) == (False, "timeout")
-    assert living(folder) == []
+    assert live_processes(folder) == []
 
 
 LAUNCHER = """
@@ -245,7 +257,7 @@ async def test_after_kill_9_of_the_worker_the_command_runs_on(folder: Path) -> N
         subprocess.run, [sys.executable, "-c", LAUNCHER, str(folder), str(root)], check=False, capture_output=True
     )
     assert worker.returncode == -signal.SIGKILL, worker.stderr
-    (orphan,) = living(folder)
+    (orphan,) = live_processes(folder)
     handle = linux.pidfd_open(orphan.pid)
     (folder / "go").write_text("go\n")
     ended, _, _ = await asyncio.to_thread(select.select, [handle], [], [], 60)
@@ -271,11 +283,11 @@ async def test_after_kill_9_of_the_worker_the_next_life_sees_the_whole_tree(fold
     so_far = fifo(folder)
     script = f"{DAEMON.format(so_far=so_far)} exec sleep 600"
     arguments = [sys.executable, "-c", GONE, str(folder), str(Path(__file__).parents[3]), script]
-    gone = beside(*arguments)
-    escaped = await pid_from(so_far)
+    gone = spawn_unrelated(*arguments)
+    escaped = await read_process_from(so_far)
     assert await asyncio.to_thread(gone.wait) == -signal.SIGKILL
     await until_orphaned(folder)
-    (command,) = (each for each in living(folder) if each.pid != escaped.pid)
+    (command,) = (each for each in live_processes(folder) if each.pid != escaped.pid)
     execution_id = f"{host.boot_id()}/{command.pid}/{command.started_ticks}" if receipt else None
     proof = engine(folder).check_liveness(WorkRef(folder.name, 1, execution_id)).description
     assert {str(command.pid), str(escaped.pid)} == set(proof.rpartition("process(es) ")[2].split(", "))

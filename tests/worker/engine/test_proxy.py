@@ -19,8 +19,8 @@ from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook import WebhookEngine
 from tests.rigs.commands import HostClock
 from tests.rigs.processes import Cluster, running_cluster
-from tests.rigs.receiver import LOOPBACK, Receiver, delivery, keep_secret, sent
-from tests.rigs.remote_engines import job
+from tests.rigs.receiver import LOOPBACK, Receiver, delivery_claim, run_delivery, write_secret
+from tests.rigs.remote_engines import remote_claim
 
 WORKER = """name = "w"
 pools = ["default"]
@@ -34,8 +34,8 @@ credential = "secrets/demo/proxy"
 
 
 def settings(folder, table, credential="worker:hunter2"):
-    keep_secret(folder, "token", "t" * 40)
-    keep_secret(folder, "proxy", credential)
+    write_secret(folder, "token", "t" * 40)
+    write_secret(folder, "proxy", credential)
     (folder / "worker.toml").write_text(WORKER + table)
     return load_worker(folder / "worker.toml").proxy
 
@@ -95,7 +95,7 @@ def destination(tmp_path, monkeypatch):
 
 async def deliver(folder, proxy, url, networks):
     async with WebhookEngine(SecretFiles(folder), networks=networks, clock=HostClock(), proxy=proxy) as engine:
-        return await sent(engine, delivery(url))
+        return await run_delivery(engine, delivery_claim(url))
 
 
 @pytest.mark.host
@@ -143,13 +143,15 @@ async def test_a_proxy_does_not_weaken_destination_checks(tmp_path, tinyproxy, d
 @pytest.mark.host
 async def test_a_rejected_tunnel_proves_that_a_remote_job_was_not_submitted(tmp_path, tinyproxy, destination):
     proxy, secrets = settings(tmp_path, tinyproxy, "worker:wrong"), SecretFiles(tmp_path / "secrets")
-    keep_secret(tmp_path, "engine", "Bearer token")
+    write_secret(tmp_path, "engine", "Bearer token")
     async with (
         destination("https") as (server, _),
         RemoteEngine(secrets, networks=LOOPBACK, clock=HostClock(), proxy=proxy) as engine,
     ):
         with pytest.raises(TemporarilyRefused, match=r"proxy rejected CONNECT with HTTP 40[17]"):
-            await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), job(f"https://app.localhost:{server.port}"))
+            await engine.submit(
+                LaunchCapability("r1", 1, 7, mint=MINT), remote_claim(f"https://app.localhost:{server.port}")
+            )
 
 
 @pytest.mark.parametrize(
@@ -177,7 +179,7 @@ def test_a_wildcard_matches_whole_labels():
 @pytest.mark.processes
 async def test_a_real_worker_sends_a_get_webhook_through_the_proxy(tmp_path, tinyproxy, destination):
     cluster = Cluster(tmp_path, voters=1)
-    keep_secret(cluster.dir, "proxy", "worker:hunter2 \r\n")
+    write_secret(cluster.dir, "proxy", "worker:hunter2 \r\n")
     config = cluster.dir / "worker.toml"
     config.write_text(
         f'{config.read_text()}\n[proxy]\n{tinyproxy}credential = "secrets/demo/proxy"\nhosts = ["localhost"]'

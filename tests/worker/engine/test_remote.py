@@ -18,7 +18,7 @@ from fencepost.worker.protocol import Claim
 from tests.rigs.clock import VirtualClock, simulate
 from tests.rigs.commands import HostClock
 from tests.rigs.receiver import Received, receiver
-from tests.rigs.remote_engines import QUICK, TOKEN, job, remote
+from tests.rigs.remote_engines import QUICK, TOKEN, remote_claim, remote_engine
 
 CUT = b""
 UNHEARD_OF = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
@@ -58,9 +58,9 @@ async def submitted(engine: RemoteEngine, made: Claim) -> RemoteJob:
 async def end_of(
     folder: Path, script: Script, *, stops: bool = False, pace: PollSettings = QUICK, **options: int
 ) -> Outcome:
-    async with receiver(script) as at, remote(folder, pace) as engine, asyncio.timeout(20):
+    async with receiver(script) as at, remote_engine(folder, pace) as engine, asyncio.timeout(20):
         script.received = at.received
-        work = await submitted(engine, job(f"{at.url}/jobs?team=a", **options))
+        work = await submitted(engine, remote_claim(f"{at.url}/jobs?team=a", **options))
         if stops:
             work.stop()
         while isinstance(outcome := await work.observe(), Receipt):
@@ -78,9 +78,9 @@ async def test_after_a_lost_answer_the_engine_is_asked_by_the_submission_key(fol
 async def test_once_the_engine_says_that_it_has_the_job_its_acceptance_is_known(folder: Path) -> None:
     answers = iter([UNHEARD_OF, standing("running"), standing("running"), standing("succeeded")])
     script = Script(POST=CUT, GET=lambda: next(answers))
-    async with receiver(script) as at, remote(folder) as engine, asyncio.timeout(20):
+    async with receiver(script) as at, remote_engine(folder) as engine, asyncio.timeout(20):
         script.received = at.received
-        work = await submitted(engine, job(f"{at.url}/jobs"))
+        work = await submitted(engine, remote_claim(f"{at.url}/jobs"))
         assert work.receipt is None
         assert await work.observe() == work.receipt == Receipt("?submission=c/r1/1", work.receipt.started_ms)
         assert script.asked["GET"] == 2
@@ -121,9 +121,9 @@ async def test_a_refusal_says_that_nothing_was_started(folder: Path, status: int
 async def test_where_nobody_listens_nothing_was_started(folder: Path) -> None:
     async with receiver() as at:
         url = at.url
-    async with remote(folder) as engine:
+    async with remote_engine(folder) as engine:
         with pytest.raises(TemporarilyRefused, match="no connection"):
-            await submitted(engine, job(url))
+            await submitted(engine, remote_claim(url))
 
 
 async def test_no_answer_leads_the_secrets_of_an_endpoint_to_another_host(folder: Path) -> None:
@@ -157,9 +157,9 @@ async def test_a_job_that_takes_too_long_is_stopped(folder: Path) -> None:
 
 async def test_an_engine_that_is_silent_for_long_leaves_it_unknown_until_it_speaks(folder: Path) -> None:
     script = Script(POST=accepted(), GET=BUSY)
-    async with receiver(script) as at, remote(folder) as engine, asyncio.timeout(20):
+    async with receiver(script) as at, remote_engine(folder) as engine, asyncio.timeout(20):
         script.received = at.received
-        made = job(at.url)
+        made = remote_claim(at.url)
         work = await submitted(engine, made)
         with pytest.raises(OutcomeUnknown, match="no job status"):
             await work.observe()
@@ -191,7 +191,7 @@ def test_thousands_of_jobs_are_asked_after_in_turn(folder: Path, is_new: bool) -
     """So many questions at once would take all connections and the whole core. A short job is still noticed soon."""
 
     async def story() -> None:
-        engine, claim = Patient(folder), claim_to_store(job("http://127.0.0.1:1"))
+        engine, claim = Patient(folder), claim_to_store(remote_claim("http://127.0.0.1:1"))
         assert claim is not None
         engine.ends_at_s = {"/3999": 5.0}
         if is_new:
@@ -218,9 +218,9 @@ def test_thousands_of_jobs_are_asked_after_in_turn(folder: Path, is_new: bool) -
 @pytest.mark.slow
 async def test_jobs_that_wait_cost_neither_a_connection_nor_a_task_each(folder: Path) -> None:
     script = Script(POST=accepted(), GET=standing("running", head="Retry-After: 3600\r\n"))
-    async with receiver(script) as at, remote(folder, PollSettings()) as engine, asyncio.timeout(60):
+    async with receiver(script) as at, remote_engine(folder, PollSettings()) as engine, asyncio.timeout(60):
         script.received = at.received
-        works = [await submitted(engine, job(at.url)) for _ in range(200)]
+        works = [await submitted(engine, remote_claim(at.url)) for _ in range(200)]
         observers = [asyncio.ensure_future(work.observe()) for work in works]
         while script.asked["GET"] < len(works) or not all(each.done() for each in at.serving):  # noqa: ASYNC110 - it counts
             await asyncio.sleep(0.01)

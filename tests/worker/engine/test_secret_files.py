@@ -8,15 +8,15 @@ import pytest
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import MAX_SECRET_BYTES, SecretFiles
 from fencepost.worker.protocol import SecretName
-from tests.rigs.receiver import keep_secret
+from tests.rigs.receiver import write_secret
 
 
 def test_a_value_stands_for_itself_and_a_name_for_its_file(tmp_path: Path) -> None:
-    keep_secret(tmp_path, "slack", "https://hooks.example/T0")
+    write_secret(tmp_path, "slack", "https://hooks.example/T0")
     secrets = SecretFiles(tmp_path / "secrets")
     assert secrets.resolve("demo", "plain") == "plain"
     assert secrets.resolve("demo", SecretName("slack")) == "https://hooks.example/T0"
-    keep_secret(tmp_path, "slack", "line one\nline two\n")
+    write_secret(tmp_path, "slack", "line one\nline two\n")
     assert secrets.resolve("demo", SecretName("slack")) == "line one\nline two\n", "one newline is the editor's"
     with pytest.raises(Refused, match="other/slack"):
         secrets.resolve("other", SecretName("slack"))
@@ -26,14 +26,14 @@ def test_a_value_stands_for_itself_and_a_name_for_its_file(tmp_path: Path) -> No
     ("namespace", "name"), [("..", "x"), ("demo", "../demo/slack"), ("demo", ""), ("/etc", "passwd")]
 )
 def test_a_name_is_never_a_path(tmp_path: Path, namespace: str, name: str) -> None:
-    keep_secret(tmp_path, "slack", "s3cret")
+    write_secret(tmp_path, "slack", "s3cret")
     with pytest.raises(Refused, match="never a path"):
         SecretFiles(tmp_path / "secrets").read(namespace, name)
 
 
 def test_what_is_no_secret_is_refused_without_a_word_of_its_content(tmp_path: Path) -> None:
     secrets = SecretFiles(tmp_path / "secrets")
-    keep_secret(tmp_path, "open", "s3cret")
+    write_secret(tmp_path, "open", "s3cret")
     place = tmp_path / "secrets" / "demo"
     (place / "open").chmod(0o640)
     os.mkfifo(place / "pipe", 0o600)

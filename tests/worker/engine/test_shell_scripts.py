@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.engine.base import Refused
-from tests.rigs.commands import HOST_ENV, ended, engine, output, shell
+from tests.rigs.commands import HOST_ENV, engine, output, run_to_completion, shell
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
@@ -18,7 +18,9 @@ pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 async def test_another_user_can_open_its_output_and_override_home(folder):
     script = "echo $HOME $LOGNAME >/dev/stdout && echo warning >/dev/stderr"
     commands = engine(folder, users={"nobody"})
-    assert (await ended(commands, folder.name, "sh", "-c", script, user="nobody", env={"HOME": "/srv/app"})).succeeded
+    assert (
+        await run_to_completion(commands, folder.name, "sh", "-c", script, user="nobody", env={"HOME": "/srv/app"})
+    ).succeeded
     assert (output(folder).read_text(), output(folder, "err").read_text()) == ("/srv/app nobody\n", "warning\n")
 
 
@@ -33,7 +35,7 @@ async def error_of(folder, script, *argv, **target):
     (folder / "job").write_bytes(script)
     (folder / "job").chmod(0o755)
     try:
-        return (await ended(engine(folder), folder.name, *argv, cwd=str(folder), **target)).tail
+        return (await run_to_completion(engine(folder), folder.name, *argv, cwd=str(folder), **target)).tail
     except Refused as refused:
         return str(refused)
 
@@ -65,7 +67,7 @@ async def test_crlf_is_not_blamed_where_it_is_harmless(folder):
 WITHOUT_SYSCALL = """
 import asyncio, ctypes, struct, sys
 from pathlib import Path
-from tests.rigs.commands import engine, opened, submit
+from tests.rigs.commands import cleanup_stack, engine, submit
 
 # seccomp(2): load the system call's number, fail one with an errno, and allow the rest.
 rules = [(0x20, 0, 0, 0), (0x15, 0, 1, int(sys.argv[2])), (6, 0, 0, 0x50000 | int(sys.argv[3])), (6, 0, 0, 0x7FFF0000)]
@@ -75,7 +77,7 @@ assert libc.prctl(38, 1, 0, 0, 0) == 0
 assert libc.prctl(22, 2, struct.pack("HP", len(rules), ctypes.addressof(program)), 0, 0) == 0
 
 async def main():
-    with opened:
+    with cleanup_stack:
         commands = engine(Path(sys.argv[1]))
         timed = await submit(commands, "r1", "sleep", "20", timeout_ms=50)
         cancelled = await submit(commands, "r2", "sleep", "20")

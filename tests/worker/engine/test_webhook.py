@@ -13,19 +13,28 @@ from standardwebhooks import Webhook
 from fencepost.worker.capability import MINT, CapabilityMisuse, LaunchCapability
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.protocol import MAX_TAIL_BYTES, SecretName
-from tests.rigs.receiver import OK, Receiver, delivery, keep_secret, receiver, sent, submitted, webhooks
+from tests.rigs.receiver import (
+    OK,
+    Receiver,
+    delivery_claim,
+    receiver,
+    run_delivery,
+    submit_delivery,
+    webhook_engine,
+    write_secret,
+)
 
 KEYS = [f"whsec_{b64encode(word.encode()).decode()}" for word in ("0123456789abcdef" * 2, "fedcba9876543210" * 2)]
 BODY = '{"text":"ž😀\u2028e\u0301","n":1.0,"big":9007199254740993}'
 
 
 async def test_c63_an_endpoint_gets_the_body_as_it_is_written_and_can_verify_it(tmp_path: Path) -> None:
-    keep_secret(tmp_path, "new", KEYS[0])
-    keep_secret(tmp_path, "old", KEYS[1])
-    async with receiver() as at, webhooks(tmp_path) as engine:
+    write_secret(tmp_path, "new", KEYS[0])
+    write_secret(tmp_path, "old", KEYS[1])
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
         for attempt in (1, 2):
-            made = delivery(at.url, BODY, attempt=attempt, sign_with=("new", "old"))
-            assert (await sent(engine, made)).succeeded
+            made = delivery_claim(at.url, BODY, attempt=attempt, sign_with=("new", "old"))
+            assert (await run_delivery(engine, made)).succeeded
         first, second = at.received
     for each in (first, second):
         assert each.body == BODY.encode()
@@ -52,13 +61,13 @@ async def test_c63_an_endpoint_gets_the_body_as_it_is_written_and_can_verify_it(
     ],
 )
 async def test_a_url_is_sent_byte_for_byte(tmp_path: Path, written: str, sent_as: str) -> None:
-    async with receiver() as at, webhooks(tmp_path) as engine:
-        assert (await sent(engine, delivery(at.url + written))).succeeded
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
+        assert (await run_delivery(engine, delivery_claim(at.url + written))).succeeded
     assert at.received[0].line == f"POST {sent_as} HTTP/1.1"
 
 
 async def test_an_endpoints_own_headers_stand_beside_ours_and_never_in_their_place(tmp_path: Path) -> None:
-    keep_secret(tmp_path, "token", "Bearer t0ken")
+    write_secret(tmp_path, "token", "Bearer t0ken")
     own = {
         "Authorization": SecretName("token"),
         "content-type": "text/plain",
@@ -67,8 +76,8 @@ async def test_an_endpoints_own_headers_stand_beside_ours_and_never_in_their_pla
         "X-Signature": "mine",
         "X-Mine": "ž",
     }
-    async with receiver() as at, webhooks(tmp_path) as engine:
-        assert (await sent(engine, delivery(at.url, headers=own))).succeeded
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
+        assert (await run_delivery(engine, delivery_claim(at.url, headers=own))).succeeded
     (got,) = at.received
     assert (got["authorization"], got["content-type"]) == ("Bearer t0ken", "text/plain")
     assert got["x-mine"].encode("latin-1").decode() == "ž"
@@ -78,10 +87,10 @@ async def test_an_endpoints_own_headers_stand_beside_ours_and_never_in_their_pla
 
 
 async def test_user_and_password_of_a_url_are_sent_as_credentials(tmp_path: Path) -> None:
-    async with receiver() as at, webhooks(tmp_path) as engine:
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
         url = at.url.replace("//", "//ann:p%40ss%3Aw%C5%BE@")
-        assert (await sent(engine, delivery(url))).succeeded
-        assert (await sent(engine, delivery(url, headers={"authorization": "Mine"}))).succeeded
+        assert (await run_delivery(engine, delivery_claim(url))).succeeded
+        assert (await run_delivery(engine, delivery_claim(url, headers={"authorization": "Mine"}))).succeeded
     assert at.received[0]["authorization"] == f"Basic {b64encode('ann:p@ss:wž'.encode()).decode()}"
     assert at.received[1]["authorization"] == "Mine"
     assert at.received[0]["host"] == f"127.0.0.1:{at.port}"
@@ -121,8 +130,8 @@ async def test_only_a_whole_2xx_is_success(
     status: int | None,
     words: str,
 ) -> None:
-    async with receiver(answer) as at, webhooks(tmp_path) as engine:
-        outcome = await sent(engine, delivery(at.url))
+    async with receiver(answer) as at, webhook_engine(tmp_path) as engine:
+        outcome = await run_delivery(engine, delivery_claim(at.url))
     assert (outcome.succeeded, outcome.reason, outcome.http_status) == (reason is None, reason, status)
     assert words in outcome.tail
     assert outcome.before_stop
@@ -131,10 +140,10 @@ async def test_only_a_whole_2xx_is_success(
 
 @pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
 async def test_c61_a_redirect_is_a_failure_that_shows_where_it_leads(tmp_path: Path, status: int) -> None:
-    async with receiver() as other, webhooks(tmp_path) as engine:
+    async with receiver() as other, webhook_engine(tmp_path) as engine:
         head = f"HTTP/1.1 {status} Elsewhere\r\nLocation: {other.url}/final\r\nContent-Length: 0\r\n\r\n"
         async with receiver(head.encode()) as at:
-            outcome = await sent(engine, delivery(at.url))
+            outcome = await run_delivery(engine, delivery_claim(at.url))
     assert (outcome.succeeded, outcome.reason, outcome.http_status) == (False, "http", status)
     assert outcome.tail == f"Location: {other.url}/final\n"
     assert other.received == []
@@ -158,9 +167,9 @@ async def test_one_limit_holds_for_all_of_a_try(tmp_path: Path) -> None:
             await asyncio.sleep(0.01)
 
     for answer, status in ((drips, 200), (is_silent, None), (goes_on_and_on, None)):
-        async with receiver(answer) as at, webhooks(tmp_path) as engine:
-            outcome = await sent(engine, delivery(at.url, timeout_ms=200))
-            if answer is not is_silent and at.came.is_set():
+        async with receiver(answer) as at, webhook_engine(tmp_path) as engine:
+            outcome = await run_delivery(engine, delivery_claim(at.url, timeout_ms=200))
+            if answer is not is_silent and at.request_arrived.is_set():
                 await at.hung_up.wait()
         assert (outcome.succeeded, outcome.reason) == (False, "timeout")
         assert outcome.http_status in {status, None}, "a busy machine may not have come so far"
@@ -179,9 +188,9 @@ async def test_gigabytes_of_an_answer_are_not_read(tmp_path: Path) -> None:
             written += 65_536
 
     for status in (200, 500):
-        async with receiver(gushes) as at, webhooks(tmp_path) as engine:
+        async with receiver(gushes) as at, webhook_engine(tmp_path) as engine:
             before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-            outcome = await sent(engine, delivery(at.url))
+            outcome = await run_delivery(engine, delivery_claim(at.url))
             await at.hung_up.wait()
         assert outcome.succeeded is (status == 200)
         assert len(outcome.tail) == (0 if status == 200 else MAX_TAIL_BYTES)
@@ -202,22 +211,22 @@ async def test_whatever_comes_back_is_an_outcome(tmp_path: Path) -> None:
         b"Location: http://[",
         b"9" * 40,
     ]
-    async with receiver() as at, webhooks(tmp_path) as engine:
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
         for _ in range(300):
             answer = bytearray(whole)
             for _ in range(draw.randrange(1, 5)):
                 place = draw.randrange(len(answer))
                 answer[place : place + draw.randrange(9)] = draw.choice(pieces)
             at.answer = bytes(answer)
-            outcome = await sent(engine, delivery(at.url))
+            outcome = await run_delivery(engine, delivery_claim(at.url))
             assert outcome.succeeded or outcome.reason in {"http", "no_answer"}, bytes(answer)
 
 
 async def test_an_answer_is_shown_but_for_what_may_be_secret(tmp_path: Path) -> None:
     said = b"HTTP/1.1 409 X\r\n\r\nledger T0B1x9 of abcdefgh is closed for production: /hooks/ledger/T0B1x9"
-    async with receiver(said) as at, webhooks(tmp_path) as engine:
-        made = delivery(f"{at.url}/hooks/ledger/T0B1x9", headers={"X-Password": "abcdefgh"})
-        outcome = await sent(engine, made)
+    async with receiver(said) as at, webhook_engine(tmp_path) as engine:
+        made = delivery_claim(f"{at.url}/hooks/ledger/T0B1x9", headers={"X-Password": "abcdefgh"})
+        outcome = await run_delivery(engine, made)
     assert outcome.tail == "ledger [hidden] of [hidden] is closed for production: [hidden]"
 
 
@@ -228,32 +237,32 @@ async def test_a_stop_closes_the_connection_and_what_was_answered_before_counts(
     async def waits(_: asyncio.StreamWriter) -> None:
         await asyncio.Event().wait()
 
-    async with receiver(waits) as at, webhooks(tmp_path) as engine:
-        work = await submitted(engine, delivery(at.url))
+    async with receiver(waits) as at, webhook_engine(tmp_path) as engine:
+        work = await submit_delivery(engine, delivery_claim(at.url))
         async with asyncio.TaskGroup() as group:
             observed = group.create_task(work.observe())
-            await at.came.wait()
+            await at.request_arrived.wait()
             work.stop()
         assert (observed.result().succeeded, observed.result().before_stop) == (False, False)
         at.answer = OK
-        work = await submitted(engine, delivery(at.url))
+        work = await submit_delivery(engine, delivery_claim(at.url))
         outcome = await work.observe()
         work.stop()
         assert (outcome.succeeded, outcome.before_stop) == (True, True)
-        stopped_before = await submitted(engine, delivery(at.url))
+        stopped_before = await submit_delivery(engine, delivery_claim(at.url))
         stopped_before.stop()
         assert (await stopped_before.observe()).reason == "refused"
     assert len(at.received) == 2
 
 
 async def test_a_capability_sends_one_delivery_of_its_own_attempt(tmp_path: Path) -> None:
-    async with receiver() as at, webhooks(tmp_path) as engine:
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
         capability = LaunchCapability("r1", 1, 7, mint=MINT)
-        await (await engine.submit(capability, delivery(at.url))).observe()
+        await (await engine.submit(capability, delivery_claim(at.url))).observe()
         with pytest.raises(CapabilityMisuse):
-            await engine.submit(capability, delivery(at.url))
+            await engine.submit(capability, delivery_claim(at.url))
         late = LaunchCapability("r1", 1, 7, mint=MINT, expires_at_s=0.0)
-        assert (await (await engine.submit(late, delivery(at.url))).observe()).reason == "refused"
+        assert (await (await engine.submit(late, delivery_claim(at.url))).observe()).reason == "refused"
     assert len(at.received) == 1
 
 
@@ -280,11 +289,11 @@ async def test_a_capability_sends_one_delivery_of_its_own_attempt(tmp_path: Path
     ],
 )
 async def test_what_cannot_be_sent_is_refused_with_what_to_do(tmp_path: Path, wrong: dict, words: str) -> None:
-    keep_secret(tmp_path, "weak", "whsec_c2hvcnQ=")
-    keep_secret(tmp_path, "words", "correct horse battery staple, and more")
-    async with receiver() as at, webhooks(tmp_path) as engine:
+    write_secret(tmp_path, "weak", "whsec_c2hvcnQ=")
+    write_secret(tmp_path, "words", "correct horse battery staple, and more")
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
         with pytest.raises(Refused, match=words) as refused:
-            await submitted(engine, delivery(**({"url": at.url} | wrong)))
+            await submit_delivery(engine, delivery_claim(**({"url": at.url} | wrong)))
     assert at.received == []
     for never in ("c2hvcnQ", "correct horse", "a\r\nY", "etc/passwd"):
         assert never not in str(refused.value)
@@ -307,8 +316,8 @@ def marked(at: Receiver) -> dict:
 async def test_c84_no_secret_is_shown_whatever_an_endpoint_does_with_it(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    keep_secret(tmp_path, "api", f"{MARK}/api+key")
-    keep_secret(tmp_path, "key", KEYS[0])
+    write_secret(tmp_path, "api", f"{MARK}/api+key")
+    write_secret(tmp_path, "key", KEYS[0])
     outcomes = []
 
     async def speaks_no_tls(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -326,21 +335,23 @@ async def test_c84_no_secret_is_shown_whatever_an_endpoint_does_with_it(
         await asyncio.Event().wait()
 
     asyncio.get_running_loop().set_debug(True)
-    async with receiver() as at, webhooks(tmp_path) as engine:
+    async with receiver() as at, webhook_engine(tmp_path) as engine:
         for answer in (echoes, reset, is_silent, b"nonsense\r\n\r\n"):
             at.answer = answer
-            work = await submitted(engine, delivery(**marked(at), timeout_ms=100 if answer is is_silent else 60_000))
+            work = await submit_delivery(
+                engine, delivery_claim(**marked(at), timeout_ms=100 if answer is is_silent else 60_000)
+            )
             outcomes.append(await work.observe())
             assert MARK not in repr(vars(work) if hasattr(work, "__dict__") else work)
         elsewhere = marked(at)
         elsewhere["url"] = elsewhere["url"].replace("127.0.0.1", "no-such-name.invalid")
-        outcomes.append(await sent(engine, delivery(**elsewhere)))
+        outcomes.append(await run_delivery(engine, delivery_claim(**elsewhere)))
         elsewhere["url"] = elsewhere["url"].replace("no-such-name.invalid", "10.0.0.1")
-        outcomes.append(await sent(engine, delivery(**elsewhere)))
+        outcomes.append(await run_delivery(engine, delivery_claim(**elsewhere)))
         server = await asyncio.start_server(speaks_no_tls, "127.0.0.1", 0)
         at.port = server.sockets[0].getsockname()[1]
         elsewhere["url"] = marked(at)["url"].replace("http", "https")
-        outcomes.append(await sent(engine, delivery(**elsewhere)))
+        outcomes.append(await run_delivery(engine, delivery_claim(**elsewhere)))
         server.close()
     assert [each.reason for each in outcomes] == [
         "http",

@@ -6,13 +6,13 @@ import pytest
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.ledger import Ledger
-from tests.rigs.ledger import StillClock
+from tests.rigs.ledger import FrozenClock
 
 RANDOM = Random(7)
 
 
 def opened(folder: Path) -> tuple[Ledger, Path]:
-    return open_instance(folder, credential="web", clock=StillClock(), randomness=RANDOM)
+    return open_instance(folder, credential="web", clock=FrozenClock(), randomness=RANDOM)
 
 
 def test_each_copy_has_a_name_and_a_ledger_of_its_own(tmp_path: Path) -> None:

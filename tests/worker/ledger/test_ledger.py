@@ -27,7 +27,7 @@ from fencepost.worker.ledger.row import (
 )
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Binding
-from tests.rigs.ledger import BINDING, StillClock, opened
+from tests.rigs.ledger import BINDING, FrozenClock, open_ledger
 
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 
@@ -41,11 +41,11 @@ def contents(data_dir: Path) -> dict[str, str]:
 
 
 async def test_a_row_survives_and_the_ledger_keeps_its_identity(folder: Path) -> None:
-    first = opened(folder / "w1")
+    first = open_ledger(folder / "w1")
     await first.step("r1", 1, Reserve(BINDING, "x1"))
     kept = first.id
     first.close()
-    again = opened(folder / "w1")
+    again = open_ledger(folder / "w1")
     row = again.row("r1", 1)
     assert again.id == kept
     assert row is not None
@@ -57,7 +57,7 @@ async def test_only_its_owner_can_read_the_files(folder: Path) -> None:
     (folder / "w1").mkdir()
     (folder / "w1" / "ledger.db").touch(mode=0o644)
     for _ in range(2):  # one made by an earlier version, then one of its own
-        ledger = opened(folder / "w1")
+        ledger = open_ledger(folder / "w1")
         await ledger.step("r1", 1, Reserve(BINDING, "x1"))
         modes = {path.name: path.stat().st_mode & 0o777 for path in (folder / "w1").iterdir()}
         assert modes == dict.fromkeys(("ledger.db", "ledger.db-shm", "ledger.db-wal", "lock"), 0o600)
@@ -66,7 +66,7 @@ async def test_only_its_owner_can_read_the_files(folder: Path) -> None:
 
 
 def test_every_commit_is_synced(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     (level,) = ledger._db.execute("PRAGMA synchronous").fetchone()
     (mode,) = ledger._db.execute("PRAGMA journal_mode").fetchone()
     assert (level, mode) == (2, "wal")
@@ -74,12 +74,12 @@ def test_every_commit_is_synced(folder: Path) -> None:
 
 
 async def test_consuming_makes_one_capability_for_ever(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
     assert isinstance(await ledger.consume("r1", 1, CONSUME), LaunchCapability)
     assert await ledger.consume("r1", 1, CONSUME) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
     ledger.close()
-    again = opened(folder / "w1")
+    again = open_ledger(folder / "w1")
     assert await again.consume("r1", 1, CONSUME) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
     assert await again.step("r1", 1, Reserve(BINDING, "x2")) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
     assert await again.consume("r9", 1, CONSUME) == Denied(Reason.ILLEGAL_MOVE, None), "no row is no permission"
@@ -87,7 +87,7 @@ async def test_consuming_makes_one_capability_for_ever(folder: Path) -> None:
 
 
 async def test_a_fence_or_a_stop_before_consumption_leaves_no_capability(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     for attempt, command in ((1, Fence("why")), (2, RecordStop())):
         await ledger.step("r1", attempt, Reserve(BINDING, "x1"))
         await ledger.step("r1", attempt, command)
@@ -96,13 +96,13 @@ async def test_a_fence_or_a_stop_before_consumption_leaves_no_capability(folder:
 
 
 async def test_a_failed_write_breaks_the_ledger_and_gives_no_capability(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
     ledger._db.execute("CREATE TEMP TRIGGER full BEFORE UPDATE ON main.attempt BEGIN SELECT RAISE(FAIL, 'full'); END")
     with pytest.raises(LedgerBroken, match="full"):
         await ledger.consume("r1", 1, CONSUME)
     ledger.close()
-    again = opened(folder / "w1")
+    again = open_ledger(folder / "w1")
     row = again.row("r1", 1)
     assert row is not None
     assert row.state is RowState.RESERVED
@@ -120,7 +120,7 @@ def bindings(count: int) -> list[Binding]:
 
 
 async def test_steps_that_come_together_share_one_commit_and_nobody_goes_on_before_it(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     commits: list[str] = []
     ledger._db.set_trace_callback(lambda statement: commits.append(statement) if statement == "COMMIT" else None)
 
@@ -136,7 +136,7 @@ async def test_steps_that_come_together_share_one_commit_and_nobody_goes_on_befo
 
 
 async def test_several_attempts_share_a_page_of_the_file(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     keys = [(binding.run_id, 1) for binding in bindings(100)]
     long = replace(BINDING, occurrence="x" * 500)  # the ids of life are longer than those of these tests
     end = StoreOutcome(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=2))
@@ -150,7 +150,7 @@ async def test_several_attempts_share_a_page_of_the_file(folder: Path) -> None:
 
 
 async def test_a_failed_write_stops_all_that_wait_for_it(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     await ledger.steps([((binding.run_id, 1), Reserve(binding, "x1")) for binding in bindings(3)])
     ledger._db.execute("PRAGMA query_only = ON")
     asked = (ledger.consume(binding.run_id, 1, CONSUME) for binding in bindings(3))
@@ -161,7 +161,7 @@ async def test_a_failed_write_stops_all_that_wait_for_it(folder: Path) -> None:
 
 
 async def test_whoever_is_cancelled_holds_up_nobody_that_shares_its_commit(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     steps = [asyncio.ensure_future(ledger.step(each.run_id, 1, Reserve(each, "x1"))) for each in bindings(3)]
     await asyncio.sleep(0)
     steps[0].cancel()
@@ -176,7 +176,7 @@ async def test_whoever_is_cancelled_holds_up_nobody_that_shares_its_commit(folde
 
 @pytest.mark.parametrize("seed", range(10))
 async def test_what_it_knows_is_what_the_next_life_reads(folder: Path, seed: int) -> None:
-    random, ledger = Random(seed), opened(folder / "w1")
+    random, ledger = Random(seed), open_ledger(folder / "w1")
     outcome = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9)
     ways = (
         CONSUME,
@@ -196,15 +196,15 @@ async def test_what_it_knows_is_what_the_next_life_reads(folder: Path, seed: int
     known = {row.binding.run_id: row for row in ledger.unanswered()}
     every = [ledger.row(each.run_id, 1) for each in bindings(6)]
     ledger.close()
-    again = opened(folder / "w1")
+    again = open_ledger(folder / "w1")
     assert {row.binding.run_id: row for row in again.unanswered()} == known
     assert [again.row(each.run_id, 1) for each in bindings(6)] == every
     again.close()
 
 
 async def test_only_rows_answered_long_ago_are_offered_and_only_settled_ones_go(folder: Path) -> None:
-    clock = StillClock()
-    ledger = opened(folder / "w1", clock=clock)
+    clock = FrozenClock()
+    ledger = open_ledger(folder / "w1", clock=clock)
     for attempt in (1, 2, 3):
         await ledger.step("r1", attempt, Reserve(BINDING, "x"))
         await ledger.step("r1", attempt, Fence("why"))
@@ -221,26 +221,26 @@ async def test_only_rows_answered_long_ago_are_offered_and_only_settled_ones_go(
 
 
 def test_two_processes_do_not_share_a_directory(folder: Path) -> None:
-    first = opened(folder / "w1")
+    first = open_ledger(folder / "w1")
     before = contents(folder / "w1")
     with pytest.raises(Unfit, match="in use by another process"):
-        opened(folder / "w1")
+        open_ledger(folder / "w1")
     assert contents(folder / "w1") == before
     first.close()
-    opened(folder / "w1").close()
+    open_ledger(folder / "w1").close()
 
 
 def test_another_workers_ledger_is_refused_unchanged(folder: Path) -> None:
-    opened(folder / "w1").close()
+    open_ledger(folder / "w1").close()
     before = contents(folder / "w1")
     with pytest.raises(Unfit, match="'w1', not of 'w2'"):
-        opened(folder / "w1", worker="w2")
+        open_ledger(folder / "w1", worker="w2")
     assert contents(folder / "w1") == before
 
 
 @pytest.mark.parametrize("index", [True, False], ids=["killed", "power lost"])
 async def test_another_workers_ledger_is_refused_unchanged_after_a_crash_too(folder: Path, *, index: bool) -> None:
-    live = opened(folder / "w1")
+    live = open_ledger(folder / "w1")
     await live.step("r1", 1, Reserve(BINDING, "x1"))
     shutil.copytree(folder / "w1", folder / "left")
     live.close()
@@ -249,21 +249,21 @@ async def test_another_workers_ledger_is_refused_unchanged_after_a_crash_too(fol
         (folder / "left" / "ledger.db-shm").unlink()
     before = {path.name: path.read_bytes() for path in (folder / "left").iterdir()}
     with pytest.raises(Unfit, match="'w1', not of 'w2'"):  # who it belongs to stands in the WAL only
-        opened(folder / "left", worker="w2")
+        open_ledger(folder / "left", worker="w2")
     assert {path.name: path.read_bytes() for path in (folder / "left").iterdir()} == before
-    again = opened(folder / "left")
+    again = open_ledger(folder / "left")
     assert again.row("r1", 1) is not None
     again.close()
 
 
 def test_a_newer_format_is_refused_unchanged(folder: Path) -> None:
-    opened(folder / "w1").close()
+    open_ledger(folder / "w1").close()
     with sqlite3.connect(folder / "w1" / "ledger.db") as db:
         db.execute(f"PRAGMA user_version = {FORMAT + 1}")
     db.close()
     before = contents(folder / "w1")
     with pytest.raises(Unfit, match="upgrade Fencepost"):
-        opened(folder / "w1")
+        open_ledger(folder / "w1")
     assert contents(folder / "w1") == before
 
 
@@ -272,7 +272,7 @@ def test_what_is_no_ledger_is_refused_unchanged(folder: Path, content: bytes) ->
     (folder / "w1").mkdir()
     (folder / "w1" / "ledger.db").write_bytes(content)
     with pytest.raises(Unfit, match="cannot be used as a ledger"):
-        opened(folder / "w1")
+        open_ledger(folder / "w1")
     assert (folder / "w1" / "ledger.db").read_bytes() == content
 
 
@@ -289,13 +289,13 @@ def test_what_is_no_ledger_is_refused_unchanged(folder: Path, content: bytes) ->
 async def test_a_ledger_with_a_row_that_cannot_be_read_is_refused_unchanged(
     folder: Path, change: str, why: str
 ) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
     ledger._db.execute(f"UPDATE attempt SET {change}, sum = NULL")
     ledger.close()
     before = contents(folder / "w1")
     with pytest.raises(Unfit, match=why):
-        opened(folder / "w1")
+        open_ledger(folder / "w1")
     assert contents(folder / "w1") == before
 
 
@@ -305,31 +305,31 @@ def test_another_database_is_refused(folder: Path) -> None:
         db.execute("CREATE TABLE something (else_ TEXT)")
     db.close()
     with pytest.raises(Unfit, match="is not a ledger"):
-        opened(folder / "w1")
+        open_ledger(folder / "w1")
 
 
 def test_an_empty_file_of_a_cut_off_start_is_made_a_ledger(folder: Path) -> None:
     (folder / "w1").mkdir()
     (folder / "w1" / "ledger.db").touch()
-    opened(folder / "w1").close()
+    open_ledger(folder / "w1").close()
 
 
 def test_a_folder_that_cannot_be_made_is_one_clear_line(folder: Path) -> None:
     (folder / "file").touch()
     with pytest.raises(Unfit, match="cannot be used"):
-        opened(folder / "file" / "w1")
+        open_ledger(folder / "file" / "w1")
     with pytest.raises(Unfit, match="No such file or directory"):
-        opened(folder / "missing" / "w1")
+        open_ledger(folder / "missing" / "w1")
 
 
 async def test_a_row_that_came_back_as_something_else_than_text_is_left_out(folder: Path) -> None:
     """A byte that says of what type a value is may change like any other."""
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
     await ledger.step("r1", 2, Reserve(BINDING, "x2"))
     ledger.close()
     with closing(sqlite3.connect(folder / "w1" / "ledger.db", isolation_level=None)) as db:
         db.execute("UPDATE attempt SET body = CAST(body AS BLOB) WHERE attempt = 1")
-    again = opened(folder / "w1")
+    again = open_ledger(folder / "w1")
     assert [row.reservation for row in again.unanswered()] == ["x2"]
     again.close()

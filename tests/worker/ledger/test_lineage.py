@@ -12,7 +12,7 @@ from fencepost.worker.ledger.lineage import Lineage, LineageRelation, compare_li
 from fencepost.worker.ledger.row import Consume, Denied, Reserve, RowState
 from fencepost.worker.protocol import Finish, Permits, Poll, PollReply, Reports
 from tests.rigs.clock import VirtualLoop
-from tests.rigs.ledger import BINDING, opened
+from tests.rigs.ledger import BINDING, open_ledger
 from tests.rigs.worker import World
 
 RUN: Key = ("r1", 1)
@@ -47,7 +47,7 @@ async def lineage_after(world: World, polls: int = 3) -> Lineage:
     def enough() -> bool:
         return sum(isinstance(message, Poll) for message in world.sent) > polls
 
-    await world.life(enough)
+    await world.run_incarnation(enough)
     ledger = world.open()
     try:
         return ledger.lineage
@@ -57,7 +57,7 @@ async def lineage_after(world: World, polls: int = 3) -> Lineage:
 
 def test_every_message_says_which_lineage_the_ledger_knows(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
-    loop.run_until_complete(world.life())
+    loop.run_until_complete(world.run_incarnation())
     polls = [(m.cluster_id, m.generation) for m in world.sent if isinstance(m, Poll)]
     assert polls[0] == ("", 0)
     assert set(polls[1:]) <= {("c", 1)}
@@ -75,7 +75,7 @@ def test_an_owner_of_another_cluster_is_refused_for_ever(loop: VirtualLoop, worl
     answered_by(world)
     world.owner.attempts.clear()
     world.owner.ready = [RUN]
-    assert loop.run_until_complete(world.life())
+    assert loop.run_until_complete(world.run_incarnation())
     assert world.owner.attempts[RUN].state == "Succeeded"
 
 
@@ -99,13 +99,13 @@ def test_what_was_reserved_under_an_earlier_generation_is_fenced_and_never_launc
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: any(isinstance(m, Permits) for m in world.sent))
+                await world.wait_until(lambda: any(isinstance(m, Permits) for m in world.sent))
                 answered_by(world, generation=2)
-                await world.holds(lambda: not worker.live)
+                await world.wait_until(lambda: not worker.live)
                 world.owner.denial = None  # a grant now would be one of the old lineage
                 ledger = worker._ledger
                 rows.append(ledger.row(*RUN))
-                await world.holds(lambda: world.owner.attempts[RUN].state == "NotLaunched")
+                await world.wait_until(lambda: world.owner.attempts[RUN].state == "NotLaunched")
                 worker.drain()
 
     loop.run_until_complete(story())
@@ -124,9 +124,9 @@ def test_running_work_goes_on_and_is_reported_as_it_ended(loop: VirtualLoop, wor
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
-                await world.holds(lambda: world.submitted[RUN] == 1)
+                await world.wait_until(lambda: world.submitted[RUN] == 1)
                 answered_by(world, generation=2)
-                await world.holds(lambda: any(isinstance(r, Finish) for r in world.owner.attempts[RUN].heard))
+                await world.wait_until(lambda: any(isinstance(r, Finish) for r in world.owner.attempts[RUN].reports))
                 worker.drain()
 
     loop.run_until_complete(story())
@@ -142,11 +142,11 @@ def test_a_claim_of_another_lineage_than_the_owner_says_is_not_taken(loop: Virtu
     world.owner.ready = [RUN]
     loop.run_until_complete(lineage_after(world))
     assert world.submitted == {}
-    assert world.rows_unanswered() == 0
+    assert world.count_unanswered_rows() == 0
 
 
 async def test_a_lineage_is_on_disk_with_the_fences_that_it_brings(folder: Path) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     assert ledger.lineage == Lineage()
     ledger.adopt_lineage(Lineage("c", 1), "first")
     assert ledger.lineage == Lineage("c", 1)
@@ -157,7 +157,7 @@ async def test_a_lineage_is_on_disk_with_the_fences_that_it_brings(folder: Path)
     await ledger.consume("r2", 1, grant)
     assert ledger.adopt_lineage(Lineage("c", 2), "restored") == [("r1", 1)]
     ledger.close()
-    again = opened(folder / "w1")
+    again = open_ledger(folder / "w1")
     assert again.lineage == Lineage("c", 2)
     first, second = again.row("r1", 1), again.row("r2", 1)
     assert first is not None
@@ -169,7 +169,7 @@ async def test_a_lineage_is_on_disk_with_the_fences_that_it_brings(folder: Path)
 
 @pytest.mark.parametrize("with_row", [True, False])
 async def test_a_ledger_of_the_format_before_learns_its_lineage_from_its_rows(folder: Path, *, with_row: bool) -> None:
-    ledger = opened(folder / "w1")
+    ledger = open_ledger(folder / "w1")
     if with_row:
         await ledger.step("r1", 1, Reserve(replace(BINDING, run_id="r1", cluster_id="c7", generation=3), "x"))
     ledger.close()
@@ -177,6 +177,6 @@ async def test_a_ledger_of_the_format_before_learns_its_lineage_from_its_rows(fo
         db.execute("DELETE FROM ledger WHERE name IN ('cluster_id', 'generation')")
         db.execute("PRAGMA user_version = 1")
     db.close()
-    again = opened(folder / "w1")
+    again = open_ledger(folder / "w1")
     assert again.lineage == (Lineage("c7", 3) if with_row else Lineage())
     again.close()

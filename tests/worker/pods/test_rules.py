@@ -22,7 +22,7 @@ from fencepost.worker.protocol import Answer, PodTarget
 from fencepost.worker.timing import Timing
 from tests.rigs.pods import KEY, pod_claim, ref_of, script, submit
 from tests.rigs.rows import attempt
-from tests.rigs.worker import Work
+from tests.rigs.worker import FakeWork
 
 TARGET = script("true")
 DELETED = {"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0}
@@ -217,14 +217,14 @@ async def test_the_lift_is_conditional_on_the_uid():
 def test_a_stop_during_submission_precedes_observation(loop, world, monkeypatch):
     calls = Mock()
     for name in ("stop", "observe"):
-        getattr(calls, name).side_effect = getattr(Work, name)
-        monkeypatch.setattr(Work, name, lambda work, name=name: getattr(calls, name)(work))
+        getattr(calls, name).side_effect = getattr(FakeWork, name)
+        monkeypatch.setattr(FakeWork, name, lambda work, name=name: getattr(calls, name)(work))
     world.owner.ready = [KEY]
     world.work_s, world.submit_takes_s = 100.0, 3.0
 
     async def cancel_while_submitting():
-        life = asyncio.ensure_future(world.life())
-        await world.holds(lambda: "before submit" in world.fuse.passed)
+        life = asyncio.ensure_future(world.run_incarnation())
+        await world.wait_until(lambda: "before submit" in world.crashes.passed)
         world.owner.cancel(KEY)
         await life
 

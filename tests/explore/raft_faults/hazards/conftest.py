@@ -6,15 +6,15 @@ from typing import Any
 
 import pytest
 
-from tests.explore.raft_faults.hazards.rig import Rig
+from tests.explore.raft_faults.hazards.rig import ScriptedCluster
 
 
 @pytest.fixture
-def ours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Rig]]:
-    made: list[Rig] = []
+def make_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., ScriptedCluster]]:
+    made: list[ScriptedCluster] = []
 
-    def make(voters: int = 3, **settings: Any) -> Rig:
-        made.append(Rig(tmp_path / f"ours{len(made)}", monkeypatch, voters, **settings))
+    def make(voters: int = 3, **settings: Any) -> ScriptedCluster:
+        made.append(ScriptedCluster(tmp_path / f"ours{len(made)}", monkeypatch, voters, **settings))
         return made[-1]
 
     yield make

@@ -49,10 +49,10 @@ FAR_S: Final = 1000.0
 COUNTED = (Append, Matched, Conflict, Alive, PreVote, WouldVote, RequestVote, Vote, Piece, PieceKept)
 SMALL = Bounds(every_entries=4, keep_entries=0, piece_bytes=1024, window_pieces=4)
 """Compaction whenever the script lets it happen, of everything that the state holds."""
-MEANS = {Applied: APPLIED, NotApplied: REFUSED, OutcomeUnknown: UNKNOWN}
+OUTCOME_NAMES = {Applied: APPLIED, NotApplied: REFUSED, OutcomeUnknown: UNKNOWN}
 
 
-class Least(Random):
+class WorstCaseRandom(Random):
     """Always picks the first choice, so that a power failure loses as much data as possible."""
 
     def choice(self, seq: Any) -> Any:
@@ -62,7 +62,7 @@ class Least(Random):
         return 0
 
 
-class Hand(Network):
+class ManualNetwork(Network):
     """A network that delivers frames only on request.
 
     Attributes:
@@ -77,16 +77,16 @@ class Hand(Network):
         if end in self._up.get(frozenset((end.owner, end.peer)), ()):
             self.sent += isinstance(decode_frame(frame).message, COUNTED)
             self.sent_bytes += len(frame)
-            self._history.tell(Sent(end.owner, end.peer, frame))
+            self._history.record(Sent(end.owner, end.peer, frame))
             if not end.silent:
-                end.on_way.append((0.0, frame))
+                end.in_flight.append((0.0, frame))
 
     def disconnect(self, one: str, two: str) -> None:
         ends = self._up.pop(frozenset((one, two)), ())
         for end in ends:
-            while self.heard and end.on_way:
+            while self.heard and end.in_flight:
                 self._deliver(end)
-            end.on_way.clear()
+            end.in_flight.clear()
         for end in ends:
             if end.owner in self._hosts:
                 self._hosts[end.owner].disconnected(end)
@@ -95,16 +95,16 @@ class Hand(Network):
         return next((end for end in self._up.get(frozenset((one, two)), ()) if end.owner == one), None)
 
     def carry(self, end: End) -> object:
-        message = decode_frame(end.on_way[0][1]).message
+        message = decode_frame(end.in_flight[0][1]).message
         self._deliver(end)
         return message
 
 
-class Rig:
+class ScriptedCluster:
     """A cluster under a script.
 
     Attributes:
-        found: what went wrong so far, in the words above or in those of a voter that stopped.
+        violations: what went wrong so far, in the words above or in those of a voter that stopped.
         world: the simulator's; its own clockwork stands still.
         power: a voter that dies at its fuse dies with its host's power.
         watch: called with a voter's name at each place where it may die.
@@ -122,22 +122,22 @@ class Rig:
         bounds: Bounds = DEFAULT_BOUNDS,
     ) -> None:
         self.names = [f"node{rank}" for rank in range(1, voters + 1)]
-        self.found: set[str] = set()
+        self.violations: set[str] = set()
         self._leaders: dict[int, str] = {}
-        self._asked_of: dict[str, object] = {}  # op -> the process that accepted it
+        self._proposed_to: dict[str, object] = {}  # op -> the process that accepted it
         if batch_bytes is not None:
             patch.setattr("fencepost.cluster.raft.progress.MAX_BATCH_BYTES", batch_bytes)
         self.world = World(home, 7, voters, bounds)
         self.world.timing = Timing(heartbeat_s=0.05)  # many beats fit into the time that a leader leads on alone
-        self.network = Hand(self.world.random, self.world.live, self.world.history)  # type: ignore[arg-type]  # a dict is invariant
+        self.network = ManualNetwork(self.world.random, self.world.live, self.world.history)  # type: ignore[arg-type]  # a dict is invariant
         self.world.network = self.network
         for disk in self.world.disks.values():
-            disk._random = Least()
+            disk._random = WorstCaseRandom()
         self.power = False
-        self._photos = 0
+        self._images = 0
         self.watch: Callable[[str], None] = lambda _: None
         patch.setattr(Process, "point", self._watched(Process.point))
-        self._told: dict[str, list[Outcome]] = defaultdict(list)
+        self._outcomes: dict[str, list[Outcome]] = defaultdict(list)
 
     def _watched(self, point: Callable[[Process], None]) -> Callable[[Process], None]:
         def watched(process: Process) -> None:
@@ -146,15 +146,15 @@ class Rig:
 
         return watched
 
-    def left(self, name: str, *, power: bool) -> Path:
+    def crash_image(self, name: str, *, power: bool) -> Path:
         """Return a copy of the files that would survive if the voter crashed now."""
         disk = self.world.disks[name]
-        self._photos += 1
-        left = disk.folder.with_name(f"left-{self._photos}")
-        write_out(disk.files.certain() if power else disk.files.now(), left)
+        self._images += 1
+        left = disk.folder.with_name(f"left-{self._images}")
+        write_out(disk.files.durable() if power else disk.files.now(), left)
         return left
 
-    def begin_again_from(self, name: str, left: Path) -> None:
+    def restart_from(self, name: str, left: Path) -> None:
         """Restart a voter from a crash image."""
         self.kill(name)
         folder = self.world.disks[name].folder
@@ -174,16 +174,16 @@ class Rig:
 
     def start(self, name: str) -> None:
         self.world.start(name)
-        self.found.update(self.world.violations)
+        self.violations.update(self.world.violations)
         if name in self.world.live:
-            self.postpone(name)
+            self.postpone_election(name)
 
     def kill(self, name: str, *, power: bool = False, heard: bool = False) -> None:
         self.network.heard = heard
         self.world.kill(name, power=power)
         self.network.heard = False
 
-    def life(self, name: str) -> Process | None:
+    def live_process(self, name: str) -> Process | None:
         return self.world.live.get(name)
 
     def process(self, name: str) -> Process:
@@ -200,15 +200,15 @@ class Rig:
     def silence(self, one: str, two: str) -> None:
         self.network.silence(one, two)
 
-    def on_way(self, one: str, two: str) -> int:
+    def in_flight(self, one: str, two: str) -> int:
         end = self.network.end(one, two)
-        return sum(isinstance(decode_frame(raw).message, COUNTED) for _, raw in end.on_way) if end else 0
+        return sum(isinstance(decode_frame(raw).message, COUNTED) for _, raw in end.in_flight) if end else 0
 
     def deliver(self, one: str, two: str, count: int | None = None) -> int:
         end = self.network.end(one, two)
         carried = 0
-        for _ in range(len(end.on_way) if end else 0):
-            if end is None or not end.on_way or carried == count:
+        for _ in range(len(end.in_flight) if end else 0):
+            if end is None or not end.in_flight or carried == count:
                 break
             if isinstance(self.network.carry(end), COUNTED):
                 carried += 1
@@ -216,7 +216,7 @@ class Rig:
         return carried
 
     def tick(self, name: str) -> None:
-        process = self.life(name)
+        process = self.live_process(name)
         if process is None:
             return
         try:
@@ -228,12 +228,12 @@ class Rig:
         except Killed:
             self.kill(name, power=self.power, heard=True)
         except FailStop as error:
-            self.found.add(f"{name} stopped: {error}")
+            self.violations.add(f"{name} stopped: {error}")
             self.kill(name)
         else:
             self.world.check(process)
             self._note_leader(name)
-        self.found.update(self.world.violations)
+        self.violations.update(self.world.violations)
 
     def work(self, name: str) -> None:
         """Run the voter's pending executor jobs."""
@@ -241,23 +241,23 @@ class Rig:
         while process.executor.waiting:
             process.work()
 
-    def flow(self, seconds: float) -> None:
+    def run_for(self, seconds: float) -> None:
         end_s = self.now_s + seconds
         while self.now_s < end_s:
             self.now_s += 0.02
             for name in list(self.world.live):
                 for other in self.others(name):
                     end = self.network.end(other, name)
-                    while end is not None and end.on_way:
+                    while end is not None and end.in_flight:
                         self.network.carry(end)
                 self.work(name)
                 self.tick(name)
 
-    def stand(self, name: str) -> None:
-        self.postpone(name, 0.0)
+    def start_election(self, name: str) -> None:
+        self.postpone_election(name, 0.0)
         self.tick(name)
 
-    def postpone(self, name: str, seconds: float = FAR_S) -> None:
+    def postpone_election(self, name: str, seconds: float = FAR_S) -> None:
         self._voter(name).election_deadline_s = self.now_s + FAR_S
         self.tick(name)  # it has read what came in meanwhile: no stall is left to make up for
         if name in self.world.live:
@@ -268,7 +268,7 @@ class Rig:
 
     # ---- inspection
 
-    def leads(self, name: str) -> bool:
+    def is_leader(self, name: str) -> bool:
         return self.process(name).replica.leadership.role == "leader"
 
     def term(self, name: str) -> int:
@@ -290,7 +290,7 @@ class Rig:
         return [] if process.checkpoint.entries_in_trial else self.tables(name)
 
     def answers(self, op: str) -> list[str]:
-        return [MEANS[type(outcome)] for outcome in self._told[op]]
+        return [OUTCOME_NAMES[type(outcome)] for outcome in self._outcomes[op]]
 
     def match(self, leader: str, name: str) -> int:
         return self.process(leader).replica._voter.followers.positions[name][0]
@@ -308,20 +308,20 @@ class Rig:
 
     def propose(self, name: str, size: int = 20) -> str:
         """Propose a command, which the voter processes in its next tick."""
-        op = f"op{len(self._asked_of) + 1}"
-        self._asked_of[op] = self.life(name)
+        op = f"op{len(self._proposed_to) + 1}"
+        self._proposed_to[op] = self.live_process(name)
         self._submit(name, op, size)
         return op
 
     def _submit(self, name: str, op: str, size: int) -> None:
         try:
-            self.process(name).replica.propose(f"{op} {'x' * size}".encode(), self._told[op].append)
+            self.process(name).replica.propose(f"{op} {'x' * size}".encode(), self._outcomes[op].append)
         except NotApplied as refused:
-            self._told[op].append(refused)
+            self._outcomes[op].append(refused)
 
-    def told(self, what: str) -> list[str]:
+    def ops_with_outcome(self, what: str) -> list[str]:
         """Return the commands that received a given outcome."""
-        return [op for op in self._asked_of if what in self.answers(op)]
+        return [op for op in self._proposed_to if what in self.answers(op)]
 
     # ---- script steps
 
@@ -356,23 +356,23 @@ class Rig:
 
     def elect(self, name: str, voters: Collection[str]) -> None:
         """Make a voter leader by the votes of these, who have not heard of another leader for a while."""
-        assert not self.leads(name), f"{name} leads already"
+        assert not self.is_leader(name), f"{name} leads already"
         for _ in range(3):  # a term may be taken already, or not known yet
             for voter in voters:
                 self.deliver(voter, name)
             self.now_s += 0.7
             for each in (name, *voters):
-                if not self.leads(each):
-                    self.postpone(each)
-            self.stand(name)
+                if not self.is_leader(each):
+                    self.postpone_election(each)
+            self.start_election(name)
             for voter in (*voters, *voters):  # the first round is the pre-vote
                 self.deliver(name, voter)
                 self.deliver(voter, name)
-                if self.leads(name):
+                if self.is_leader(name):
                     return
         raise AssertionError(f"{name} is not elected")
 
-    def agree(self, leader: str, names: Iterable[str]) -> None:
+    def replicate(self, leader: str, names: Iterable[str]) -> None:
         """Let a leader and some followers agree on everything that the leader holds."""
         names = list(names)
         for _ in range(5):
@@ -387,17 +387,17 @@ class Rig:
         """Start everybody, elect the first voter, and let all agree."""
         self.start_all()
         self.elect(self.names[0], self.names[1:])
-        self.agree(self.names[0], self.names[1:])
+        self.replicate(self.names[0], self.names[1:])
 
     # ---- the end
 
     @property
-    def rested(self) -> bool:
+    def converged(self) -> bool:
         """Whether one leads, all logs end alike and everybody has applied all of it."""
-        lives = [name for name in self.names if self.life(name) is not None]
+        lives = [name for name in self.names if self.live_process(name) is not None]
         ends = {self.log(name)[-1] for name in lives}
         states = {tuple(self.state(name)) for name in lives}
-        return len(lives) == len(self.names) and len(ends) == len(states) == 1 and any(map(self.leads, lives))
+        return len(lives) == len(self.names) and len(ends) == len(states) == 1 and any(map(self.is_leader, lives))
 
     def heal(self, seconds: float = 20.0) -> bool:
         """Restart and reconnect all voters, run the cluster and check its state.
@@ -406,44 +406,48 @@ class Rig:
             Whether it converged.
         """
         for name in self.names:
-            if self.life(name) is None:
+            if self.live_process(name) is None:
                 self.start(name)
         for rank, one in enumerate(self.names):
             for two in self.names[rank + 1 :]:
                 self.cut(one, two)
         self.join_all()
         for rank, name in enumerate(self.names):
-            self.postpone(name, 0.5 + 0.3 * rank)
+            self.postpone_election(name, 0.5 + 0.3 * rank)
         end_s = self.now_s + seconds
-        while self.now_s < end_s and not self.rested:
-            self.flow(0.5)
-        self.look()
-        return self.rested
+        while self.now_s < end_s and not self.converged:
+            self.run_for(0.5)
+        self.check_outcomes()
+        return self.converged
 
-    def look(self) -> None:
+    def check_outcomes(self) -> None:
         """Compare proposal outcomes with the voters' states."""
-        lives = [name for name in self.names if self.life(name) is not None]
+        lives = [name for name in self.names if self.live_process(name) is not None]
         states = [self.state(name) for name in lives]
         longest = max(states, key=len)
         for state in states:
             if state != longest[: len(state)]:
-                self.found.add(UNEQUAL)
+                self.violations.add(UNEQUAL)
             if len(set(state)) != len(state):
-                self.found.add(TWICE)
-        for op, life in self._asked_of.items():
+                self.violations.add(TWICE)
+        for op, life in self._proposed_to.items():
             answers = self.answers(op)
             if APPLIED in answers and any(op not in state for state in states):
-                self.found.add(LOST)
+                self.violations.add(LOST)
             if REFUSED in answers and any(op in state for state in states):
-                self.found.add(DENIED_YET_APPLIED)
+                self.violations.add(DENIED_YET_APPLIED)
             if len(answers) > 1:
-                self.found.add(f"{op} is answered {len(answers)} times")
-            if not answers and any(self.life(name) is life for name in lives):
-                self.found.add(NEVER_ANSWERED)
+                self.violations.add(f"{op} is answered {len(answers)} times")
+            if not answers and any(self.live_process(name) is life for name in lives):
+                self.violations.add(NEVER_ANSWERED)
 
     def _note_leader(self, name: str) -> None:
-        if self.life(name) is not None and self.leads(name) and self._leaders.setdefault(self.term(name), name) != name:
-            self.found.add(TWO_LEADERS)
+        if (
+            self.live_process(name) is not None
+            and self.is_leader(name)
+            and self._leaders.setdefault(self.term(name), name) != name
+        ):
+            self.violations.add(TWO_LEADERS)
 
     def close(self) -> None:
         for name in list(self.world.live):

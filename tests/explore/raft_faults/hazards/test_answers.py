@@ -14,11 +14,11 @@ from tests.explore.raft_faults.hazards.rig import (
     REFUSED,
     SMALL,
     UNKNOWN,
-    Rig,
+    ScriptedCluster,
 )
 from tests.rigs.state_machine import appended
 
-NewOurs = Callable[..., Rig]
+NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
 
@@ -29,8 +29,8 @@ def closed_loop(*_: object) -> NoReturn:
 # ---- 6, J1: a callback raises
 
 
-def test_hazard_06_j1_ours_has_applied_once_when_a_callback_raises(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_06_j1_ours_has_applied_once_when_a_callback_raises(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     rig.process(ONE).replica.propose(b"op1 ", closed_loop)
 
@@ -40,7 +40,7 @@ def test_hazard_06_j1_ours_has_applied_once_when_a_callback_raises(ours: NewOurs
             rig.process(ONE).replica.tick()
             rig.deliver(ONE, TWO)
             end = rig.network.end(TWO, ONE)
-            while end is not None and end.on_way:
+            while end is not None and end.in_flight:
                 rig.network.carry(end)
 
     with pytest.raises(FailStop, match="event loop is closed"):
@@ -49,49 +49,49 @@ def test_hazard_06_j1_ours_has_applied_once_when_a_callback_raises(ours: NewOurs
     rig.start(ONE)
     assert rig.heal()
     assert rig.state(ONE) == rig.state(TWO) == ["op1"]
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 7, J2: a command that apply cannot bear
 
 
-def test_hazard_07_j2_ours_refuses_it_and_goes_on(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_07_j2_ours_refuses_it_and_goes_on(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     told: list[Outcome] = []
     rig.process(ONE).replica.propose(b"poison", told.append)
     op = rig.propose(ONE)
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     assert [type(outcome) for outcome in told] == [NotApplied]
     assert rig.answers(op) == [APPLIED]
     assert rig.heal()
     assert rig.state(TWO) == [op]
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 15, I: answers that never come, or say what is not so
 
 
-def cut_off_with_commands_pending(rig: Rig) -> list[str]:
+def cut_off_with_commands_pending(rig: ScriptedCluster) -> list[str]:
     rig.begin()
     rig.cut_off(ONE)
     ops = [rig.propose(ONE) for _ in range(5)]
     rig.beat(ONE)
     rig.elect(TWO, [THREE])
-    rig.agree(TWO, [THREE])
+    rig.replicate(TWO, [THREE])
     rig.heal()
-    rig.flow(2.0)
+    rig.run_for(2.0)
     return ops
 
 
-def test_hazard_15_i_ours_says_unknown_when_leadership_ends(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_15_i_ours_says_unknown_when_leadership_ends(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     ops = cut_off_with_commands_pending(rig)
     assert [rig.answers(op) for op in ops] == [[UNKNOWN]] * 5
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def asks_a_follower_and_its_leader_dies(rig: Rig) -> str:
+def asks_a_follower_and_its_leader_dies(rig: ScriptedCluster) -> str:
     """The leader has stored and passed on what the follower handed to it; then it dies."""
     rig.begin()
     op = rig.propose(TWO)
@@ -102,46 +102,46 @@ def asks_a_follower_and_its_leader_dies(rig: Rig) -> str:
     rig.deliver(ONE, THREE)
     rig.kill(ONE)
     rig.elect(THREE, [TWO])
-    rig.agree(THREE, [TWO])
+    rig.replicate(THREE, [TWO])
     rig.heal()
     return op
 
 
-def test_hazard_15_i_ours_forwards_nothing_and_refuses_at_once(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_15_i_ours_forwards_nothing_and_refuses_at_once(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     op = asks_a_follower_and_its_leader_dies(rig)
     assert rig.answers(op) == [REFUSED]
     assert op not in rig.state(THREE)
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def test_hazard_15_i_ours_denies_nothing_that_a_successor_may_apply(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_15_i_ours_denies_nothing_that_a_successor_may_apply(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     op = rig.propose(ONE)
     rig.tick(ONE)
     rig.deliver(ONE, THREE)
     rig.cut_off(ONE)
     rig.elect(THREE, [TWO])
-    rig.agree(THREE, [TWO])
+    rig.replicate(THREE, [TWO])
     rig.heal()
     assert rig.answers(op) == [UNKNOWN]
     assert rig.state(ONE) == [op]
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def test_hazard_15_i_ours_lets_no_command_wait_for_a_leader(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_15_i_ours_lets_no_command_wait_for_a_leader(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     op = rig.propose(ONE)
     rig.process(ONE).replica.resign()  # before the command is in the log
     rig.tick(ONE)
     assert rig.answers(op) == [REFUSED]
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def pending_under_a_snapshot(rig: Rig) -> str:
+def pending_under_a_snapshot(rig: ScriptedCluster) -> str:
     """What an old leader waits for is jumped over by a snapshot."""
     rig.begin()
     rig.cut_off(ONE)
@@ -150,7 +150,7 @@ def pending_under_a_snapshot(rig: Rig) -> str:
     rig.elect(TWO, [THREE])
     for _ in range(10):
         rig.propose(TWO)
-    rig.agree(TWO, [THREE])
+    rig.replicate(TWO, [THREE])
     rig.compact(TWO)
     rig.join(ONE, TWO)
     rig.beat(TWO)
@@ -159,20 +159,20 @@ def pending_under_a_snapshot(rig: Rig) -> str:
     return op
 
 
-def test_hazard_15_i_ours_has_answered_before_a_snapshot_jumps_over_anything(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_15_i_ours_has_answered_before_a_snapshot_jumps_over_anything(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     assert rig.answers(pending_under_a_snapshot(rig)) == [UNKNOWN]
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 20, V: a version that is not known here
 
 
-def test_hazard_20_v_ours_stops_before_a_version_that_it_does_not_know(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_20_v_ours_stops_before_a_version_that_it_does_not_know(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     rig.propose(ONE)
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     follower = rig.process(TWO)
     link = follower.replica._peers.links[ONE]
     last, term = rig.log(TWO)[-1]
@@ -185,33 +185,33 @@ def test_hazard_20_v_ours_stops_before_a_version_that_it_does_not_know(ours: New
     assert [op.split()[0] for op in follower.replica.read(appended)] == ["op1"]
 
 
-def test_hazard_20_v_ours_raises_the_version_only_once_all_know_it(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_20_v_ours_raises_the_version_only_once_all_know_it(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.world.versions |= {ONE: 2, TWO: 2}
     rig.begin()
-    rig.flow(3.0)
+    rig.run_for(3.0)
     assert {process.checkpoint.cluster_version for process in rig.world.live.values()} == {1}
     assert rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 23, H: reads
 
 
-def reads_behind_a_successor(rig: Rig) -> str:
+def reads_behind_a_successor(rig: ScriptedCluster) -> str:
     """A leader that is cut off does not know yet that another one has acknowledged something."""
     rig.begin()
     rig.cut_off(ONE)
     rig.elect(TWO, [THREE])
     op = rig.propose(TWO)
-    rig.agree(TWO, [THREE])
+    rig.replicate(TWO, [THREE])
     assert rig.answers(op) == [APPLIED]
-    assert rig.leads(ONE)
+    assert rig.is_leader(ONE)
     return op
 
 
-def test_hazard_23_h_ours_lets_nobody_read_behind_a_barrier_that_a_majority_did_not_pass(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_23_h_ours_lets_nobody_read_behind_a_barrier_that_a_majority_did_not_pass(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     op = reads_behind_a_successor(rig)
     told: list[Outcome] = []
     rig.process(ONE).replica.barrier(told.append)
@@ -220,15 +220,15 @@ def test_hazard_23_h_ours_lets_nobody_read_behind_a_barrier_that_a_majority_did_
     assert rig.heal()
     assert not any(isinstance(outcome, Applied) for outcome in told)
     told.clear()
-    leader = next(name for name in rig.names if rig.leads(name))
+    leader = next(name for name in rig.names if rig.is_leader(name))
     rig.process(leader).replica.barrier(told.append)
-    rig.flow(0.2)
+    rig.run_for(0.2)
     assert [type(outcome) for outcome in told] == [Applied]
     assert op in rig.state(leader)
 
 
-def test_hazard_23_h_ours_shows_readers_only_what_is_committed(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_23_h_ours_shows_readers_only_what_is_committed(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     op = rig.propose(ONE)
     rig.beat(ONE)
@@ -237,15 +237,15 @@ def test_hazard_23_h_ours_shows_readers_only_what_is_committed(ours: NewOurs) ->
     assert replica.read_must_wait(replica.catch_up()), "who reads waits for what is on trial"
     rig.deliver(TWO, ONE)
     rig.tick(ONE)
-    assert rig.found == set()
+    assert rig.violations == set()
     assert not replica.read_must_wait(replica.catch_up())
     assert rig.state(ONE) == [op]
 
 
-def test_hazard_23_h_ours_answers_only_once_a_reader_sees_it(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_23_h_ours_answers_only_once_a_reader_sees_it(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     seen: list[list[str]] = []
     rig.process(ONE).replica.propose(b"op1 ", lambda _: seen.append(rig.state(ONE)))
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     assert seen == [["op1"]]

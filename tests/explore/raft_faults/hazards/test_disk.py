@@ -12,14 +12,14 @@ from fencepost.cluster.messages import Matched, Vote, decode_frame
 from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, Rig
-from tests.rigs.state_machine import Appends
+from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
+from tests.rigs.state_machine import AppendMachine
 
-NewOurs = Callable[..., Rig]
+NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
 
-def works_with_two(rig: Rig) -> int:
+def works_with_two(rig: ScriptedCluster) -> int:
     """Nodes 1 and 2 commit three commands that node 3 has not; return where the log of node 2 ends."""
     for _ in range(3):
         rig.propose(ONE)
@@ -28,38 +28,40 @@ def works_with_two(rig: Rig) -> int:
     rig.deliver(ONE, TWO)
     rig.deliver(TWO, ONE)
     rig.beat(ONE)
-    assert len(rig.told(APPLIED)) == 11
+    assert len(rig.ops_with_outcome(APPLIED)) == 11
     return rig.log(TWO)[-1][0]
 
 
-def eight_commands(rig: Rig) -> None:
+def eight_commands(rig: ScriptedCluster) -> None:
     rig.begin()
     for _ in range(8):
         rig.propose(ONE)
     rig.tick(ONE)
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     rig.cut(ONE, THREE)
 
 
-def goes_on_without_one(rig: Rig) -> None:
+def goes_on_without_one(rig: ScriptedCluster) -> None:
     """Node 2 starts again, and with node 3, which has less, must bring everything acknowledged into the future."""
-    if rig.life(TWO) is not None:
+    if rig.live_process(TWO) is not None:
         rig.kill(TWO)
     rig.kill(ONE)
     rig.start(TWO)
     rig.join(TWO, THREE)
     rig.elect(TWO, [THREE])
     rig.propose(TWO)
-    rig.agree(TWO, [THREE])
+    rig.replicate(TWO, [THREE])
     rig.heal()
 
 
 @contextmanager
-def reopened(rig: Rig, left: Path) -> Iterator[LogStore]:
+def reopened(rig: ScriptedCluster, left: Path) -> Iterator[LogStore]:
     """Open what a death left of node 2, as a start does."""
     log = LogStore(left / "raft.db")
     try:
-        checkpoint = CheckpointStore(left / "checkpoint.db", rig.world.identities[TWO], Appends(), log.first_index)
+        checkpoint = CheckpointStore(
+            left / "checkpoint.db", rig.world.identities[TWO], AppendMachine(), log.first_index
+        )
         try:
             recover_stores(log, checkpoint)
             yield log
@@ -69,13 +71,13 @@ def reopened(rig: Rig, left: Path) -> Iterator[LogStore]:
         log.close()
 
 
-def photographed(rig: Rig, act: Callable[[], None]) -> list[Path]:
+def photographed(rig: ScriptedCluster, act: Callable[[], None]) -> list[Path]:
     """Return what each way of dying would leave of node 2's disk at each place of what it does now."""
     photos: list[Path] = []
 
     def photograph(name: str) -> None:
         if name == TWO:
-            photos.extend(rig.left(TWO, power=power) for power in (False, True))
+            photos.extend(rig.crash_image(TWO, power=power) for power in (False, True))
 
     rig.watch = photograph
     act()
@@ -87,8 +89,8 @@ def photographed(rig: Rig, act: Callable[[], None]) -> list[Path]:
 # ---- 4, L1: state and log do not start at the same entry
 
 
-def test_hazard_04_l1_ours_keeps_its_log_whatever_checkpoint_lies_beside_it(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_04_l1_ours_keeps_its_log_whatever_checkpoint_lies_beside_it(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     eight_commands(rig)
     before = works_with_two(rig)
     assert rig.process(TWO).checkpoint.applied_index < before
@@ -96,12 +98,12 @@ def test_hazard_04_l1_ours_keeps_its_log_whatever_checkpoint_lies_beside_it(ours
     rig.start(TWO)
     assert rig.log(TWO)[-1][0] == before
     goes_on_without_one(rig)
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def test_hazard_04_l1_ours_drops_nothing_from_the_log_that_the_checkpoint_may_lose(ours: NewOurs) -> None:
+def test_hazard_04_l1_ours_drops_nothing_from_the_log_that_the_checkpoint_may_lose(make_cluster: NewOurs) -> None:
     """A reader holds the WAL of checkpoint.db: what came after it is not synced, and power loss takes it."""
-    rig = ours(bounds=SMALL)
+    rig = make_cluster(bounds=SMALL)
     rig.begin()
     rig.state(TWO)
     rig.process(TWO).checkpoint.commit()
@@ -112,15 +114,15 @@ def test_hazard_04_l1_ours_drops_nothing_from_the_log_that_the_checkpoint_may_lo
         reader.execute("SELECT * FROM cluster_applied").fetchall()
         for _ in range(8):
             rig.propose(ONE)
-        rig.agree(ONE, [TWO, THREE])
+        rig.replicate(ONE, [TWO, THREE])
         rig.now_s += 0.12
         for _ in range(2):
             rig.tick(TWO)
             rig.work(TWO)
         rig.tick(TWO)
         rig.propose(ONE)
-        rig.agree(ONE, [TWO])  # a compaction reaches the disk with what is appended next
-        left = rig.left(TWO, power=True)
+        rig.replicate(ONE, [TWO])  # a compaction reaches the disk with what is appended next
+        left = rig.crash_image(TWO, power=True)
     if (wal := left / "checkpoint.db-wal").exists():
         os.truncate(wal, min(synced, wal.stat().st_size))  # a copy that a reader held back has synced nothing
     with reopened(rig, left) as log:
@@ -131,8 +133,8 @@ def test_hazard_04_l1_ours_drops_nothing_from_the_log_that_the_checkpoint_may_lo
 
 
 @pytest.mark.slow
-def test_hazard_05_l2_ours_may_die_at_any_place_of_a_compaction(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_05_l2_ours_may_die_at_any_place_of_a_compaction(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     eight_commands(rig)
     before = works_with_two(rig)
 
@@ -146,16 +148,16 @@ def test_hazard_05_l2_ours_may_die_at_any_place_of_a_compaction(ours: NewOurs) -
     for left in photos:
         with reopened(rig, left) as log:
             assert log.last_index >= before
-    rig.begin_again_from(TWO, photos[len(photos) // 2])
+    rig.restart_from(TWO, photos[len(photos) // 2])
     goes_on_without_one(rig)
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 8, D: nothing is synced
 
 
-def test_hazard_08_d_ours_has_on_disk_whatever_it_has_said(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_08_d_ours_has_on_disk_whatever_it_has_said(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     eight_commands(rig)
     rig.deliver(TWO, ONE)
     said_and_left: list[tuple[int, Path]] = []
@@ -163,9 +165,9 @@ def test_hazard_08_d_ours_has_on_disk_whatever_it_has_said(ours: NewOurs) -> Non
     def photograph(name: str) -> None:
         end = rig.network.end(TWO, ONE)
         if name == TWO and end is not None:
-            words = [decode_frame(frame).message for _, frame in end.on_way]
+            words = [decode_frame(frame).message for _, frame in end.in_flight]
             said = max((word.index for word in words if isinstance(word, Matched)), default=0)
-            said_and_left.append((said, rig.left(TWO, power=True)))
+            said_and_left.append((said, rig.crash_image(TWO, power=True)))
 
     for _ in range(3):
         rig.propose(ONE)
@@ -179,16 +181,16 @@ def test_hazard_08_d_ours_has_on_disk_whatever_it_has_said(ours: NewOurs) -> Non
             assert log.last_index >= said
 
 
-def test_hazard_08_d_ours_keeps_through_power_loss_what_is_acknowledged(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_08_d_ours_keeps_through_power_loss_what_is_acknowledged(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     eight_commands(rig)
     works_with_two(rig)
     rig.kill(TWO, power=True)
     goes_on_without_one(rig)
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def loses_power_after_its_vote(rig: Rig) -> None:
+def loses_power_after_its_vote(rig: ScriptedCluster) -> None:
     """Node 2 elects node 3, loses power, and is asked by node 1 for the same term."""
     rig.begin()
     rig.cut(ONE, THREE)
@@ -201,16 +203,16 @@ def loses_power_after_its_vote(rig: Rig) -> None:
     rig.elect(ONE, [TWO])
 
 
-def test_hazard_08_d_ours_votes_once_in_a_term_whatever_happens(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_08_d_ours_votes_once_in_a_term_whatever_happens(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     loses_power_after_its_vote(rig)
     assert rig.term(ONE) > rig.term(THREE)
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def test_hazard_08_d_ours_says_no_vote_before_it_is_on_disk(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_08_d_ours_says_no_vote_before_it_is_on_disk(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     rig.cut(ONE, THREE)
     voted_and_left: list[tuple[bool, Path]] = []
@@ -218,8 +220,8 @@ def test_hazard_08_d_ours_says_no_vote_before_it_is_on_disk(ours: NewOurs) -> No
     def photograph(name: str) -> None:
         end = rig.network.end(TWO, THREE)
         if name == TWO and end is not None:
-            voted = any(isinstance(decode_frame(frame).message, Vote) for _, frame in end.on_way)
-            voted_and_left.append((voted, rig.left(TWO, power=True)))
+            voted = any(isinstance(decode_frame(frame).message, Vote) for _, frame in end.in_flight)
+            voted_and_left.append((voted, rig.crash_image(TWO, power=True)))
 
     rig.watch = photograph
     rig.elect(THREE, [TWO])
@@ -233,13 +235,13 @@ def test_hazard_08_d_ours_says_no_vote_before_it_is_on_disk(ours: NewOurs) -> No
 # ---- 9, P: the commit index on disk is ahead of the log on disk
 
 
-def all_lose_power(rig: Rig) -> str:
+def all_lose_power(rig: ScriptedCluster) -> str:
     """All voters lose power. The next leader gets one command, and has not sent it yet."""
     rig.begin()
     for _ in range(6):
         rig.propose(ONE)
     rig.tick(ONE)
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     for name in rig.names:
         rig.now_s += 1.1  # once a second it notes how far it has committed
         rig.tick(name)
@@ -253,17 +255,17 @@ def all_lose_power(rig: Rig) -> str:
     return op
 
 
-def test_hazard_09_p_ours_acknowledges_only_once_others_have_it(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_09_p_ours_acknowledges_only_once_others_have_it(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     op = all_lose_power(rig)
     assert rig.answers(op) == []
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
     assert len(rig.state(TWO)) == 7
 
 
-def test_hazard_09_p_ours_starts_from_no_more_than_was_committed(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_09_p_ours_starts_from_no_more_than_was_committed(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     rig.cut_off(ONE)
     for _ in range(3):
@@ -275,6 +277,6 @@ def test_hazard_09_p_ours_starts_from_no_more_than_was_committed(ours: NewOurs) 
     rig.elect(TWO, [THREE])
     for _ in range(3):
         rig.propose(TWO)
-    rig.agree(TWO, [THREE])
+    rig.replicate(TWO, [THREE])
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()

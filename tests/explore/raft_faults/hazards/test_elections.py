@@ -2,21 +2,21 @@
 
 from collections.abc import Callable
 
-from tests.explore.raft_faults.hazards.rig import Rig
+from tests.explore.raft_faults.hazards.rig import ScriptedCluster
 
-NewOurs = Callable[..., Rig]
+NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
 
 # ---- 19, C: the same vote counts twice
 
 
-def test_hazard_19_c_ours_counts_voters(ours: NewOurs) -> None:
-    rig = ours(voters=5)
+def test_hazard_19_c_ours_counts_voters(make_cluster: NewOurs) -> None:
+    rig = make_cluster(voters=5)
     one, two, three, four, five = rig.names
     rig.start_all()
     for candidate in (one, two):
-        rig.stand(candidate)
+        rig.start_election(candidate)
         for voter in (three, four, five):  # each asks beforehand, and is told that it would win
             rig.deliver(candidate, voter, 1)
             rig.deliver(voter, candidate, 1)
@@ -24,61 +24,61 @@ def test_hazard_19_c_ours_counts_voters(ours: NewOurs) -> None:
     rig.deliver(one, three)
     end = rig.network.end(three, one)
     assert end is not None
-    end.on_way.extend(end.on_way)
+    end.in_flight.extend(end.in_flight)
     rig.deliver(three, one)
     for voter in (four, five):
         rig.deliver(two, voter)
         rig.deliver(voter, two)
-    assert not rig.leads(one)
-    assert rig.leads(two)
+    assert not rig.is_leader(one)
+    assert rig.is_leader(two)
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 22, G: elections for nothing, and leaders that stay too long
 
 
-def comes_back_after_a_long_time(rig: Rig) -> int:
+def comes_back_after_a_long_time(rig: ScriptedCluster) -> int:
     """A follower is cut off for a while and comes back; return the term that it finds."""
     rig.begin()
     term = rig.term(ONE)
     for other in (ONE, TWO):
         rig.silence(THREE, other)
         rig.silence(other, THREE)
-    rig.postpone(THREE, 0.5)
+    rig.postpone_election(THREE, 0.5)
     for name in (ONE, TWO):
-        rig.postpone(name, 0.5)
-    rig.flow(5.0)
-    assert rig.leads(ONE)
+        rig.postpone_election(name, 0.5)
+    rig.run_for(5.0)
+    assert rig.is_leader(ONE)
     assert rig.term(ONE) == term
     for other in (ONE, TWO):
         rig.cut(THREE, other)
         rig.join(THREE, other)
-    rig.flow(3.0)
+    rig.run_for(3.0)
     return term
 
 
-def test_hazard_22_g_ours_goes_on_when_somebody_comes_back(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_22_g_ours_goes_on_when_somebody_comes_back(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     term = comes_back_after_a_long_time(rig)
-    assert rig.leads(ONE)
+    assert rig.is_leader(ONE)
     assert {rig.term(name) for name in rig.names} == {term}
 
 
-def believes_for(rig: Rig) -> float:
+def believes_for(rig: ScriptedCluster) -> float:
     """Return how long a leader that is cut off still believes that it leads, while another one does."""
     rig.begin()
     for other in (TWO, THREE):
         rig.silence(ONE, other)
         rig.silence(other, ONE)
     for name in (TWO, THREE):
-        rig.postpone(name, 0.5)
+        rig.postpone_election(name, 0.5)
     began_s = rig.now_s
-    while rig.leads(ONE) and rig.now_s < began_s + 60.0:
-        rig.flow(0.1)
+    while rig.is_leader(ONE) and rig.now_s < began_s + 60.0:
+        rig.run_for(0.1)
     return rig.now_s - began_s
 
 
-def test_hazard_22_g_ours_steps_down_within_twice_the_longest_timeout(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_22_g_ours_steps_down_within_twice_the_longest_timeout(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     assert believes_for(rig) <= 2 * rig.world.timing.raft_max_s + 0.2

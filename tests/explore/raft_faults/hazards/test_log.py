@@ -5,16 +5,16 @@ from collections.abc import Callable
 import pytest
 
 from fencepost.cluster.messages import Append, decode_frame
-from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, Rig
+from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
 
-NewOurs = Callable[..., Rig]
+NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
 
 # ---- 1, S: a message without a previous entry commits whatever the follower has
 
 
-def rejoins_with_a_tail(rig: Rig, *, compacted: bool) -> list[str]:
+def rejoins_with_a_tail(rig: ScriptedCluster, *, compacted: bool) -> list[str]:
     """A leader is cut off with three commands that no other voter has, behind one that a follower has, and comes back."""
     rig.begin()
     before = rig.log(ONE)[-1][0]
@@ -28,7 +28,7 @@ def rejoins_with_a_tail(rig: Rig, *, compacted: bool) -> list[str]:
     rig.elect(TWO, [THREE])
     for _ in range(10):
         rig.propose(TWO)
-    rig.agree(TWO, [THREE])
+    rig.replicate(TWO, [THREE])
     if compacted:
         rig.compact(TWO)
     rig.join(ONE, TWO)
@@ -42,18 +42,18 @@ def rejoins_with_a_tail(rig: Rig, *, compacted: bool) -> list[str]:
 
 
 @pytest.mark.parametrize("compacted", [False, True])
-def test_hazard_01_s_ours_commits_only_what_a_leader_has_matched(ours: NewOurs, *, compacted: bool) -> None:
-    rig = ours(batch_bytes=1, bounds=SMALL)
+def test_hazard_01_s_ours_commits_only_what_a_leader_has_matched(make_cluster: NewOurs, *, compacted: bool) -> None:
+    rig = make_cluster(batch_bytes=1, bounds=SMALL)
     alone = rejoins_with_a_tail(rig, compacted=compacted)
     assert APPLIED not in {answer for op in alone for answer in rig.answers(op)}
     assert rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 2, A: a shorter batch that comes later cuts off what a longer one brought
 
 
-def asks_back_twice(rig: Rig) -> int:
+def asks_back_twice(rig: ScriptedCluster) -> int:
     """Two heartbeats in flight are both answered "I lack that"; the later answer is older than what was sent since.
 
     Node 3 has committed with node 2, and is about to hear of nothing that it does not know. Returns where the log of
@@ -64,16 +64,16 @@ def asks_back_twice(rig: Rig) -> int:
     for _ in range(5):
         rig.propose(ONE)
         rig.beat(ONE)
-    rig.agree(ONE, [THREE])
+    rig.replicate(ONE, [THREE])
     rig.cut(TWO, THREE)
     rig.elect(THREE, [ONE])
-    rig.agree(THREE, [ONE])
+    rig.replicate(THREE, [ONE])
     rig.cut(ONE, THREE)
     rig.join(TWO, THREE)
     rig.beat(THREE)
     rig.beat(THREE)
     rig.deliver(THREE, TWO)
-    assert rig.on_way(TWO, THREE) >= 2
+    assert rig.in_flight(TWO, THREE) >= 2
     rig.deliver(TWO, THREE, 1)
     for _ in range(4):
         rig.propose(THREE, 60)
@@ -87,10 +87,10 @@ def asks_back_twice(rig: Rig) -> int:
     return rig.log(TWO)[-1][0]
 
 
-def leader_goes(rig: Rig) -> None:
+def leader_goes(rig: ScriptedCluster) -> None:
     """Node 3 dies; node 2 and node 1, which was away, go on."""
     rig.kill(THREE)
-    if rig.life(TWO) is None:
+    if rig.live_process(TWO) is None:
         rig.start(TWO)
     rig.join(ONE, TWO)
     for name, voter in ((TWO, ONE), (ONE, TWO)):
@@ -100,22 +100,22 @@ def leader_goes(rig: Rig) -> None:
             continue
         for _ in range(3):
             rig.propose(name)
-        rig.agree(name, [voter])
+        rig.replicate(name, [voter])
         break
     rig.heal()
 
 
-def test_hazard_02_a_ours_cuts_off_nothing_that_matches(ours: NewOurs) -> None:
-    rig = ours(batch_bytes=80)
+def test_hazard_02_a_ours_cuts_off_nothing_that_matches(make_cluster: NewOurs) -> None:
+    rig = make_cluster(batch_bytes=80)
     before = asks_back_twice(rig)
     rig.deliver(THREE, TWO, 1)
     assert rig.log(TWO)[-1][0] >= before
-    assert len(rig.told(APPLIED)) == 9
+    assert len(rig.ops_with_outcome(APPLIED)) == 9
     leader_goes(rig)
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def acknowledged_in_parts(rig: Rig) -> int:
+def acknowledged_in_parts(rig: ScriptedCluster) -> int:
     """Three batches are on their way at once; what the first acknowledgement makes the leader send is all of it.
 
     Everything is committed by nodes 1 and 2 then. Returns where the log of node 2 ends.
@@ -128,21 +128,21 @@ def acknowledged_in_parts(rig: Rig) -> int:
     rig.join(ONE, TWO)
     rig.beat(ONE)
     rig.deliver(ONE, TWO)
-    assert rig.on_way(TWO, ONE) >= 2
+    assert rig.in_flight(TWO, ONE) >= 2
     rig.deliver(TWO, ONE, 1)
     rig.beat(ONE)
     rig.deliver(TWO, ONE)
     rig.beat(ONE)
-    assert len(rig.told(APPLIED)) == 6
+    assert len(rig.ops_with_outcome(APPLIED)) == 6
     return rig.log(TWO)[-1][0]
 
 
-def test_hazard_02_a_ours_sends_nothing_again_that_is_on_its_way(ours: NewOurs) -> None:
-    rig = ours(batch_bytes=100)
+def test_hazard_02_a_ours_sends_nothing_again_that_is_on_its_way(make_cluster: NewOurs) -> None:
+    rig = make_cluster(batch_bytes=100)
     before = acknowledged_in_parts(rig)
     end = rig.network.end(ONE, TWO)
     assert end is not None
-    words = [decode_frame(frame).message for _, frame in end.on_way]
+    words = [decode_frame(frame).message for _, frame in end.in_flight]
     assert not [word for word in words if isinstance(word, Append) and word.entries]
     rig.deliver(ONE, TWO)
     assert rig.log(TWO)[-1][0] == before
@@ -150,23 +150,23 @@ def test_hazard_02_a_ours_sends_nothing_again_that_is_on_its_way(ours: NewOurs) 
     rig.join(TWO, THREE)
     rig.elect(TWO, [THREE])
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 3, A': the same with one whole batch, and a process that dies between cutting off and adding
 
 
-def test_hazard_03_a_ours_may_die_at_any_place_while_it_takes_a_batch_again(ours: NewOurs) -> None:
+def test_hazard_03_a_ours_may_die_at_any_place_while_it_takes_a_batch_again(make_cluster: NewOurs) -> None:
     for place in range(1, 100):
-        rig = ours()
+        rig = make_cluster()
         before = asks_back_twice(rig)
-        rig.process(TWO).fuse = place
+        rig.process(TWO).crash_countdown = place
         rig.deliver(THREE, TWO, 1)
-        died = rig.life(TWO) is None
+        died = rig.live_process(TWO) is None
         if not died:
-            rig.process(TWO).fuse = None
+            rig.process(TWO).crash_countdown = None
         leader_goes(rig)
-        assert rig.found == set()
+        assert rig.violations == set()
         assert rig.log(TWO)[-1][0] >= before
         if not died:
             break
@@ -176,7 +176,7 @@ def test_hazard_03_a_ours_may_die_at_any_place_while_it_takes_a_batch_again(ours
 # ---- 10, B: an acknowledgement of an earlier leadership counts in a later one
 
 
-def hears_old_acknowledgements(rig: Rig) -> list[str]:
+def hears_old_acknowledgements(rig: ScriptedCluster) -> list[str]:
     """Five voters. What node 2 acknowledged in term 1 arrives in term 3, where it holds none of it."""
     one, two, three, four, five = rig.names
     rig.begin()
@@ -187,12 +187,12 @@ def hears_old_acknowledgements(rig: Rig) -> list[str]:
     rig.beat(one)
     rig.beat(one)
     rig.deliver(one, two)
-    assert rig.on_way(two, one) >= 1
+    assert rig.in_flight(two, one) >= 1
     rig.elect(three, [four, five])
-    rig.agree(three, [four, five])
+    rig.replicate(three, [four, five])
     for name in (three, four, five):
         rig.join(one, name)
-    rig.agree(three, [one])
+    rig.replicate(three, [one])
     rig.cut(three, one)
     rig.cut(three, two)
     rig.elect(one, [four, five])
@@ -213,13 +213,13 @@ def hears_old_acknowledgements(rig: Rig) -> list[str]:
     rig.elect(three, [two, five])
     for _ in range(3):
         rig.propose(three)
-    rig.agree(three, [two, five])
+    rig.replicate(three, [two, five])
     rig.heal()
     return answered
 
 
-def test_hazard_10_b_ours_counts_no_acknowledgement_of_an_earlier_term(ours: NewOurs) -> None:
-    rig = ours(voters=5)
+def test_hazard_10_b_ours_counts_no_acknowledgement_of_an_earlier_term(make_cluster: NewOurs) -> None:
+    rig = make_cluster(voters=5)
     assert hears_old_acknowledgements(rig) == []
-    assert rig.found == set()
-    assert rig.rested
+    assert rig.violations == set()
+    assert rig.converged

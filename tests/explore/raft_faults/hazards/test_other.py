@@ -11,23 +11,23 @@ from fencepost.cluster.messages import MAX_COMMAND_BYTES
 from fencepost.cluster.raft.applying import MAX_ENTRIES_PER_TICK
 from fencepost.cluster.raft.proposals import MAX_PROPOSALS
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.explore.raft_faults.hazards.rig import APPLIED, REFUSED, Rig
+from tests.explore.raft_faults.hazards.rig import APPLIED, REFUSED, ScriptedCluster
 
-NewOurs = Callable[..., Rig]
+NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
 
 # ---- a whole journal in one tick
 
 
-def test_hazard_24_o_ours_applies_a_bounded_part_in_each_tick(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_24_o_ours_applies_a_bounded_part_in_each_tick(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     for _ in range(600):
         rig.propose(ONE)
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     rig.propose(ONE)
-    rig.agree(ONE, [TWO, THREE])  # with it the disk learns how far everything is committed
+    rig.replicate(ONE, [TWO, THREE])  # with it the disk learns how far everything is committed
     rig.kill(TWO)
     for left in rig.world.disks[TWO].folder.glob("checkpoint.db*"):
         left.unlink()
@@ -44,32 +44,32 @@ def test_hazard_24_o_ours_applies_a_bounded_part_in_each_tick(ours: NewOurs) -> 
 # ---- a write that fails
 
 
-def test_hazard_24_o_ours_ends_at_a_write_that_fails_and_has_said_nothing_of_it(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_24_o_ours_ends_at_a_write_that_fails_and_has_said_nothing_of_it(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     before = rig.log(TWO)[-1]
     rig.process(TWO).log._db._has_space = lambda: False  # type: ignore[attr-defined]  # the simulator's
     op = rig.propose(ONE)
     rig.tick(ONE)
-    while rig.on_way(TWO, ONE):
+    while rig.in_flight(TWO, ONE):
         rig.deliver(TWO, ONE)
     rig.deliver(ONE, TWO)
-    assert {found.partition(": writing raft.db")[0] for found in rig.found} == {"node2 stopped"}
-    assert rig.on_way(TWO, ONE) == 0
+    assert {found.partition(": writing raft.db")[0] for found in rig.violations} == {"node2 stopped"}
+    assert rig.in_flight(TWO, ONE) == 0
     assert rig.answers(op) == []
-    rig.found.clear()
+    rig.violations.clear()
     rig.start(TWO)
     assert rig.log(TWO)[-1] == before
     rig.heal()
     assert rig.answers(op) == [APPLIED]
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- a file that is no journal
 
 
-def test_hazard_24_o_ours_opens_only_what_is_a_log(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_24_o_ours_opens_only_what_is_a_log(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     rig.kill(TWO)
     path = rig.world.disks[TWO].folder / "raft.db"
@@ -83,19 +83,19 @@ def test_hazard_24_o_ours_opens_only_what_is_a_log(ours: NewOurs) -> None:
 # ---- a command's meaning moves when the program grows
 
 
-def test_hazard_24_o_ours_stores_a_command_as_it_was_given(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_24_o_ours_stores_a_command_as_it_was_given(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     rig.propose(ONE, 3)
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     assert rig.process(TWO).log.entries[-1].command == REGULAR + b"op1 xxx"
 
 
 # ---- everything grows
 
 
-def test_hazard_24_o_ours_takes_so_much_and_no_more(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_24_o_ours_takes_so_much_and_no_more(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     rig.cut_off(ONE)
     ops = [rig.propose(ONE) for _ in range(MAX_PROPOSALS + 100)]
@@ -104,8 +104,8 @@ def test_hazard_24_o_ours_takes_so_much_and_no_more(ours: NewOurs) -> None:
     assert {answer for op in ops for answer in rig.answers(op)} == {REFUSED}
 
 
-def test_hazard_24_o_ours_takes_no_command_that_is_too_large(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_24_o_ours_takes_no_command_that_is_too_large(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     assert rig.answers(rig.propose(ONE, MAX_COMMAND_BYTES)) == [REFUSED]
 

@@ -4,16 +4,16 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, Rig
+from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
 
-NewOurs = Callable[..., Rig]
+NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
 
 # ---- 16, R: who lacks much is asked again and again
 
 
-def comes_back_with_another_tail(rig: Rig, seconds: float) -> bool:
+def comes_back_with_another_tail(rig: ScriptedCluster, seconds: float) -> bool:
     """A voter with 40 entries of its own meets a leader that has 60 others; does it catch up within this time?"""
     rig.begin()
     rig.cut_off(ONE)
@@ -23,23 +23,23 @@ def comes_back_with_another_tail(rig: Rig, seconds: float) -> bool:
     rig.elect(TWO, [THREE])
     for _ in range(60):
         rig.propose(TWO)
-    rig.agree(TWO, [THREE])
+    rig.replicate(TWO, [THREE])
     rig.elect(THREE, [TWO])
-    rig.agree(THREE, [TWO])
+    rig.replicate(THREE, [TWO])
     rig.join(ONE, TWO)
     rig.join(ONE, THREE)
     end_s = rig.now_s + seconds
     while rig.now_s < end_s and len(rig.state(ONE)) < 60:
-        rig.flow(0.1)
+        rig.run_for(0.1)
     return len(rig.state(ONE)) == 60
 
 
-def test_hazard_16_r_ours_finds_where_the_logs_part_and_sends_the_rest_once(ours: NewOurs) -> None:
-    rig = ours(batch_bytes=200)
+def test_hazard_16_r_ours_finds_where_the_logs_part_and_sends_the_rest_once(make_cluster: NewOurs) -> None:
+    rig = make_cluster(batch_bytes=200)
     assert comes_back_with_another_tail(rig, 1.0)
     assert rig.network.sent_bytes < 30_000
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 17, M: a command larger than a batch
@@ -47,11 +47,11 @@ def test_hazard_16_r_ours_finds_where_the_logs_part_and_sends_the_rest_once(ours
 
 @pytest.mark.parametrize("size", [65_536, 131_000 - 12, 131_072, 4_000_000])
 @pytest.mark.slow
-def test_hazard_17_m_ours_sends_a_large_command_whole(ours: NewOurs, size: int) -> None:
-    rig = ours(batch_bytes=65_536)
+def test_hazard_17_m_ours_sends_a_large_command_whole(make_cluster: NewOurs, size: int) -> None:
+    rig = make_cluster(batch_bytes=65_536)
     rig.begin()
     op = rig.propose(ONE, size)
-    rig.flow(0.2)
+    rig.run_for(0.2)
     assert rig.answers(op) == [APPLIED]
     assert rig.state(THREE) == [op]
 
@@ -59,17 +59,17 @@ def test_hazard_17_m_ours_sends_a_large_command_whole(ours: NewOurs, size: int) 
 # ---- 18, F: a follower needs a snapshot, and there is none yet
 
 
-def lags_behind_the_log(rig: Rig) -> None:
+def lags_behind_the_log(rig: ScriptedCluster) -> None:
     rig.begin()
     rig.cut_off(THREE)
     for _ in range(10):
         rig.propose(ONE)
-    rig.agree(ONE, [TWO])
+    rig.replicate(ONE, [TWO])
     rig.compact(ONE)
 
 
-def test_hazard_18_f_ours_tells_the_follower_once_a_heartbeat(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_18_f_ours_tells_the_follower_once_a_heartbeat(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     lags_behind_the_log(rig)
     rig.join(ONE, THREE)
     before = rig.network.sent
@@ -79,9 +79,11 @@ def test_hazard_18_f_ours_tells_the_follower_once_a_heartbeat(ours: NewOurs) -> 
         assert rig.network.sent - before <= 4 + 4 * beats
 
 
-def test_hazard_18_f_ours_puts_no_more_on_its_way_than_a_window(ours: NewOurs, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hazard_18_f_ours_puts_no_more_on_its_way_than_a_window(
+    make_cluster: NewOurs, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("fencepost.cluster.raft.progress.MAX_WINDOW_BYTES", 1000)
-    rig = ours(batch_bytes=200)
+    rig = make_cluster(batch_bytes=200)
     rig.begin()
     for _ in range(12):  # node 3 hears nothing for a while, and its link is alive
         for _ in range(5):
@@ -91,6 +93,6 @@ def test_hazard_18_f_ours_puts_no_more_on_its_way_than_a_window(ours: NewOurs, m
         rig.deliver(TWO, ONE)
     end = rig.network.end(ONE, THREE)
     assert end is not None
-    assert sum(len(frame) for _, frame in end.on_way) < 8_000
+    assert sum(len(frame) for _, frame in end.in_flight) < 8_000
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()

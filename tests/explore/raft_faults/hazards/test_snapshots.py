@@ -3,13 +3,13 @@
 from collections.abc import Callable
 
 from fencepost.cluster.snapshot.copy import OUTGOING
-from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, Rig
+from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
 
-NewOurs = Callable[..., Rig]
+NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
 
-def needs_a_snapshot(rig: Rig, tail: int) -> None:
+def needs_a_snapshot(rig: ScriptedCluster, tail: int) -> None:
     """Node 1 comes back, with a tail that no other voter has, to a leader whose log starts where it cannot follow."""
     rig.begin()
     rig.cut_off(ONE)
@@ -19,12 +19,12 @@ def needs_a_snapshot(rig: Rig, tail: int) -> None:
     rig.elect(TWO, [THREE])
     for _ in range(10):
         rig.propose(TWO)
-    rig.agree(TWO, [THREE])
+    rig.replicate(TWO, [THREE])
     rig.compact(TWO)
     rig.join(ONE, TWO)
 
 
-def answers_without_any_other_voter(rig: Rig) -> list[str]:
+def answers_without_any_other_voter(rig: ScriptedCluster) -> list[str]:
     """Return what callers are told of commands that no voter but node 2 has ever seen."""
     rig.cut(TWO, THREE)
     rig.silence(TWO, ONE)
@@ -34,7 +34,7 @@ def answers_without_any_other_voter(rig: Rig) -> list[str]:
     return [answer for op in ops for answer in rig.answers(op)]
 
 
-def send(rig: Rig, *, until: Callable[[], bool], to: str = ONE) -> None:
+def send(rig: ScriptedCluster, *, until: Callable[[], bool], to: str = ONE) -> None:
     """Let node 2 make a copy, and send pieces of it until something holds."""
     for _ in range(100):
         if until():
@@ -46,15 +46,15 @@ def send(rig: Rig, *, until: Callable[[], bool], to: str = ONE) -> None:
     raise AssertionError("it does not come to that")
 
 
-def whole(rig: Rig, name: str) -> bool:
+def whole(rig: ScriptedCluster, name: str) -> bool:
     return rig.process(name).replica._maintenance._receiver._check is not None
 
 
 # ---- 11, L3: what could not be loaded is acknowledged, with the follower's own end
 
 
-def test_hazard_11_l3_ours_installs_and_acknowledges_only_what_was_announced(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_11_l3_ours_installs_and_acknowledges_only_what_was_announced(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     needs_a_snapshot(rig, tail=30)
     outgoing = rig.world.disks[TWO].folder / OUTGOING
     for _ in range(2):
@@ -73,11 +73,11 @@ def test_hazard_11_l3_ours_installs_and_acknowledges_only_what_was_announced(our
     assert rig.match(TWO, ONE) == 0
     assert answers_without_any_other_voter(rig) == []
     assert rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def test_hazard_11_l3_ours_acknowledges_what_matches_and_not_where_its_own_log_ends(ours: NewOurs) -> None:
-    rig = ours(batch_bytes=1)
+def test_hazard_11_l3_ours_acknowledges_what_matches_and_not_where_its_own_log_ends(make_cluster: NewOurs) -> None:
+    rig = make_cluster(batch_bytes=1)
     rig.begin()
     rig.propose(ONE)
     rig.beat(ONE)
@@ -99,31 +99,31 @@ def test_hazard_11_l3_ours_acknowledges_what_matches_and_not_where_its_own_log_e
         assert rig.log(ONE)[:match] == rig.log(TWO)[:match]
     assert rig.match(TWO, ONE) == rig.log(TWO)[-1][0]
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 12, L4: a transfer goes on over another connection
 
 
-def test_hazard_12_l4_ours_begins_anew_over_the_next_connection(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_12_l4_ours_begins_anew_over_the_next_connection(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     needs_a_snapshot(rig, tail=30)
     receiving = rig.process(ONE).replica._maintenance._receiver
     send(rig, until=lambda: receiving._offset > 0)
     assert not whole(rig, ONE)
     rig.cut(ONE, TWO)
     rig.join(ONE, TWO)
-    rig.flow(1.0)
+    rig.run_for(1.0)
     assert rig.process(ONE).replica._maintenance.snapshots_installed == 1
     assert rig.state(ONE) == rig.state(TWO)
     assert rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 13, L5: an installation clears the log and goes back
 
 
-def copy_and_log_arrive(rig: Rig) -> None:
+def copy_and_log_arrive(rig: ScriptedCluster) -> None:
     """Node 1 has received a whole copy from node 2, which died; node 3 leads and brings the log, and what follows it.
 
     Node 3 has not heard how far node 2 had committed, so what it brings is acknowledged, and not applied.
@@ -146,7 +146,7 @@ def copy_and_log_arrive(rig: Rig) -> None:
     rig.elect(THREE, [ONE])
 
 
-def answers_come(rig: Rig) -> None:
+def answers_come(rig: ScriptedCluster) -> None:
     for _ in range(3):
         rig.propose(THREE)
     rig.tick(THREE)
@@ -155,11 +155,11 @@ def answers_come(rig: Rig) -> None:
         rig.deliver(ONE, THREE)
 
 
-def test_hazard_13_l5_ours_keeps_what_its_log_holds_behind_a_snapshot(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_13_l5_ours_keeps_what_its_log_holds_behind_a_snapshot(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     copy_and_log_arrive(rig)
     answers_come(rig)
-    assert rig.told(APPLIED)[-3:] == ["op11", "op12", "op13"]
+    assert rig.ops_with_outcome(APPLIED)[-3:] == ["op11", "op12", "op13"]
     end = rig.log(ONE)[-1]
     assert rig.tables(ONE) == []
     rig.work(ONE)
@@ -171,14 +171,14 @@ def test_hazard_13_l5_ours_keeps_what_its_log_holds_behind_a_snapshot(ours: NewO
     rig.join(ONE, TWO)
     rig.elect(ONE, [TWO])
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def test_hazard_13_l5_ours_never_goes_back_to_an_older_snapshot(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_13_l5_ours_never_goes_back_to_an_older_snapshot(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     copy_and_log_arrive(rig)
     answers_come(rig)
-    rig.agree(THREE, [ONE])
+    rig.replicate(THREE, [ONE])
     assert len(rig.state(ONE)) == 13
     applied = rig.process(ONE).checkpoint.applied_index
     rig.work(ONE)
@@ -186,23 +186,23 @@ def test_hazard_13_l5_ours_never_goes_back_to_an_older_snapshot(ours: NewOurs) -
     assert rig.process(ONE).checkpoint.applied_index == applied
     assert rig.process(ONE).replica._maintenance.snapshots_installed == 0
     rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 # ---- 14, L6: an older dump, begun earlier, replaces a newer one that was installed
 
 
-def test_hazard_14_l6_ours_replaces_its_checkpoint_only_while_no_thread_works_on_it(ours: NewOurs) -> None:
-    rig = ours(bounds=SMALL)
+def test_hazard_14_l6_ours_replaces_its_checkpoint_only_while_no_thread_works_on_it(make_cluster: NewOurs) -> None:
+    rig = make_cluster(bounds=SMALL)
     rig.begin()
     for _ in range(8):
         rig.propose(ONE)
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     rig.cut_off(THREE)
     rig.elect(TWO, [ONE])
     for _ in range(8):
         rig.propose(TWO)
-    rig.agree(TWO, [ONE])
+    rig.replicate(TWO, [ONE])
     rig.compact(TWO)
     process, upkeep = rig.process(THREE), rig.process(THREE).replica._maintenance
     rig.work(THREE)
@@ -221,4 +221,4 @@ def test_hazard_14_l6_ours_replaces_its_checkpoint_only_while_no_thread_works_on
     rig.tick(THREE)
     assert upkeep.snapshots_installed == 1
     assert rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()

@@ -15,10 +15,10 @@ import pytest
 from pysyncobj import syncobj
 
 from fencepost.cluster.messages import Append, Consensus, Frame, PreVote, RequestVote, encode_frame
-from tests.explore.raft_faults.hazards.rig import SMALL, Rig
+from tests.explore.raft_faults.hazards.rig import SMALL, ScriptedCluster
 from tests.explore.raft_faults.network import End
 
-NewOurs = Callable[..., Rig]
+NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 MEMBERSHIP = b"\x02"
 TRACE = "fencepost_test_a_stranger_was_here"
@@ -36,12 +36,12 @@ def bomb() -> bytes:
     return struct.pack("i", len(packed)) + packed
 
 
-def standing(rig: Rig) -> dict[str, Any]:
+def standing(rig: ScriptedCluster) -> dict[str, Any]:
     """What no stranger may change."""
-    return {name: (rig.term(name), rig.leads(name), rig.log(name), rig.state(name)) for name in rig.world.live}
+    return {name: (rig.term(name), rig.is_leader(name), rig.log(name), rig.state(name)) for name in rig.world.live}
 
 
-def hear(rig: Rig, name: str, link: End, raw: bytes) -> None:
+def hear(rig: ScriptedCluster, name: str, link: End, raw: bytes) -> None:
     rig.process(name).replica.received(link, raw)
     rig.tick(name)
 
@@ -67,11 +67,11 @@ def unwelcome(session: str, term: int, last: int) -> list[bytes]:
     ]
 
 
-def test_hazard_21_sec_ours_is_unmoved_by_what_no_voter_would_send(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_21_sec_ours_is_unmoved_by_what_no_voter_would_send(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     rig.propose(ONE)
-    rig.agree(ONE, [TWO, THREE])
+    rig.replicate(ONE, [TWO, THREE])
     before = standing(rig)
     follower = rig.process(TWO).replica
     frames = unwelcome(follower._peers.links[ONE].session, rig.term(TWO), rig.log(TWO)[-1][0])
@@ -83,14 +83,14 @@ def test_hazard_21_sec_ours_is_unmoved_by_what_no_voter_would_send(ours: NewOurs
     assert standing(rig) == before
     assert TRACE not in sys.modules
     assert rig.heal()
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 @pytest.mark.parametrize(
     "word", [PreVote(1 << 20, 99), RequestVote(1 << 20, 99, by_leader_transfer=True), Append(1, 1, 0, ())]
 )
-def test_hazard_21_sec_ours_takes_no_stranger_in(ours: NewOurs, word: Consensus) -> None:
-    rig = ours()
+def test_hazard_21_sec_ours_takes_no_stranger_in(make_cluster: NewOurs, word: Consensus) -> None:
+    rig = make_cluster()
     rig.begin()
     before = standing(rig)
     closed: list[str] = []
@@ -100,11 +100,11 @@ def test_hazard_21_sec_ours_takes_no_stranger_in(ours: NewOurs, word: Consensus)
     hear(rig, ONE, link, encode_frame(Frame("s99", 99, 0, 1, word)))
     assert closed == ["stranger is not a member of this cluster"]
     assert standing(rig) == before
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
-def test_hazard_21_sec_ours_drops_what_comes_over_an_older_link(ours: NewOurs) -> None:
-    rig = ours()
+def test_hazard_21_sec_ours_drops_what_comes_over_an_older_link(make_cluster: NewOurs) -> None:
+    rig = make_cluster()
     rig.begin()
     old = rig.process(ONE).replica._peers.links[TWO]
     rig.cut(ONE, TWO)
@@ -119,7 +119,7 @@ def test_hazard_21_sec_ours_drops_what_comes_over_an_older_link(ours: NewOurs) -
 
 
 def test_hazard_21_sec_ours_unpickles_nothing_and_opens_none_of_the_librarys_sockets(
-    ours: NewOurs, monkeypatch: pytest.MonkeyPatch
+    make_cluster: NewOurs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refused(*_: object) -> None:
         raise AssertionError
@@ -127,18 +127,18 @@ def test_hazard_21_sec_ours_unpickles_nothing_and_opens_none_of_the_librarys_soc
     for module, name in ((pickle, "loads"), (pickle, "load"), (pysyncobj.pickle, "loads"), (pysyncobj.pickle, "load")):
         monkeypatch.setattr(module, name, refused)
     monkeypatch.setattr(syncobj, "TCPTransport", refused)
-    rig = ours(bounds=SMALL)
+    rig = make_cluster(bounds=SMALL)
     rig.begin()
     rig.cut_off(THREE)
     for _ in range(10):
         rig.propose(ONE)
-    rig.agree(ONE, [TWO])
+    rig.replicate(ONE, [TWO])
     rig.compact(ONE)
     rig.compact(TWO)
     rig.kill(TWO)
     assert rig.heal()
     assert rig.process(THREE).replica._maintenance.snapshots_installed == 1
-    assert rig.found == set()
+    assert rig.violations == set()
 
 
 def test_hazard_21_sec_ours_imports_nothing_that_unpickles() -> None:

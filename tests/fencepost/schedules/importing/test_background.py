@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.imported import imported
+from tests.rigs.imported import run_import
 
 WORK = "(sleep 0.2; echo done >> {})"
 
@@ -22,7 +22,7 @@ def dkron(command: str) -> str:
 @pytest.mark.parametrize("form", ["crontab", "dkron"])
 def test_trailing_ampersand_is_removed(tmp_path: Path, form: str, line: str) -> None:
     line = line.format(tmp_path / "result")
-    found = imported(tmp_path, dkron(line) if form == "dkron" else f"@daily {line}\n")
+    found = run_import(tmp_path, dkron(line) if form == "dkron" else f"@daily {line}\n")
     (schedule,) = found.schedules.values()
     assert schedule.command is not None
     subprocess.run(schedule.command.argv, check=True)
@@ -44,7 +44,7 @@ def test_trailing_ampersand_is_removed(tmp_path: Path, form: str, line: str) -> 
     ],
 )
 def test_other_background_processes_block_the_job(tmp_path: Path, line: str) -> None:
-    found = imported(tmp_path, f"@daily {line}\n")
+    found = run_import(tmp_path, f"@daily {line}\n")
     assert found.schedules == {}
     assert "in the background" in found.comments().partition("# line 1:")[2]
 
@@ -65,12 +65,12 @@ def test_other_background_processes_block_the_job(tmp_path: Path, line: str) -> 
     ],
 )
 def test_foreground_commands_are_unchanged(tmp_path: Path, line: str) -> None:
-    (schedule,) = imported(tmp_path, f"@daily {line}\n").schedules.values()
+    (schedule,) = run_import(tmp_path, f"@daily {line}\n").schedules.values()
     assert schedule.command is not None
     assert schedule.command.argv[2] == line.replace(r"\%", "%")
 
 
 def test_bash_may_redirect_both_streams(tmp_path: Path) -> None:
-    (schedule,) = imported(tmp_path, "SHELL=/bin/bash\n@daily a &> b &\n").schedules.values()
+    (schedule,) = run_import(tmp_path, "SHELL=/bin/bash\n@daily a &> b &\n").schedules.values()
     assert schedule.command is not None
     assert schedule.command.argv == ("/bin/bash", "-c", "cd; a &> b")

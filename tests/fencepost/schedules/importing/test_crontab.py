@@ -8,7 +8,7 @@ import pytest
 from fencepost.main import main
 from fencepost.schedules.importing.files import is_system_crontab, read_source
 from fencepost.schedules.importing.job import Defaults
-from tests.rigs.imported import imported, runs
+from tests.rigs.imported import run_import, runs
 
 CRONTAB = r"""
 # the usual
@@ -26,7 +26,7 @@ this is no line
 
 
 def test_each_line_is_imported_or_explained(tmp_path: Path) -> None:
-    found = imported(tmp_path, CRONTAB, defaults=Defaults("ops", "Europe/Berlin"))
+    found = run_import(tmp_path, CRONTAB, defaults=Defaults("ops", "Europe/Berlin"))
     jobs = {
         each.name: (each.cron, each.command.argv[2]) for each in found.schedules.values() if each.command is not None
     }
@@ -48,14 +48,14 @@ def test_each_line_is_imported_or_explained(tmp_path: Path) -> None:
 
 def test_mailto_is_noted(tmp_path: Path) -> None:
     text = "MAILTO='ops@example.com'\n@daily a\nMAILTO=\n@daily b\nMAILTO=dev\x1b[2J\n@reboot c\n"
-    notes = [line for line in imported(tmp_path, text).text.splitlines() if "MAILTO" in line]
+    notes = [line for line in run_import(tmp_path, text).text.splitlines() if "MAILTO" in line]
     assert [line.partition(" is not")[0] for line in notes] == ['# MAILTO="ops@example.com"', '# MAILTO="dev\ufffd[2J"']
     assert all("[[notify]]" in line for line in notes)
 
 
 def test_system_crontab_has_users_and_unique_names(tmp_path: Path) -> None:
     text = "CRON_TZ=Asia/Tokyo\n17 * * * * root cd / && run-parts /etc/cron.hourly\n25 6 * * * root run-parts /etc/cron.daily\n"
-    found = imported(tmp_path, text, defaults=Defaults(system=True)).schedules
+    found = run_import(tmp_path, text, defaults=Defaults(system=True)).schedules
     assert [each.command.user for each in found.values() if each.command is not None] == ["root", "root"]
     assert [name.rpartition("-")[0] for name in found] == ["run-parts", "run-parts"]
     assert len(found) == 2
@@ -65,20 +65,20 @@ def test_system_crontab_has_users_and_unique_names(tmp_path: Path) -> None:
 def test_names_survive_changes_to_other_jobs(tmp_path: Path) -> None:
     def named(*arguments: str) -> dict[str, str]:
         text = "".join(f"0 {hour} * * * /srv/rollup.sh {each}\n" for hour, each in enumerate(arguments))
-        found = imported(tmp_path, text).schedules.values()
+        found = run_import(tmp_path, text).schedules.values()
         return {each.command.argv[2]: each.name for each in found if each.command is not None}
 
     before = named("hourly", "daily", "weekly")
     assert len(set(before.values())) == 3
     assert named("yearly", "hourly", "daily", "weekly").items() > before.items()
     assert named("weekly", "daily").items() < before.items()
-    twice = imported(tmp_path, "0 8 * * * report\n0 20 * * * report\n")
+    twice = run_import(tmp_path, "0 8 * * * report\n0 20 * * * report\n")
     assert len(twice.schedules) == 2
     assert "numbered by position" in twice.comments()
 
 
 def test_user_column_is_detected_without_local_accounts(tmp_path):
-    found = imported(tmp_path, "0 4\t* * *\twww-data\tcd /srv && ./clean\n@daily deploy -n /bin/a\n")
+    found = run_import(tmp_path, "0 4\t* * *\twww-data\tcd /srv && ./clean\n@daily deploy -n /bin/a\n")
     assert [(each.command.user, each.command.argv[2]) for each in found.schedules.values()] == [
         ("www-data", "cd /srv && ./clean"),
         ("deploy", "/bin/a"),
@@ -99,17 +99,17 @@ def test_location_implies_the_user_column(tmp_path, capsys, path):
 @pytest.mark.parametrize("rest", ["deploy /bin/a", "postgres vacuumdb -a", "git cd /srv", "munin [ -x /a ] && /a"])
 def test_possible_user_column_needs_a_decision(tmp_path, rest):
     line = f"0 3 * * * {rest}"
-    found = imported(tmp_path, line, defaults=Defaults(is_program={"git"}.__contains__))
+    found = run_import(tmp_path, line, defaults=Defaults(is_program={"git"}.__contains__))
     assert found.draft()["cron"] == "0 3 * * *"
     assert "--system" in found.job_comments()
-    assert imported(tmp_path, line, defaults=Defaults(system=True)).only().command.user == rest.split()[0]
-    assert imported(tmp_path, line, defaults=Defaults(system=False)).only().command.argv[2] == rest
+    assert run_import(tmp_path, line, defaults=Defaults(system=True)).only().command.user == rest.split()[0]
+    assert run_import(tmp_path, line, defaults=Defaults(system=False)).only().command.argv[2] == rest
 
 
 @pytest.mark.parametrize("rest", ["/usr/bin/php /srv/a.php", "php /srv/a.php", "cd /srv && a", "backup --all"])
 def test_program_is_not_taken_for_a_user(tmp_path, rest):
-    assert imported(tmp_path, f"@daily {rest}").only().command.argv[2] == rest
-    assert "user" not in imported(tmp_path, f"@daily {rest}", defaults=Defaults(system=True)).draft()["command"]
+    assert run_import(tmp_path, f"@daily {rest}").only().command.argv[2] == rest
+    assert "user" not in run_import(tmp_path, f"@daily {rest}", defaults=Defaults(system=True)).draft()["command"]
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ def test_program_is_not_taken_for_a_user(tmp_path, rest):
     ],
 )
 def test_extra_columns_are_not_part_of_the_command(tmp_path, line, expected):
-    schedule = imported(tmp_path, line).only()
+    schedule = run_import(tmp_path, line).only()
     assert (runs(schedule, count=2), schedule.command.argv[2]) == (expected, "/bin/a")
 
 
@@ -146,18 +146,18 @@ def test_extra_columns_are_not_part_of_the_command(tmp_path, line, expected):
     ],
 )
 def test_ambiguous_lines_become_drafts(tmp_path, line, reason):
-    found = imported(tmp_path, line)
+    found = run_import(tmp_path, line)
     assert "/bin/a" in found.draft()["command"]["argv"][2]
     assert reason in found.job_comments()
 
 
 def test_supercronic_has_literal_percent_and_file_wide_variables(tmp_path):
-    schedule = imported(tmp_path, "15 4 * * * * date +%F\nA=1", form="supercronic").only()
+    schedule = run_import(tmp_path, "15 4 * * * * date +%F\nA=1", form="supercronic").only()
     assert (schedule.cron, schedule.command.argv[2], schedule.command.env) == ("15 4 * * *", "date +%F", {"A": "1"})
 
 
 def test_random_delays_become_jitter_within_the_catch_up_window(tmp_path):
-    schedule = imported(tmp_path, "RANDOM_DELAY=120\n10~30 2~4 * * * /bin/a").only()
+    schedule = run_import(tmp_path, "RANDOM_DELAY=120\n10~30 2~4 * * * /bin/a").only()
     assert schedule.cron in {"10 2 * * *", "10 3 * * *", "10 4 * * *"}
     assert (schedule.jitter_ms, schedule.command.env) == (140 * 60_000, {})
     assert schedule.catch_up.window_s > 140 * 60
@@ -166,17 +166,17 @@ def test_random_delays_become_jitter_within_the_catch_up_window(tmp_path):
 @pytest.mark.parametrize("command", ["echo > out", "touch ./out", "cd . && touch out"])
 def test_relative_paths_start_in_the_home_directory(tmp_path, command):
     (tmp_path / "home").mkdir()
-    argv = imported(tmp_path, f"@daily {command}").only().command.argv
+    argv = run_import(tmp_path, f"@daily {command}").only().command.argv
     subprocess.run(argv, cwd=tmp_path, env={"HOME": str(tmp_path / "home")}, check=True)
     assert (tmp_path / "home/out").exists()
 
 
 def test_reboot_line_does_not_rename_the_same_scheduled_command(tmp_path):
-    assert imported(tmp_path, "@reboot /bin/a\n@daily /bin/a").only().name == "a"
+    assert run_import(tmp_path, "@reboot /bin/a\n@daily /bin/a").only().name == "a"
 
 
 def test_only_a_line_feed_ends_a_line(tmp_path: Path) -> None:
-    found = imported(tmp_path, "# \x0b* * * * * a\n* * * * * b\x0c/c\u2028\n")
+    found = run_import(tmp_path, "# \x0b* * * * * a\n* * * * * b\x0c/c\u2028\n")
     (schedule,) = found.schedules.values()
     assert schedule.command is not None
     assert schedule.command.argv[2] == "b\x0c/c"
@@ -184,7 +184,7 @@ def test_only_a_line_feed_ends_a_line(tmp_path: Path) -> None:
 
 def test_home_sets_cwd_and_tz_does_not_set_the_zone(tmp_path: Path) -> None:
     text = "TZ=America/New_York\nHOME=/srv/app\n0 3 * * * ./close\n"
-    (schedule,) = imported(tmp_path, text, defaults=Defaults(timezone="Europe/Berlin")).schedules.values()
+    (schedule,) = run_import(tmp_path, text, defaults=Defaults(timezone="Europe/Berlin")).schedules.values()
     assert schedule.command is not None
     assert (schedule.timezone, schedule.command.cwd) == ("Europe/Berlin", "/srv/app")
     assert schedule.command.env == {"TZ": "America/New_York", "HOME": "/srv/app"}
@@ -192,7 +192,7 @@ def test_home_sets_cwd_and_tz_does_not_set_the_zone(tmp_path: Path) -> None:
 
 def test_cron_tz_is_noted(tmp_path: Path) -> None:
     text = "0 1 * * * a\nCRON_TZ=Asia/Tokyo\n0 1 * * * b\nCRON_TZ=Europe/Berlin\n0 1 * * * c\n"
-    found = imported(tmp_path, text, defaults=Defaults(timezone="Europe/Berlin"))
+    found = run_import(tmp_path, text, defaults=Defaults(timezone="Europe/Berlin"))
     assert [each.timezone for each in found.schedules.values()] == ["Europe/Berlin", "Asia/Tokyo", "Europe/Berlin"]
     assert found.comments().count("Debian's cron ignores it and uses Europe/Berlin") == 1
 
@@ -202,7 +202,7 @@ def test_directory_of_crontabs(tmp_path: Path, capsys: pytest.CaptureFixture[str
     (tmp_path / "two").write_text("\n0 1 * * * www-data b\n")
     (tmp_path / "three.disabled").write_text("0 1 * * * root c\n")
     defaults = Defaults(system=True, timezone="UTC")
-    found = imported(tmp_path, read_source(tmp_path, system=True), defaults=defaults)
+    found = run_import(tmp_path, read_source(tmp_path, system=True), defaults=defaults)
     commands = {name: each.command for name, each in found.schedules.items() if each.command is not None}
     assert {name: (each.user, each.env) for name, each in commands.items()} == {
         "a": ("root", {"PATH": "/opt/bin"}),
@@ -227,7 +227,7 @@ def test_directory_of_crontabs(tmp_path: Path, capsys: pytest.CaptureFixture[str
     ],
 )
 def test_percent_starts_standard_input(tmp_path: Path, line: str, written: str) -> None:
-    (schedule,) = imported(tmp_path, f"SHELL=/bin/bash\n0 1 * * * {line}\n").schedules.values()
+    (schedule,) = run_import(tmp_path, f"SHELL=/bin/bash\n0 1 * * * {line}\n").schedules.values()
     assert schedule.command is not None
     done = subprocess.run(schedule.command.argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True)
     assert done.stdout == written
@@ -235,6 +235,6 @@ def test_percent_starts_standard_input(tmp_path: Path, line: str, written: str) 
 
 def test_only_outer_quotes_are_removed(tmp_path: Path) -> None:
     text = """A="--mode 'fast'"\nB='x'\nC=it's\n@daily a\n"""
-    (schedule,) = imported(tmp_path, text).schedules.values()
+    (schedule,) = run_import(tmp_path, text).schedules.values()
     assert schedule.command is not None
     assert schedule.command.env == {"A": "--mode 'fast'", "B": "x", "C": "it's"}

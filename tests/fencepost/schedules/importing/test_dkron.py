@@ -10,12 +10,12 @@ import pytest
 
 from fencepost.models.common import Overlap
 from fencepost.models.definitions import CatchUpBody, RetryBody
-from tests.rigs.imported import Imported, imported, runs
-from tests.rigs.scripted_voter import ScriptedVoter, answers
+from tests.rigs.imported import Imported, run_import, runs
+from tests.rigs.scripted_voter import ScriptedVoter, responds_json
 
 
 def job(folder: Path, *, executor: str = "shell", config: dict[str, str] | None = None, **more: Any) -> Imported:
-    return imported(folder, json.dumps([listed(executor=executor, config=config, **more)]))
+    return run_import(folder, json.dumps([listed(executor=executor, config=config, **more)]))
 
 
 def listed(*, executor: str = "shell", config: dict[str, str] | None = None, **more: Any) -> dict[str, Any]:
@@ -128,7 +128,7 @@ def test_dependent_jobs(tmp_path: Path) -> None:
     second = listed(name="Load_DB 2", parent_job="first", schedule="")
     orphan = listed(name="orphan", parent_job="off", schedule="")
     jobs = [last, second, listed(name="first"), listed(name="off", disabled=True), orphan]
-    found = imported(tmp_path, json.dumps(jobs))
+    found = run_import(tmp_path, json.dumps(jobs))
     assert {name: each.after for name, each in found.schedules.items()} == {
         "first": None,
         "load_db-2": "first",
@@ -149,7 +149,7 @@ def test_multi_node_jobs_are_reported(tmp_path: Path) -> None:
     ("method", "body", "expects"), [("GET", "", ""), ("POST", "@all", "201,202"), ("PUT", "x=1", "200")]
 )
 def test_http_executor(tmp_path: Path, method: str, body: str, expects: str) -> None:
-    with ScriptedVoter(answers(201, "made")) as server:
+    with ScriptedVoter(responds_json(201, "made")) as server:
         headers = json.dumps(["X-Team: billing"])
         config = {
             "method": method,
@@ -161,7 +161,7 @@ def test_http_executor(tmp_path: Path, method: str, body: str, expects: str) -> 
         command = job(tmp_path, executor="http", config=config).schedules["one"].command
         assert command is not None
         done = subprocess.run(command.argv, capture_output=True, text=True, check=False, timeout=60)
-    (heard,) = server.heard
+    (heard,) = server.requests
     assert (heard.line, heard.body) == (f"{method} /hook?a={{7,8}}[1-2] HTTP/1.1", body.encode())
     assert heard.headers["x-team"] == "billing"
     assert "content-type" not in heard.headers

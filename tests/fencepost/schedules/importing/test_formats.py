@@ -15,7 +15,7 @@ from fencepost.schedules.importing import host
 from fencepost.schedules.importing.files import read_source
 from fencepost.schedules.importing.job import Defaults
 from fencepost.schedules.schedule_file import load_schedules
-from tests.rigs.imported import imported
+from tests.rigs.imported import run_import
 from tests.rigs.live_management import change, live_cluster
 from tests.rigs.management import decoded
 from tests.rigs.processes import ENVIRON, FENCEPOST
@@ -77,7 +77,7 @@ def test_format_is_detected_in_any_unicode_encoding(
 @pytest.mark.parametrize("form", TEXTS)
 async def test_voter_accepts_the_output(tmp_path: Path, form: str) -> None:
     owner, _, _ = live_cluster()
-    imported(tmp_path, TEXTS[form])
+    run_import(tmp_path, TEXTS[form])
     body = msgspec.to_builtins(load_schedules(tmp_path / "schedules.toml"))
     assert decoded(await change(owner, "/v1/apply", body, 1))["schedules"][0]["outcome"] == "created"
 
@@ -111,7 +111,7 @@ def test_header_like_comments_do_not_mix_units(tmp_path: Path, before: str) -> N
     (tmp_path / "a.service").write_text("[Service]\nExecStart=/bin/a\n")
     (tmp_path / "b.service").write_text(f"{before}# /etc/systemd/system/a.service\n[Service]\nExecStart=/bin/b\n")
     (tmp_path / "a.service (old).service").write_text("[Service]\nExecStart=/bin/old\n")
-    schedules = imported(tmp_path, read_source(tmp_path)).schedules
+    schedules = run_import(tmp_path, read_source(tmp_path)).schedules
     assert {name: each.command and each.command.argv for name, each in schedules.items()} == {
         "a": ("/bin/a",),
         "b": ("/bin/b",),
@@ -120,7 +120,7 @@ def test_header_like_comments_do_not_mix_units(tmp_path: Path, before: str) -> N
 
 def test_conflicting_units_are_refused(tmp_path: Path) -> None:
     with pytest.raises(InputError, match=r"two different units are named sync\.service"):
-        imported(tmp_path, f"{UNITS}\n{UNITS.partition('/5')[2]}User=a")
+        run_import(tmp_path, f"{UNITS}\n{UNITS.partition('/5')[2]}User=a")
 
 
 @pytest.mark.parametrize("form", TEXTS)
@@ -152,7 +152,7 @@ def test_shadow(tmp_path: Path, capsys: pytest.CaptureFixture[str], form: str) -
 @pytest.mark.parametrize("form", TEXTS)
 def test_appended_keys_belong_to_the_schedule(tmp_path: Path, form: str) -> None:
     text = TEXTS[form].replace("*/5 * * * * /", "PATH=/bin\n*/5 * * * * /")
-    text = imported(tmp_path, text, defaults=Defaults(timezone="UTC")).text
+    text = run_import(tmp_path, text, defaults=Defaults(timezone="UTC")).text
     added = ['expect = "26h"', 'pool = "reports"', "command.timeout = '1h'", "command.env.LEVEL = '1'"]
     (tmp_path / "schedules.toml").write_text("\n".join([text, *added]))
     (schedule,) = load_schedules(tmp_path / "schedules.toml").schedules
@@ -162,7 +162,7 @@ def test_appended_keys_belong_to_the_schedule(tmp_path: Path, form: str) -> None
 
 
 def test_header_advice_is_valid(tmp_path: Path) -> None:
-    text = imported(tmp_path, "PATH=/usr/bin:/bin\n0 3 * * * x\n").text
+    text = run_import(tmp_path, "PATH=/usr/bin:/bin\n0 3 * * * x\n").text
     added = re.findall(r"set ([a-z_.]+ = .*?) to", text)
     assert [each.partition(" ")[0] for each in added] == [
         "overlap",
@@ -178,16 +178,16 @@ def test_header_advice_is_valid(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("form", TEXTS)
 def test_namespace(tmp_path: Path, form: str) -> None:
-    assert "fencepost import --namespace NS" in imported(tmp_path, TEXTS[form]).comments()
-    named = imported(tmp_path, TEXTS[form], defaults=Defaults(namespace="host2"))
+    assert "fencepost import --namespace NS" in run_import(tmp_path, TEXTS[form]).comments()
+    named = run_import(tmp_path, TEXTS[form], defaults=Defaults(namespace="host2"))
     assert "--namespace" not in named.comments()
     assert {each.namespace for each in named.schedules.values()} == {"host2"}
 
 
 @pytest.mark.parametrize("form", TEXTS)
 async def test_pool(tmp_path: Path, form: str) -> None:
-    assert "fencepost import --pool POOL" in imported(tmp_path, TEXTS[form]).comments()
-    named = imported(tmp_path, TEXTS[form], defaults=Defaults(pool="db1"))
+    assert "fencepost import --pool POOL" in run_import(tmp_path, TEXTS[form]).comments()
+    named = run_import(tmp_path, TEXTS[form], defaults=Defaults(pool="db1"))
     assert "fencepost worker add NAME --pools db1" in named.comments()
     assert {each.pool for each in named.schedules.values()} == {"db1"}
     owner, _, _ = live_cluster()
@@ -272,7 +272,7 @@ def test_legacy_bytes_matter_only_in_commands(tmp_path, capsys, form):
     file.write_text(comment + TEXTS[form], encoding="latin-1")
     written(tmp_path, capsys, str(file))
     file.write_text(TEXTS[form].replace("--quiet", "/café"), encoding="latin-1")
-    assert imported(tmp_path, read_source(file)).draft()["command"]["argv"][-1].endswith("/café")
+    assert run_import(tmp_path, read_source(file)).draft()["command"]["argv"][-1].endswith("/café")
     file.write_text(TEXTS[form].replace("--quiet", "/файл"), encoding="koi8-r")
     assert '/файл"]' in written(tmp_path, capsys, str(file), "--encoding", "koi8-r")
     assert [main(["import", str(file), "--encoding", each]) for each in ("ascii", "hex", "none")] == [2, 2, 2]

@@ -9,7 +9,7 @@ import pytest
 from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody, RetryBody
 from fencepost.worker.protocol import SecretName
-from tests.rigs.imported import Imported, imported, runs
+from tests.rigs.imported import Imported, run_import, runs
 
 # In the form of `kubectl get cronjobs -A -o yaml`.
 LIST = """\
@@ -67,13 +67,13 @@ def cronjob(
     work = {"image": "busybox:1.36", "command": ["date"], **(container or {})}
     template = {"spec": {"template": {"spec": {"containers": [work]}}, **(job or {})}}
     document = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "one"}}
-    return imported(
+    return run_import(
         folder, json.dumps({**document, "spec": {"schedule": "0 1 * * *", "jobTemplate": template, **spec}})
     )
 
 
 def test_kubectl_list(tmp_path: Path) -> None:
-    found = imported(tmp_path, LIST)
+    found = run_import(tmp_path, LIST)
     assert found.text.count("\n[[schedule]]") == 2
     assert "Secret ledger-db into secrets/billing/ledger-db.password" in found.comments()
     assert "image registry.example/ledger:7" in found.comments()
@@ -89,7 +89,7 @@ def test_kubectl_list(tmp_path: Path) -> None:
 
 
 def test_policies_and_command(tmp_path: Path) -> None:
-    (schedule,) = imported(
+    (schedule,) = run_import(
         tmp_path, LIST.partition("- apiVersion: batch/v1\n  kind: CronJob\n  metadata: {")[0]
     ).schedules.values()
     assert (schedule.namespace, schedule.timezone, schedule.overlap) == ("billing", "Europe/Berlin", "queue_one")
@@ -167,7 +167,7 @@ def test_several_containers(tmp_path: Path) -> None:
 
 def test_invalid_cronjob(tmp_path: Path) -> None:
     text = "kind: CronJob\nmetadata: {name: half}\nspec: {schedule: 5}\n"
-    assert "# CronJob default/half\n# Not imported: " in imported(tmp_path, text).text
+    assert "# CronJob default/half\n# Not imported: " in run_import(tmp_path, text).text
 
 
 def test_pod_fields_are_translated_or_noted(tmp_path):
@@ -180,9 +180,9 @@ def test_pod_fields_are_translated_or_noted(tmp_path):
 
 def test_dates_times_and_aliases_in_yaml(tmp_path):
     text = LIST.replace("[date]", "[&a date, 2024-02-30, 12:30, =, *a]")
-    assert imported(tmp_path, text).only().command.argv == ("date", "2024-02-30", "12:30", "=", "date")
+    assert run_import(tmp_path, text).only().command.argv == ("date", "2024-02-30", "12:30", "=", "date")
 
 
 def test_unrendered_helm_template(tmp_path):
     with pytest.raises(InputError, match="helm template"):
-        imported(tmp_path, "{{- if .Values.enabled }}\nkind: CronJob\n{{- end }}\n")
+        run_import(tmp_path, "{{- if .Values.enabled }}\nkind: CronJob\n{{- end }}\n")

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from fencepost.errors import InputError
 from fencepost.schedules.importing import dkron
 from fencepost.schedules.importing.job import Defaults
-from tests.rigs.imported import imported
+from tests.rigs.imported import run_import
 from tests.rigs.processes import ENVIRON, FENCEPOST
 
 TIMER = "[Timer]\nOnCalendar=daily\n[Service]\n"
@@ -42,14 +42,14 @@ FRAGMENTS += ["${X}", "%H", "/0", "!!bool ", "!!int ", *"\n\u2028\xa0\x1c '\"\\%
 @pytest.mark.parametrize("name", SAMPLES)
 @pytest.mark.slow
 def test_mutated_input_never_crashes(tmp_path, name):
-    assert imported(tmp_path, SAMPLES[name]).schedules
+    assert run_import(tmp_path, SAMPLES[name]).schedules
     random, errors = Random(name), []
     for _ in range(100):
         tokens = re.findall(r"\d+|\w+|\W", SAMPLES[name])
         for _ in range(random.randint(1, 2)):
             tokens[random.randrange(len(tokens))] = random.choice(FRAGMENTS)
         try:
-            imported(tmp_path, "".join(tokens))
+            run_import(tmp_path, "".join(tokens))
         except InputError as error:
             errors.append(str(error))
     assert not [each for each in errors if "\n" in each]
@@ -91,7 +91,7 @@ EXCESSIVE = {
 def test_excessive_input_is_refused(tmp_path, name):
     build, reason = EXCESSIVE[name]
     with pytest.raises(InputError, match=reason):
-        imported(tmp_path, build())
+        run_import(tmp_path, build())
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from fencepost.main import main
 from fencepost.schedules.importing.encoding import decode
 from fencepost.schedules.importing.job import Defaults
 from fencepost.worker.protocol.targets import PodTarget
-from tests.rigs.imported import imported
+from tests.rigs.imported import run_import
 
 PODS = Defaults(pods=True, namespace="ops")
 CRONJOB = """\
@@ -41,7 +41,7 @@ spec:
 
 def convert(folder, old="", new=""):
     assert old in CRONJOB
-    return imported(folder, CRONJOB.replace(old, new), defaults=PODS)
+    return run_import(folder, CRONJOB.replace(old, new), defaults=PODS)
 
 
 def test_the_whole_template_survives_the_schedule_file(tmp_path):
@@ -122,14 +122,14 @@ def test_a_job_that_would_behave_differently_is_commented_out(tmp_path, old, new
 
 def test_names_from_several_namespaces_do_not_depend_on_order(tmp_path):
     documents = [CRONJOB, CRONJOB.replace("namespace: db", "namespace: other")]
-    first, second = (imported(tmp_path, "---\n".join(each), defaults=PODS) for each in (documents, documents[::-1]))
+    first, second = (run_import(tmp_path, "---\n".join(each), defaults=PODS) for each in (documents, documents[::-1]))
     assert len(first.schedules) == 2
     assert first.schedules == second.schedules
 
 
 def test_other_formats_are_rejected(tmp_path):
     with pytest.raises(InputError, match="--pods applies only to Kubernetes"):
-        imported(tmp_path, "0 3 * * * /bin/true\n", defaults=PODS)
+        run_import(tmp_path, "0 3 * * * /bin/true\n", defaults=PODS)
 
 
 def test_the_option_selects_pod_targets(tmp_path, capsys):

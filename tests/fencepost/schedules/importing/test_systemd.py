@@ -9,7 +9,7 @@ from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody
 from fencepost.schedules.importing.files import read_source
 from fencepost.schedules.importing.job import Defaults
-from tests.rigs.imported import Imported, imported, runs
+from tests.rigs.imported import Imported, run_import, runs
 
 SERVICE = "[Service]\nType=oneshot\nExecStart=/usr/bin/true\n"
 
@@ -55,7 +55,7 @@ TIMESPANS = {"90": 90, "5min 20s": 320, "1h30m": 5_400, "1.5h": 5_400, "2 weeks"
 
 def timer(folder: Path, timer: str, service: str = SERVICE, name: str = "backup") -> Imported:
     text = f"# /etc/systemd/system/{name}.timer\n[Timer]\n{timer}\n# /etc/systemd/system/{name}.service\n{service}"
-    return imported(folder, text)
+    return run_import(folder, text)
 
 
 @pytest.mark.parametrize("expression", CALENDAR)
@@ -104,7 +104,7 @@ OnCalendar=
 OnCalendar=Sun 04:00
 # /usr/lib/systemd/system/backup.service
 """
-    assert runs(imported(tmp_path, text + SERVICE).schedules["backup"], count=1) == ["2026-11-01 04:00:00"]
+    assert runs(run_import(tmp_path, text + SERVICE).schedules["backup"], count=1) == ["2026-11-01 04:00:00"]
 
 
 def test_command_and_environment(tmp_path: Path) -> None:
@@ -187,8 +187,8 @@ def test_material_differences_block_the_job(tmp_path: Path, more_timer: str, mor
 
 def test_template_instance(tmp_path: Path) -> None:
     text = "# /lib/systemd/system/dump@.timer\n[Timer]\nOnCalendar=daily\n# /lib/systemd/system/dump@.service\n[Service]\nExecStart=/bin/dump %i %I\n"
-    assert "--instance" in imported(tmp_path, text).comments()
-    (schedule,) = imported(tmp_path, text.replace("dump@.timer", "dump@15-main.timer")).schedules.values()
+    assert "--instance" in run_import(tmp_path, text).comments()
+    (schedule,) = run_import(tmp_path, text.replace("dump@.timer", "dump@15-main.timer")).schedules.values()
     assert schedule.command is not None
     assert schedule.command.argv == ("/bin/dump", "15-main", "15/main")
 
@@ -202,12 +202,12 @@ def test_service_without_a_command(tmp_path: Path, line: str) -> None:
 
 def test_missing_service(tmp_path: Path) -> None:
     text = "# /etc/systemd/system/a.timer\n[Timer]\nOnCalendar=daily\nUnit=b.service\n"
-    assert "systemctl cat a.timer b.service" in imported(tmp_path, text).comments()
+    assert "systemctl cat a.timer b.service" in run_import(tmp_path, text).comments()
 
 
 def run_service(folder, lines, *, system=True):
     text = f"[Timer]\nOnCalendar=daily\n[Service]\nType=oneshot\n{lines}\n"
-    command = imported(folder, text, defaults=Defaults(system=system)).only().command
+    command = run_import(folder, text, defaults=Defaults(system=system)).only().command
     env = {"HOME": str(folder), **command.env}
     return subprocess.run(command.argv, env=env, cwd=command.cwd, capture_output=True, text=True, check=False)
 
@@ -227,7 +227,7 @@ def test_defaults_are_accepted_and_minor_directives_noted(tmp_path):
 )
 def test_a_job_that_uses_its_private_tmp_is_commented_out(tmp_path, private, path, blocked):
     text = f"[Timer]\nOnCalendar=daily\n[Service]\nPrivateTmp={private}\nExecStart=/bin/find {path} -delete\n"
-    assert ("Needs review: PrivateTmp" in imported(tmp_path, text).job_comments()) == blocked
+    assert ("Needs review: PrivateTmp" in run_import(tmp_path, text).job_comments()) == blocked
 
 
 def test_catch_up_window_does_not_cap_the_random_delay(tmp_path):
@@ -245,8 +245,8 @@ def test_user_specifiers_are_resolved_at_run_time(tmp_path):
 
 def test_directory_specifiers_need_a_known_scope(tmp_path):
     text = "[Timer]\nOnCalendar=daily\n[Service]\nExecStart=/bin/a %E"
-    assert not imported(tmp_path, text).schedules
-    command = imported(tmp_path, f"# /home/app/.config/systemd/user/a.timer\n{text}").only().command
+    assert not run_import(tmp_path, text).schedules
+    command = run_import(tmp_path, f"# /home/app/.config/systemd/user/a.timer\n{text}").only().command
     assert (command.argv, command.cwd) == (("/bin/a", "/home/app/.config"), "/home/app")
 
 
@@ -298,13 +298,13 @@ def test_output_redirection(tmp_path, mode, more, content):
 
 def test_units_joined_without_names_are_refused(tmp_path):
     with pytest.raises(InputError, match="systemctl cat"):
-        imported(tmp_path, f"[Timer]\nOnCalendar=daily\n{SERVICE}[Timer]\nOnCalendar=hourly\n{SERVICE}")
+        run_import(tmp_path, f"[Timer]\nOnCalendar=daily\n{SERVICE}[Timer]\nOnCalendar=hourly\n{SERVICE}")
 
 
 def test_listing_of_several_instances_repeats_the_template(tmp_path):
     text = "# /u/a@.timer\n[Timer]\nOnCalendar=daily\n\n# /u/a@.service\n[Service]\nExecStart=/bin/a %i\n\n" * 2
     text += "# /u/service.d/o.conf\n[Service]\nUser=all\n\n# /u/a@y.service.d/o.conf\n[Service]\nUser=app\n"
-    found = imported(tmp_path, text, defaults=Defaults(instances=("x", "y"))).schedules.values()
+    found = run_import(tmp_path, text, defaults=Defaults(instances=("x", "y"))).schedules.values()
     assert [(*each.command.argv, each.command.user) for each in found] == [
         ("/bin/a", "x", "all"),
         ("/bin/a", "y", "app"),
@@ -320,9 +320,9 @@ def test_directory_with_enabled_instances_aliases_and_masks(tmp_path):
     (tmp_path / "timers.target.wants/a@x.timer").symlink_to("../a@.timer")
     (tmp_path / "alias.timer").symlink_to("b.timer")
     (tmp_path / "c.service").symlink_to("/dev/null")
-    found = imported(tmp_path, read_source(tmp_path))
+    found = run_import(tmp_path, read_source(tmp_path))
     assert list(found.schedules) == ["a-x", "b"]
     assert "c.service is masked" in found.comments()
     (tmp_path / "alias.timer.d").mkdir()
     (tmp_path / "alias.timer.d/more.conf").write_text("[Timer]\nOnCalendar=12:00\n")
-    assert "Needs review: the drop-ins of the alias alias.timer" in imported(tmp_path, read_source(tmp_path)).text
+    assert "Needs review: the drop-ins of the alias alias.timer" in run_import(tmp_path, read_source(tmp_path)).text

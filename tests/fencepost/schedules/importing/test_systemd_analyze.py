@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from fencepost.schedules.importing.files import read_source
-from tests.rigs.imported import NOW, imported, runs
+from tests.rigs.imported import NOW, run_import, runs
 
 pytestmark = pytest.mark.host
 
@@ -48,7 +48,7 @@ def calendars():
 def test_calendar(tmp_path, expression):
     output = analyze("calendar", f"--base-time={NOW} UTC", "--iterations=6", expression)
     expected = re.findall(r"(?:Next elapse|Iter\S* #\d+): \w+ (\S+ \S+) UTC", output)
-    found = imported(tmp_path, f"[Timer]\nOnCalendar={expression}\n[Service]\nExecStart=/bin/true")
+    found = run_import(tmp_path, f"[Timer]\nOnCalendar={expression}\n[Service]\nExecStart=/bin/true")
     assert [run for each in found.schedules.values() for run in runs(each, count=6)] == expected, found.job_comments()
 
 
@@ -60,7 +60,7 @@ def compare_units(root, stem, files):
         (directories[directory] / name).write_text(text)
     env = {"SYSTEMD_UNIT_PATH": ":".join(map(str, directories)), "SYSTEMD_LOG_LEVEL": "debug", "HOME": "/root"}
     dump = analyze("verify", "--man=no", f"{stem}.timer", f"{stem}.service", **env)
-    schedule = imported(root, read_source(directories[1] / f"{stem}.timer")).only()
+    schedule = run_import(root, read_source(directories[1] / f"{stem}.timer")).only()
     assert [list(schedule.command.argv)] == [shlex.split(each) for each in re.findall(r"Command Line: (.*)", dump)]
     assert schedule.command.env == dict(re.findall(r"\tEnvironment: (\w+)=(.*)", dump))
     assert [schedule.command.user] == re.findall(r"\tUser: (.*)", dump)
