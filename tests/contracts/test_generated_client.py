@@ -14,7 +14,7 @@ import pytest
 from fencepost.client.decoding import decode
 from tests.contracts import test_management_answers as scenario
 from tests.contracts.management_operations import OPERATIONS
-from tests.rigs.night import build_incident
+from tests.rigs.incident import build_incident
 
 DOCUMENT = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"
 
@@ -28,12 +28,12 @@ async def successes(monkeypatch):
             found.append((OPERATIONS[method, path], response))
 
     monkeypatch.setattr(scenario.Rig, "hold", record)
-    night = build_incident()
-    async with scenario.serving(scenario.served(night)[0]) as rig:
+    incident = build_incident()
+    async with scenario.serving(scenario.served(incident)[0]) as rig:
         for step in (scenario.reads, scenario.changes, scenario.endings, scenario.attestations):
-            await step(rig, night)
+            await step(rig, incident)
         await scenario.invitations(rig)
-        await scenario.oddities(rig, night)
+        await scenario.oddities(rig, incident)
     await scenario.replays(whole_incarnation=True)
     assert {operation.name for operation, _ in found} == {operation.name for operation in OPERATIONS.values()}
     return found

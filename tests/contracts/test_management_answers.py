@@ -34,9 +34,9 @@ from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED
 from tests.contracts.management_operations import OPERATIONS
 from tests.contracts.schema_check import faults, resolved
 from tests.rigs import occurrences
+from tests.rigs.incident import NOW_MS, BusyOwner, IncidentDriver, build_incident, voters
 from tests.rigs.live_management import change, live_cluster
 from tests.rigs.management import TOKENS, Voter, insert_run
-from tests.rigs.night import NOW_MS, BusyOwner, IncidentDriver, build_incident, voters
 from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
 
 DOCUMENT = document()
@@ -64,13 +64,13 @@ def bearer(method: str, path: str, role: str | None = None) -> bytes:
 class DriverOwner(BusyOwner):
     """Decides on the night's own checkpoint."""
 
-    def __init__(self, night: IncidentDriver) -> None:
+    def __init__(self, incident: IncidentDriver) -> None:
         super().__init__("node1", "node1")
-        self.night = night
+        self.incident = incident
         self.piece = OutputPiece("1", 0, "c28gZmFy", may_grow=True, is_known=True)
 
     async def submit(self, op: Op) -> OpResult:
-        return self.night.do(op)
+        return self.incident.do(op)
 
     def diagnose_target(self, target: object, *_: object, **__: object) -> TargetProblem | None:
         is_call = isinstance(target, TaskTarget)
@@ -183,16 +183,16 @@ async def serving(voter: Voter, routes: list[Route] | None = None, limits: Limit
             await listener.close()
 
 
-def served(night: IncidentDriver) -> tuple[Voter, Voter]:
-    owner, follower = voters(night.db)
-    loop = DriverOwner(night)
+def served(incident: IncidentDriver) -> tuple[Voter, Voter]:
+    owner, follower = voters(incident.db)
+    loop = DriverOwner(incident)
     owner.owner = loop
     terms = JoinConfig(["https://10.0.0.1:7201"], ca="-----BEGIN", issue=lambda _, request: request)
     owner.management = replace(owner.management, owner=loop, join_config=terms)
     return owner, follower
 
 
-async def reads(at: Rig, night: IncidentDriver) -> None:
+async def reads(at: Rig, incident: IncidentDriver) -> None:
     """Read everything, and what is not there."""
     for path in ("/healthz", "/readyz", "/metrics", "/metrics?schedules=0", "/v1/status", "/v1/workers", "/v1/backup"):
         await at.ask(200, f"GET {path}")
@@ -201,9 +201,9 @@ async def reads(at: Rig, night: IncidentDriver) -> None:
             await at.ask(200, f"GET /v1/{path}{limit}")
     for name in ("ops/ping", "ops/on-call", "media/cdn", "media/thumbnails"):
         await at.ask(200, f"GET /v1/schedules/{name}")
-    for run in (*night.runs.values(), "ops%2Fping"):
+    for run in (*incident.runs.values(), "ops%2Fping"):
         await at.ask(200, f"GET /v1/runs/{run}")
-    failed, waiting = night.runs["failed"], night.runs["waiting"]
+    failed, waiting = incident.runs["failed"], incident.runs["waiting"]
     await at.ask(200, f"GET /v1/runs/{failed}/output")
     await at.ask(409, f"GET /v1/runs/{waiting}/output")
     of_ping = "namespace=ops&name=ping"
@@ -231,9 +231,9 @@ async def reads(at: Rig, night: IncidentDriver) -> None:
         await at.ask(404, f"GET /v1/{path}")
 
 
-async def changes(at: Rig, night: IncidentDriver) -> None:
+async def changes(at: Rig, incident: IncidentDriver) -> None:
     """Make every change, and have each refused that can be."""
-    runs = night.runs
+    runs = incident.runs
     await at.ask(200, "POST /v1/apply?dry_run=true", BODIES["/v1/apply"])
     await at.ask(200, "POST /v1/apply", BODIES["/v1/apply"])
     manual = {"name": "export", "manual": True, "params": {"days": {"default": 7}}, "command": {"argv": ["true"]}}
@@ -243,8 +243,8 @@ async def changes(at: Rig, night: IncidentDriver) -> None:
     await at.ask(422, "POST /v1/apply", {"schedules": [BODIES["/v1/apply"]["schedules"][0] | {"pool": "none"}]})
     for _ in range(3):  # the first one is stopped for the second, which makes way for the third
         run_id = (await at.ask(200, "POST /v1/trigger", PING | {"name": "newest"}))["run_id"]
-        if night.run(run_id).holds_slot:
-            night.launch(run_id)
+        if incident.run(run_id).holds_slot:
+            incident.launch(run_id)
     rule = {"namespace": "ops", "name": "ping", "on": ["failed"], "endpoint": "pager"}
     await at.ask(409, "POST /v1/apply", {"notify": [rule]})
     await at.ask(404, "POST /v1/trigger", PING | {"name": "none"})
@@ -270,10 +270,10 @@ async def changes(at: Rig, night: IncidentDriver) -> None:
         await at.ask(404, f"POST /v1/{path}", {"worker": "worker9"})
 
 
-async def endings(at: Rig, night: IncidentDriver) -> None:
+async def endings(at: Rig, incident: IncidentDriver) -> None:
     """End what there is, and ask for it once more."""
     runs, reindex, thumbnails = (
-        night.runs,
+        incident.runs,
         {"namespace": "media", "name": "reindex"},
         {"namespace": "media", "name": "thumbnails"},
     )
@@ -294,9 +294,9 @@ async def endings(at: Rig, night: IncidentDriver) -> None:
         of_cdn = {"endpoint": "media/cdn", "since": "2026-12-15T00:00:00Z", "dry_run": dry_run}
         await at.ask(200 if dry_run else 409, "POST /v1/redeliver", of_cdn)
     await at.ask(200, "POST /v1/cancel", {"run_id": runs["sent"]})
-    changed_meanwhile = MissedInstants(night.ids["media/thumbnails"], 0, 0, (1,), ())
+    changed_meanwhile = MissedInstants(incident.ids["media/thumbnails"], 0, 0, (1,), ())
     for run_ids in ((runs["sent"], runs["failed"]), ()):
-        result = night.do(Redeliver(night.operation(), run_ids, (changed_meanwhile,)))
+        result = incident.do(Redeliver(incident.operation(), run_ids, (changed_meanwhile,)))
         reply = result_reply(result, Redelivered)
         at.hold("POST", "/v1/redeliver", RawResponse(reply.status, {"content-type": reply.content_type}, reply.body))
     await at.ask(200, "POST /v1/cancel", {"run_id": runs["sent"]})
@@ -309,12 +309,12 @@ async def endings(at: Rig, night: IncidentDriver) -> None:
     for path in ("cancel", "rerun", "redeliver"):
         await at.ask(404, f"POST /v1/{path}", {"run_id": "nobody"})
     await at.ask(200, "POST /v1/drain", {"worker": "worker1"})
-    night.do(SetDrained(night.operation(), "worker1/0123abcd", drained=True))
+    incident.do(SetDrained(incident.operation(), "worker1/0123abcd", drained=True))
     await at.ask(409, "POST /v1/undrain", {"worker": "worker1/0123abcd"})
-    await one_off_jobs(at, night)
+    await one_off_jobs(at, incident)
 
 
-async def one_off_jobs(at: Rig, night: IncidentDriver) -> None:
+async def one_off_jobs(at: Rig, incident: IncidentDriver) -> None:
     """Submit, read and cancel jobs, with each refusal."""
     name = {"namespace": "ops", "id": "Order-43"}
     await at.ask(404, "GET /v1/job?namespace=ops&id=Order-43")
@@ -327,30 +327,30 @@ async def one_off_jobs(at: Rig, night: IncidentDriver) -> None:
     await at.ask(200, "GET /v1/jobs?limit=1")
     name["id"] = "Order-44"
     run_id = (await at.ask(200, "POST /v1/jobs", name | {"call": {"task": "charge"}}))["run_id"]
-    night.claim(run_id)
-    night.admit(run_id)
-    night.finish(run_id)
+    incident.claim(run_id)
+    incident.admit(run_id)
+    incident.finish(run_id)
     await at.ask(409, "POST /v1/jobs/cancel", name)
 
 
-async def attestations(at: Rig, night: IncidentDriver) -> None:
+async def attestations(at: Rig, incident: IncidentDriver) -> None:
     """Attest what the night left open, once what was listed is read."""
-    run_id, stuck = night.runs["unknown"], night.runs["stuck"]
-    night.report(CannotTell, run_id, alive=True)
-    revision = night.attempt(run_id).revision
+    run_id, stuck = incident.runs["unknown"], incident.runs["stuck"]
+    incident.report(CannotTell, run_id, alive=True)
+    revision = incident.attempt(run_id).revision
     statement = {"run_id": run_id, "attempt": 1, "row_revision": revision, **STATEMENT}
     await at.ask(404, "POST /v1/attest", statement | {"attempt": 7})
     await at.ask(409, "POST /v1/attest", statement | {"row_revision": 1})
     await at.ask(409, "POST /v1/attest", statement)
     await at.ask(200, "POST /v1/attest", statement | {"despite_evidence": "it was a pid of another boot"})
-    fresh = night.runs["failed"]
-    n = len(queries.attempts(night.db, fresh)) + 1
-    night.claim(fresh, n, "worker1/a4c1e7")
-    night.admit(fresh, n, worker="worker1")
-    night.lose(fresh, n)
-    of_fresh = {"run_id": fresh, "attempt": n, "row_revision": night.attempt(fresh, n).revision}
+    fresh = incident.runs["failed"]
+    n = len(queries.attempts(incident.db, fresh)) + 1
+    incident.claim(fresh, n, "worker1/a4c1e7")
+    incident.admit(fresh, n, worker="worker1")
+    incident.lose(fresh, n)
+    of_fresh = {"run_id": fresh, "attempt": n, "row_revision": incident.attempt(fresh, n).revision}
     await at.ask(409, "POST /v1/attest", statement | of_fresh)
-    night.finish(fresh, n)
+    incident.finish(fresh, n)
     (left,) = await at.ask(200, "GET /v1/unknown")
     rows = [{"run_id": stuck, "attempt": 1, "row_revision": left["row_revision"]}]
     life = {"worker": left["worker"], "incarnation": left["incarnation"], "attempts": rows, **STATEMENT}
@@ -358,7 +358,7 @@ async def attestations(at: Rig, night: IncidentDriver) -> None:
     for state in ("Active", "Cancelling"):
         for run in await at.ask(200, f"GET /v1/runs?state={state}"):
             if run["run_id"] != stuck:
-                night.finish(run["run_id"])
+                incident.finish(run["run_id"])
     await at.ask(409, "POST /v1/attest/incarnation", life | {"attempts": []})
     await at.ask(200, "POST /v1/attest/incarnation", life)
 
@@ -384,18 +384,18 @@ async def invitations(at: Rig) -> None:
         await at.ask(409, f"POST /v1/credentials/{path}", name | more)
 
 
-async def oddities(at: Rig, night: IncidentDriver) -> None:
+async def oddities(at: Rig, incident: IncidentDriver) -> None:
     """Ask for what somebody changes meanwhile, for digits that several runs end in, and of a voter that is not well."""
     voter = at.voter
-    row = queries.schedule_named(night.db, "ops", "ping")
+    row = queries.schedule_named(incident.db, "ops", "ping")
     assert row is not None
     for n in (1, 2):
-        insert_run(night.db, f"019b000{n}-0000-8000-8000-0123456789ab", row.spec, NOW_MS + n, "Failed")
+        insert_run(incident.db, f"019b000{n}-0000-8000-8000-0123456789ab", row.spec, NOW_MS + n, "Failed")
     await at.ask(409, "GET /v1/runs/0123456789ab")
     owner = voter.owner
     assert isinstance(owner, DriverOwner)
     owner.piece = msgspec.structs.replace(owner.piece, is_known=False)
-    await at.ask(410, f"GET /v1/runs/{night.runs['failed']}/output")
+    await at.ask(410, f"GET /v1/runs/{incident.runs['failed']}/output")
     voter.node.replace_result = NotApplied(NotAppliedReason.NO_REPLACEMENT, "node2 is well")
     await at.ask(409, "POST /v1/voters/replace", {"voter": "node2"})
     voter.node.replace_result = 17
@@ -404,7 +404,7 @@ async def oddities(at: Rig, night: IncidentDriver) -> None:
 
     async def edited_meanwhile(query: Any) -> Any:
         answer = await read(query)
-        night.execute_sql("UPDATE schedules SET definition_revision = definition_revision + 1")
+        incident.execute_sql("UPDATE schedules SET definition_revision = definition_revision + 1")
         return answer
 
     voter.node.read = edited_meanwhile  # type: ignore[method-assign]
@@ -502,15 +502,15 @@ async def replays(*, whole_incarnation):
 
 @pytest.mark.slow
 async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatch: pytest.MonkeyPatch) -> None:
-    night = build_incident()
-    owner, _ = served(night)
+    incident = build_incident()
+    owner, _ = served(incident)
     async with serving(owner) as at:
-        await reads(at, night)
-        await changes(at, night)
-        await endings(at, night)
-        await attestations(at, night)
+        await reads(at, incident)
+        await changes(at, incident)
+        await endings(at, incident)
+        await attestations(at, incident)
         await invitations(at)
-        await oddities(at, night)
+        await oddities(at, incident)
         await refused_alike(at, monkeypatch)
     at.members |= await replays(whole_incarnation=False) | await replays(whole_incarnation=True)
     seen = at.seen | await without_room(owner)

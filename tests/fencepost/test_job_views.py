@@ -7,29 +7,29 @@ from pathlib import Path
 import pytest
 
 from fencepost.console.pages.now import ROWS
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.console import console
 from tests.rigs.jobs import submit
 
 
 def test_cli_finds_jobs_by_the_callers_id():
-    driver = night.build_incident()
+    driver = incident.build_incident()
     run_id = submit(driver, "Order/42 b", namespace="ops").detail["run_id"]
     submit(driver, "later", 1_000, namespace="ops")
-    owner, _ = night.voters(driver.db)
-    _, row = night.cli_output(owner, ["jobs", "--state", "scheduled"]).splitlines()
+    owner, _ = incident.voters(driver.db)
+    _, row = incident.cli_output(owner, ["jobs", "--state", "scheduled"]).splitlines()
     assert row.split()[1:] == ["Scheduled", "charge", "-", "ops/later"]
-    assert f"fencepost show {run_id}" in night.cli_output(owner, ["job", "show", "ops/Order/42 b"])
+    assert f"fencepost show {run_id}" in incident.cli_output(owner, ["job", "show", "ops/Order/42 b"])
 
 
 @pytest.mark.slow
 async def test_jobs_do_not_displace_schedules_in_the_console():
-    driver = night.build_incident()
+    driver = incident.build_incident()
     for n in range(ROWS):
         run_id = submit(driver, str(n), namespace="ops").detail["run_id"]
         driver.launch(run_id)
         driver.finish(run_id)
-    async with console(night.voters(driver.db)) as site:
+    async with console(incident.voters(driver.db)) as site:
         await site.sign_in()
         successes = (await site.get()).partition("infrequent schedules only")[2].partition("</section>")[0]
         assert "schedules/" in successes
@@ -40,22 +40,22 @@ async def test_jobs_do_not_displace_schedules_in_the_console():
 
 
 def test_documented_bulk_attestation_includes_restored_jobs():
-    driver = night.build_incident()
+    driver = incident.build_incident()
     run_id = submit(driver, namespace="ops").detail["run_id"]
     driver.restore()
     page = (Path(__file__).parents[2] / "docs/how-to/disaster-recovery.md").read_text()
     awk = shlex.split(page.partition("$ fencepost unknown | ")[2].partition(" > waiting")[0])
-    listing = night.cli_output(night.voters(driver.db)[0], ["unknown"])
+    listing = incident.cli_output(incident.voters(driver.db)[0], ["unknown"])
     selected = subprocess.check_output(awk, input=listing, text=True).splitlines()
     (arguments,) = (line for line in selected if line.startswith(run_id))
     assert f"fencepost attest {arguments} --config" in listing
 
 
 def test_run_commands_accept_the_case_sensitive_name_of_a_job():
-    driver = night.build_incident()
+    driver = incident.build_incident()
     upper, lower = (submit(driver, each, namespace="ops").detail["run_id"] for each in ("A/1", "a/1"))
-    owner, _ = night.voters(driver.db)
-    assert upper in night.cli_output(owner, ["show", "ops/job:A%2F1"])
-    assert lower in night.cli_output(owner, ["show", "ops/job:a/1"])
-    assert upper in night.cli_output(owner, ["runs", "--schedule", "ops/job:A/1", "--json"])
-    assert "has not started" in night.cli_output(owner, ["logs", "ops/job:A%2F1"])
+    owner, _ = incident.voters(driver.db)
+    assert upper in incident.cli_output(owner, ["show", "ops/job:A%2F1"])
+    assert lower in incident.cli_output(owner, ["show", "ops/job:a/1"])
+    assert upper in incident.cli_output(owner, ["runs", "--schedule", "ops/job:A/1", "--json"])
+    assert "has not started" in incident.cli_output(owner, ["logs", "ops/job:A%2F1"])

@@ -55,7 +55,7 @@ def nginx(folder: Path, site: str) -> Iterator[Path]:
 
 def test_a_worker_works_through_nginx_and_renews_its_certificate_there(tmp_path: Path) -> None:
     cluster, issuer, port = Cluster(tmp_path, voters=1, tls=True), ClusterCA(), free_base_port(1)
-    cluster.program = [sys.executable, "-m", "tests.rigs.short_lives"]
+    cluster.program = [sys.executable, "-m", "tests.rigs.short_certificates"]
     own = tmp_path / "nginx"
     own.mkdir()
     (own / "ca.pem").write_bytes(issuer.ca)

@@ -9,9 +9,9 @@ from threading import Thread
 
 import pytest
 
-from tests.rigs.hooks import SECRET
 from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
 from tests.rigs.receiver import write_secret
+from tests.rigs.webhook_receiver import SECRET
 
 pytestmark = pytest.mark.processes
 

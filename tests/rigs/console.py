@@ -23,7 +23,7 @@ from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.routes import StdinHandler
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.management import BEARERS, OPERATOR, TOKENS, Voter
 
 CONFIG = ConsoleConfig(
@@ -99,8 +99,8 @@ class Console:
 async def console(
     voters: tuple[Voter, Voter] | None = None, config: ConsoleConfig = CONFIG, now_ms: Callable[[], int] | None = None
 ) -> AsyncIterator[Console]:
-    """Serve a console for `voters`, by default the incident scenario in `night.py`."""
-    owner, follower = voters or night.voters(night.build_incident().db)
+    """Serve a console for `voters`, by default the incident scenario in `incident.py`."""
+    owner, follower = voters or incident.voters(incident.build_incident().db)
     wall_ms, randomness = now_ms or owner.clock.wall_ms, Random(7)
     handlers = {each.node.name: StdinHandler(each.management, BEARERS) for each in (owner, follower)}
     async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)) as http:

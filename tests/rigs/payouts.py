@@ -10,9 +10,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import Cron, Every, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol.slots import Places
-from tests.rigs import night
+from tests.rigs import incident
+from tests.rigs.incident import IncidentDriver, ms
 from tests.rigs.management import Voter, bearers_with_workers
-from tests.rigs.night import IncidentDriver, ms
 
 WORKERS = ("w1", "w2", "w3", "w4", "w5")
 INTERVAL_MINUTES = {
@@ -119,17 +119,17 @@ def build_payouts(*, bad: bool) -> PayoutsDriver:
         driver.lose(reindex, why="stop_deadline")
         driver.plan("payouts/settle-batch", "17T03:10:00")
     driver.run_until("17T03:12:00", without=("payouts/settle-batch",) if bad else ())
-    driver.now_ms = night.NOW_MS
+    driver.now_ms = incident.NOW_MS
     driver.send()
     return driver
 
 
 def voters(*, bad: bool, driver: PayoutsDriver | None = None) -> tuple[Voter, Voter]:
     """Return the owner and a follower of a three-voter cluster for this scenario."""
-    found = night.voters((driver or build_payouts(bad=bad)).db)
+    found = incident.voters((driver or build_payouts(bad=bad)).db)
     connected = [name for name in WORKERS if not (bad and name == "w3")]
     for voter in found:
-        voter.node.clocks = lambda: tuple(PeerClock(f"node{n}", night.NOW_MS, 0.0) for n in (1, 2, 3))  # type: ignore[method-assign]
+        voter.node.clocks = lambda: tuple(PeerClock(f"node{n}", incident.NOW_MS, 0.0) for n in (1, 2, 3))  # type: ignore[method-assign]
         object.__setattr__(voter.management, "bearers", bearers_with_workers(*WORKERS))
         voter.owner.workers = lambda: [WorkerContact(name, "a4c1e7", 0.8, places=Places(8)) for name in connected]
     return found

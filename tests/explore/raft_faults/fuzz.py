@@ -20,8 +20,8 @@ from fencepost.cluster.raft import progress
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
+from tests.explore.raft_faults.corruption import corrupt_byte, corrupt_entry, roll_back_log
 from tests.explore.raft_faults.disk import Disk
-from tests.explore.raft_faults.going_back import corrupt_byte, corrupt_entry, roll_back_log
 from tests.explore.raft_faults.losses import Losses
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.raft_faults.world import World

@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.records import Attempt, RunState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.workers.failure_detector import HANDOVER_TIMEOUT_MS
-from tests.explore.search.book import SCHEDULE
 from tests.explore.search.canonical import NOW_MS
+from tests.explore.search.checkpoint import SCHEDULE
 from tests.explore.search.contact import TIMING, contacts, overdue_ops, with_capacity
 from tests.explore.search.state import State
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, host_of

@@ -5,12 +5,12 @@ from array import array
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from tests.explore.search import owner, people, polls, workers
-from tests.explore.search.book import TOO_LARGE
+from tests.explore.search import operators, owner, polls, workers
 from tests.explore.search.bounds import Bounds
+from tests.explore.search.checkpoint import TOO_LARGE
+from tests.explore.search.invariants import first_violation, is_goal
 from tests.explore.search.state import State
 from tests.explore.search.world import FAULT, Step, World
-from tests.explore.search.wrongs import first_violation, is_goal
 
 STUCK = "invariant 11: without new faults no end can be reached from here"
 
@@ -30,7 +30,7 @@ class SearchResult:
 
 def successors(world: World, s: State) -> Iterator[Step]:
     """Yield every step out of a state that the walk follows."""
-    for part in (owner.steps, polls.steps, workers.steps, people.steps):
+    for part in (owner.steps, polls.steps, workers.steps, operators.steps):
         for step in part(world, s):
             if step.wrong != TOO_LARGE:
                 yield step

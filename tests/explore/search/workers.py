@@ -21,7 +21,7 @@ from fencepost.worker.ledger.row import (
 )
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.protocol import Claim, PermitRequest
-from tests.explore.search.notes import ENDS, REFUSED, refused
+from tests.explore.search.ledgers import ENDS, REFUSED, refused
 from tests.explore.search.state import NONE, State, Task
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, host_of, incarnation_index
 

@@ -12,9 +12,9 @@ from fencepost.runner import ids
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Attempt
-from tests.explore.search.book import CLUSTER, INTERVAL_MS, SCHEDULE, Change, CheckpointView, MemoizedCheckpoint
 from tests.explore.search.bounds import Bounds
-from tests.explore.search.notes import LedgerModel
+from tests.explore.search.checkpoint import CLUSTER, INTERVAL_MS, SCHEDULE, Change, CheckpointView, MemoizedCheckpoint
+from tests.explore.search.ledgers import LedgerModel
 from tests.explore.search.state import BUDGETS, Incarnation, State, Task
 
 T = TypeVar("T")

@@ -18,14 +18,14 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops.results import CommandResult
 from fencepost.worker.protocol import Claim
 from tests import promises
-from tests.explore.simulate.answers import ResponseChecker
+from tests.explore.simulate.attestations import AttestationChecker
 from tests.explore.simulate.causes import CauseChecker
+from tests.explore.simulate.client_history import ClientHistory
 from tests.explore.simulate.crash_rows import CrashTableChecker
 from tests.explore.simulate.faults import CORRUPT_COMMAND
-from tests.explore.simulate.linear import ClientHistory
 from tests.explore.simulate.network import Call
+from tests.explore.simulate.responses import ResponseChecker
 from tests.explore.simulate.rows import Key, Row, Rows
-from tests.explore.simulate.statements import AttestationChecker
 from tests.explore.simulate.upgrades import as_current_version
 from tests.explore.simulate.views import ViewChecker
 

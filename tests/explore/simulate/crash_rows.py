@@ -8,7 +8,7 @@ from tests.explore.simulate.rows import Key, Row
 
 if TYPE_CHECKING:
     from tests.explore.simulate.voter import Voter
-    from tests.explore.simulate.worker_life import WorkerProcess
+    from tests.explore.simulate.worker_process import WorkerProcess
     from tests.explore.simulate.world import World
 
 DUE: Final = "before commit 1: the next owner materialises what was due"

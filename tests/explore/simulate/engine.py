@@ -23,7 +23,7 @@ from fencepost.worker.protocol import Claim, FailureReason, WebhookTarget
 from tests import promises
 from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.receivers import Reception
-from tests.explore.simulate.room import SlotDemand, slot_usage
+from tests.explore.simulate.slots import SlotDemand, slot_usage
 
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.worker.admission.reports import pending_reports
 from fencepost.worker.ledger.row import LedgerRow
-from tests.explore.simulate.acting import ActionRunner
+from tests.explore.simulate.actions import ActionRunner
 from tests.explore.simulate.operators import FRESH
 from tests.explore.simulate.overlaps import limit_of
-from tests.explore.simulate.room import SlotDemand, free_slots
 from tests.explore.simulate.rows import Key, Row
+from tests.explore.simulate.slots import SlotDemand, free_slots
 from tests.promises import ENDED_RUN
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ import sqlite3
 from typing import TYPE_CHECKING, Any
 
 from tests import promises
-from tests.explore.simulate.following import DependencyChecker, upstream_of
-from tests.explore.simulate.instants import OccurrenceChecker
+from tests.explore.simulate.dependencies import DependencyChecker, upstream_of
+from tests.explore.simulate.occurrences import OccurrenceChecker
 from tests.explore.simulate.overlaps import OverlapChecker
 from tests.explore.simulate.rules import AttemptRules
 from tests.promises import ENDED, ENDED_RUN

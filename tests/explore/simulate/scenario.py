@@ -10,7 +10,7 @@ from itertools import count
 from pathlib import Path
 
 from tests.explore.raft_faults.recording import files_watched
-from tests.explore.simulate.acting import ActionRunner
+from tests.explore.simulate.actions import ActionRunner
 from tests.explore.simulate.healing import Healing
 from tests.explore.simulate.jobs.scenario import JobScenario, draw_jobs
 from tests.explore.simulate.loop import Stuck, Task

@@ -6,9 +6,7 @@ from typing import Any
 from tests import promises
 from tests.explore.linearizability.checker import check
 from tests.explore.linearizability.history import Done, Operation, Unknown
-from tests.explore.simulate.following import DependencyChecker
-from tests.explore.simulate.instants import OccurrenceChecker
-from tests.explore.simulate.linear import (
+from tests.explore.simulate.client_history import (
     Advance,
     Fence,
     Observation,
@@ -18,9 +16,11 @@ from tests.explore.simulate.linear import (
     RunSnapshot,
     Seen,
 )
+from tests.explore.simulate.dependencies import DependencyChecker
+from tests.explore.simulate.occurrences import OccurrenceChecker
 from tests.explore.simulate.overlaps import OverlapChecker
 from tests.explore.simulate.plan import Plan
-from tests.explore.simulate.room import SlotDemand, free_slots, slot_usage
+from tests.explore.simulate.slots import SlotDemand, free_slots, slot_usage
 from tests.rigs.in_memory import InMemory
 
 

@@ -32,7 +32,7 @@ from tests.explore.simulate.timings import TIMINGS
 from tests.explore.simulate.upgrades import Releases
 from tests.explore.simulate.voter import IO_ERROR, Voter
 from tests.explore.simulate.when import StateTrigger
-from tests.explore.simulate.worker_life import WorkerProcess
+from tests.explore.simulate.worker_process import WorkerProcess
 
 CLUSTER_ID = "00000000-0000-4000-8000-000000000001"
 

@@ -21,7 +21,7 @@ from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_ide
 from fencepost.config.files import load_node, load_worker
 from fencepost.main import main
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from tests.rigs.cut_off import kill_at_each_change
+from tests.rigs.kill_points import kill_at_each_change
 from tests.rigs.management import insert_schedule, spec
 from tests.rigs.processes import ENVIRON, FENCEPOST, free_base_port
 

@@ -14,7 +14,7 @@ from fencepost.models.common import Decided
 from fencepost.models.definitions import Applied, PreviewForm
 from fencepost.models.runs import EventForm, ShowForm
 from fencepost.models.schedules import Triggered
-from tests.rigs.night import render_page
+from tests.rigs.incident import render_page
 from tests.rigs.responses import build
 
 ATTEMPT = {

@@ -1,4 +1,4 @@
-"""What each command shows of a bad night (`tests/rigs/night.py`): at 80 and 200 columns, in a pipe, and in colour.
+"""What each command shows of a bad night (`tests/rigs/incident.py`): at 80 and 200 columns, in a pipe, and in colour.
 
 `FENCEPOST_REWRITE_SCREENS=1 pytest tests/fencepost/cli/test_screens.py` writes `screens/` and the README's picture anew. Read the difference as
 somebody who has never seen it, at 3 a.m.
@@ -19,8 +19,8 @@ from rich.text import Text
 from fencepost.cli import top
 from fencepost.runner.calendar import zones
 from tests.rigs.checkpoint import CheckpointDriver
+from tests.rigs.incident import NOW_MS, build_incident, cli_output, client, render_page, voters
 from tests.rigs.management import Voter
-from tests.rigs.night import NOW_MS, build_incident, cli_output, client, render_page, voters
 
 REWRITE = "FENCEPOST_REWRITE_SCREENS"
 SCREENS = Path(__file__).parent / "screens"
@@ -102,17 +102,19 @@ def held_in(path: Path, text: str) -> None:
 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_a_bad_night(name: str) -> None:
-    night = build_incident()
-    owner, _ = voters(night.db)
-    held(name, shown(owner, COMMANDS[name].format(**night.runs)))
+    incident = build_incident()
+    owner, _ = voters(incident.db)
+    held(name, shown(owner, COMMANDS[name].format(**incident.runs)))
 
 
 def test_status_names_an_endpoint_that_is_off_while_deliveries_wait_for_it() -> None:
-    night = build_incident()
-    owner, _ = voters(night.db)
+    incident = build_incident()
+    owner, _ = voters(incident.db)
     assert "for endpoint" not in cli_output(owner, ["status"]), "one try failed, and the next one may not"
     for at in ("17T04:00:00", "17T05:00:00"):
-        night.run_occurrence("media/thumbnails", at, 1, succeeded=False, reason="http", exit_code=None, http_status=410)
+        incident.run_occurrence(
+            "media/thumbnails", at, 1, succeeded=False, reason="http", exit_code=None, http_status=410
+        )
     said = "- 3 deliveries waiting for endpoint media/cdn: disabled after 410 responses to two runs;"
     assert f"{said} `fencepost endpoint enable media/cdn` resumes deliveries.\n" in cli_output(owner, ["status"])
 
@@ -134,9 +136,9 @@ def test_a_follower_and_a_voter_without_an_owner() -> None:
 
 
 def test_whichever_voter_is_asked_a_command_shows_the_same() -> None:
-    night = build_incident()
-    owner, follower = voters(night.db)
-    reads = [line.format(**night.runs) for name, line in COMMANDS.items() if name != "status"]
+    incident = build_incident()
+    owner, follower = voters(incident.db)
+    reads = [line.format(**incident.runs) for name, line in COMMANDS.items() if name != "status"]
     for line in (*reads, "events --run ops/ping"):
         assert cli_output(follower, line.split()) == cli_output(owner, line.split())
 

@@ -14,8 +14,8 @@ from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, NoteBack
 from fencepost.runner.workers.registry import WorkerContact
 from tests.rigs import payouts
 from tests.rigs.console import console
+from tests.rigs.incident import NOW_MS, cli_output, set_peers
 from tests.rigs.management import RECOVERY, TENANT, VIEWER, Voter, cluster
-from tests.rigs.night import NOW_MS, cli_output, set_peers
 from tests.rigs.responses import build
 
 pytestmark = pytest.mark.slow
@@ -139,10 +139,10 @@ async def test_without_an_owner_it_cannot_decide_and_nobody_knows_the_workers(vo
 
 
 async def test_a_backup_is_old_after_two_days() -> None:
-    night = payouts.build_payouts(bad=False)
-    at_ms = night.now_ms
-    night.do(NoteBackup(night.operation(), "node2", 40))
-    voters = payouts.voters(bad=False, driver=night)
+    incident = payouts.build_payouts(bad=False)
+    at_ms = incident.now_ms
+    incident.do(NoteBackup(incident.operation(), "node2", 40))
+    voters = payouts.voters(bad=False, driver=incident)
     async with console(voters, now_ms=lambda: at_ms + 42 * 60_000) as site:
         await site.sign_in()
         said = shown(await site.get("cluster"), "state")

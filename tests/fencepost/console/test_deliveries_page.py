@@ -12,7 +12,7 @@ from fencepost.models.deliveries import DeliveryForm, EndpointForm
 from fencepost.runner.checkpoint.ops.management_ops import Redeliver
 from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
 from fencepost.runner.schedule_spec import Every, Retry
-from tests.rigs import night, payouts
+from tests.rigs import incident, payouts
 from tests.rigs.console import console
 from tests.rigs.management import VIEWER
 from tests.rigs.responses import build
@@ -22,9 +22,9 @@ REFUSED = {"succeeded": False, "reason": "http", "exit_code": None, "http_status
 
 
 @pytest.fixture(scope="module")
-def told() -> night.IncidentDriver:
+def told() -> incident.IncidentDriver:
     """Return a bad night in which, besides, two of three deliveries to media/cdn failed for good."""
-    story = night.build_incident()
+    story = incident.build_incident()
     story.apply(story.define_schedule("media/resize", Every(60), webhook="cdn", retry=Retry(attempts=1)))
     story.run_occurrence("media/resize", "17T03:14:00", 1, **REFUSED)
     story.run_occurrence("media/resize", "17T03:15:00", 1)
@@ -87,8 +87,8 @@ def test_how_a_delivery_was_answered_is_told_in_words() -> None:
     assert last_response(build(DeliveryForm, {"last_answer": None, "reason": None})) == ""
 
 
-async def test_the_page_says_what_has_not_arrived_and_why(told: night.IncidentDriver) -> None:
-    async with console(night.voters(told.db), now_ms=lambda: told.now_ms) as site:
+async def test_the_page_says_what_has_not_arrived_and_why(told: incident.IncidentDriver) -> None:
+    async with console(incident.voters(told.db), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         text = await site.get("deliveries")
         assert "All endpoints are healthy" in text
@@ -104,10 +104,10 @@ async def test_the_page_says_what_has_not_arrived_and_why(told: night.IncidentDr
 
 
 async def test_a_delivery_that_is_not_tried_again_says_why() -> None:
-    story = night.build_incident()
+    story = incident.build_incident()
     story.db.execute("UPDATE endpoints SET off = 1 WHERE name = 'pager'")
     story.db.execute("UPDATE endpoints SET rests_until_ms = ? WHERE name = 'cdn'", (story.now_ms + 2 * 86_400_000,))
-    async with console(night.voters(story.db), now_ms=lambda: story.now_ms) as site:
+    async with console(incident.voters(story.db), now_ms=lambda: story.now_ms) as site:
         await site.sign_in()
         assert rows(await site.get("deliveries?state=Pending"), "deliveries") == [
             "03:00 Pending media/thumbnails to cdn: HTTP 503. No retry before its deadline; expires Fri 03:00",
@@ -116,9 +116,9 @@ async def test_a_delivery_that_is_not_tried_again_says_why() -> None:
 
 
 async def test_an_address_says_which_deliveries_are_meant(
-    told: night.IncidentDriver, monkeypatch: pytest.MonkeyPatch
+    told: incident.IncidentDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with console(night.voters(told.db), now_ms=lambda: told.now_ms) as site:
+    async with console(incident.voters(told.db), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         assert rows(await site.get("deliveries?state=Succeeded"), "deliveries") == [
             "03:15 Succeeded media/resize to cdn"
@@ -134,8 +134,10 @@ async def test_an_address_says_which_deliveries_are_meant(
         assert [row.split()[0] for row in found] == ["03:16", "03:14"]
 
 
-async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_question(told: night.IncidentDriver) -> None:
-    voters = night.voters(told.db)
+async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_question(
+    told: incident.IncidentDriver,
+) -> None:
+    voters = incident.voters(told.db)
     async with console(voters, now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         question = await site.get("act/redeliver-all?endpoint=media/cdn")
@@ -154,8 +156,8 @@ async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_questi
         assert "because" not in nothing
 
 
-async def test_an_endpoint_that_is_off_is_turned_on_again(told: night.IncidentDriver) -> None:
-    voters = night.voters(told.db)
+async def test_an_endpoint_that_is_off_is_turned_on_again(told: incident.IncidentDriver) -> None:
+    voters = incident.voters(told.db)
     async with console(voters, now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         question = await site.get("act/endpoint-on?endpoint=media/cdn")
@@ -166,8 +168,8 @@ async def test_an_endpoint_that_is_off_is_turned_on_again(told: night.IncidentDr
         assert (op.namespace, op.name) == ("media", "cdn")
 
 
-async def test_who_may_not_send_sees_no_button_for_it(told: night.IncidentDriver) -> None:
-    async with console(night.voters(told.db)) as site:
+async def test_who_may_not_send_sees_no_button_for_it(told: incident.IncidentDriver) -> None:
+    async with console(incident.voters(told.db)) as site:
         await site.sign_in(VIEWER)
         text = await site.get("deliveries")
         assert "media/resize" in text
@@ -196,8 +198,8 @@ async def test_where_there_is_no_endpoint_nothing_is_listed() -> None:
         assert "state=Failed" not in text
 
 
-async def test_nobody_reads_none_where_nobody_could_be_asked(told: night.IncidentDriver) -> None:
-    async with console(night.voters(told.db)) as site:
+async def test_nobody_reads_none_where_nobody_could_be_asked(told: incident.IncidentDriver) -> None:
+    async with console(incident.voters(told.db)) as site:
         await site.sign_in()
         site.voters.unreachable.update({"node1", "node2"})
         text = await site.get("deliveries")

@@ -2,14 +2,14 @@
 
 import pytest
 
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.console import console
 
 
 @pytest.mark.parametrize("template", [None, 'https://logs.test/?q="{run_id}"&x'])
 async def test_the_link_appears_escaped_and_only_if_configured(template):
-    story = night.build_incident()
-    voters, run_id = night.voters(story.db), story.runs["failed"]
+    story = incident.build_incident()
+    voters, run_id = incident.voters(story.db), story.runs["failed"]
     for voter in voters:
         object.__setattr__(voter.management, "log_url", template)
     async with console(voters) as site:

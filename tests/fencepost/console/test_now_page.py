@@ -7,7 +7,7 @@ import pytest
 from fencepost.console.causes import group_by_cause
 from fencepost.console.fence import history_posts as drawn
 from fencepost.models.runs import RangeForm, RunForm, SpanForm
-from tests.rigs import night, payouts
+from tests.rigs import incident, payouts
 from tests.rigs.console import console
 from tests.rigs.responses import build
 
@@ -40,7 +40,7 @@ def test_ten_minutes_with_a_run_that_is_unknown_show_what_failed_in_them_too() -
 
 
 async def test_what_runs_now_is_said_wherever_somebody_looks_for_it() -> None:
-    async with console(night.voters(night.build_incident().db)) as site:
+    async with console(incident.voters(incident.build_incident().db)) as site:
         await site.sign_in()
         now = await site.get()
         assert rows(now, "running") == ["03:11:30 ops/ping for 1 min 10 s"]
@@ -56,7 +56,7 @@ async def test_what_runs_now_is_said_wherever_somebody_looks_for_it() -> None:
 @pytest.mark.slow
 async def test_the_first_page_says_when_the_last_backup_was_taken_or_that_there_is_none() -> None:
     for voters, said in (
-        (night.voters(night.build_incident().db), "none recorded"),
+        (incident.voters(incident.build_incident().db), "none recorded"),
         (payouts.voters(bad=True), "1 h 42 min ago"),
     ):
         async with console(voters) as site:

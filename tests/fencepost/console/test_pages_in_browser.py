@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.browser import SIZES, accessibility_violations, browser, page
 from tests.rigs.console import console
 from tests.rigs.management import OPERATOR, TOKENS
@@ -37,11 +37,17 @@ async def test_somebody_finds_why_a_run_was_skipped() -> None:
 
 
 async def test_every_page_fits_every_screen_and_everybody() -> None:
-    story = night.build_incident()
-    paths = ["schedules", f"schedules/{night.LONG_NAME}", "schedules/ops/nightly-backup", "runs", "runs?state=Quiesced"]
+    story = incident.build_incident()
+    paths = [
+        "schedules",
+        f"schedules/{incident.LONG_NAME}",
+        "schedules/ops/nightly-backup",
+        "runs",
+        "runs?state=Quiesced",
+    ]
     paths += [f"runs/{run_id}" for run_id in story.runs.values()]
-    paths += ["deliveries", "deliveries?state=Skipped", "cluster", "changes", f"changes?schedule={night.LONG_NAME}"]
-    async with console(night.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
+    paths += ["deliveries", "deliveries?state=Skipped", "cluster", "changes", f"changes?schedule={incident.LONG_NAME}"]
+    async with console(incident.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
         for path in paths:
             await window.goto(site.url + path)

@@ -11,7 +11,7 @@ from fencepost.console.actions import ACTIONS
 from fencepost.console.timeline import timeline, typical_duration
 from fencepost.models.runs import RunForm, RunMoved, ShowForm
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.console import console
 from tests.rigs.management import VIEWER, decoded
 from tests.rigs.responses import build
@@ -20,17 +20,17 @@ WROTE = b"".join(b"copied part %d\n" % n for n in range(300))
 
 
 @pytest.fixture(scope="module")
-def story() -> night.IncidentDriver:
-    return night.build_incident()
+def story() -> incident.IncidentDriver:
+    return incident.build_incident()
 
 
-async def steps(story: night.IncidentDriver, run: str) -> list[tuple[str, bool]]:
-    owner, _ = night.voters(story.db)
+async def steps(story: incident.IncidentDriver, run: str) -> list[tuple[str, bool]]:
+    owner, _ = incident.voters(story.db)
     told = timeline(decode(decoded(await owner.ask("GET", f"/v1/runs/{story.runs[run]}")), ShowForm))
     return [(" ".join(filter(None, (each.title, each.detail))), each.known) for each in told]
 
 
-async def test_a_run_is_told_attempt_by_attempt(story: night.IncidentDriver) -> None:
+async def test_a_run_is_told_attempt_by_attempt(story: incident.IncidentDriver) -> None:
     found = await steps(story, "failed")
     assert [words for words, _ in found] == [
         "Due",
@@ -56,14 +56,14 @@ async def test_a_run_is_told_attempt_by_attempt(story: night.IncidentDriver) -> 
     ],
 )
 async def test_what_is_not_on_record_stands_apart_from_what_is(
-    story: night.IncidentDriver, run: str, last: str
+    story: incident.IncidentDriver, run: str, last: str
 ) -> None:
     found = await steps(story, run)
     assert found[-1] == (last, False)
     assert all(known for _, known in found[:-1])
 
 
-async def test_a_cancel_that_nobody_confirmed_never_reads_as_a_stop(story: night.IncidentDriver) -> None:
+async def test_a_cancel_that_nobody_confirmed_never_reads_as_a_stop(story: incident.IncidentDriver) -> None:
     assert [words for words, _ in await steps(story, "stuck")][-3:-1] == [
         "Stop requested by alice",
         "Stop not confirmed its worker did not confirm the stop in time",
@@ -94,8 +94,8 @@ def runs(*took_s: int) -> Iterable[RunForm]:
     ]
 
 
-async def test_the_page_of_a_run_that_failed_says_how_in_its_first_lines(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_the_page_of_a_run_that_failed_says_how_in_its_first_lines(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get(f"runs/{story.runs['failed']}")
         lead = re.sub(r"<[^>]+>|\s+", " ", text.partition('<p class="lead">')[2].partition("</p>")[0])
@@ -113,8 +113,8 @@ def test_what_a_cancel_was_answered_stays_true_while_it_stays_on_the_screen() ->
 
 
 @pytest.mark.parametrize("act", ["rerun", "redeliver"])
-async def test_what_failed_can_be_done_again_by_who_may(story: night.IncidentDriver, act: str) -> None:
-    voters, run_id = night.voters(story.db), story.runs["failed"]
+async def test_what_failed_can_be_done_again_by_who_may(story: incident.IncidentDriver, act: str) -> None:
+    voters, run_id = incident.voters(story.db), story.runs["failed"]
     async with console(voters) as site:
         await site.sign_in()
         assert "act/rerun" in await site.get(f"runs/{run_id}")
@@ -129,17 +129,17 @@ async def test_what_failed_can_be_done_again_by_who_may(story: night.IncidentDri
 
 
 async def test_what_somebody_attested_can_run_again() -> None:
-    told = night.build_incident()
+    told = incident.build_incident()
     run_id = told.runs["unknown"]
-    async with console(night.voters(told.db)) as site:
+    async with console(incident.voters(told.db)) as site:
         await site.sign_in()
         assert "act/rerun" not in await site.get(f"runs/{run_id}")
         told.attest(run_id)
         assert "act/rerun" in await site.get(f"runs/{run_id}")
 
 
-async def test_only_who_may_read_output_is_offered_it(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_only_who_may_read_output_is_offered_it(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in(VIEWER)
         text = await site.get(f"runs/{story.runs['waiting']}")
         assert "Permission denied." in text
@@ -147,8 +147,8 @@ async def test_only_who_may_read_output_is_offered_it(story: night.IncidentDrive
         assert "gave up" not in await site.get(f"runs/{story.runs['failed']}")
 
 
-async def test_the_last_lines_come_first_and_earlier_ones_on_demand(story: night.IncidentDriver) -> None:
-    voters, run_id = night.voters(story.db), story.runs["failed"]
+async def test_the_last_lines_come_first_and_earlier_ones_on_demand(story: incident.IncidentDriver) -> None:
+    voters, run_id = incident.voters(story.db), story.runs["failed"]
     voters[0].owner.written[run_id, "out"] = WROTE
     async with console(voters) as site:
         await site.sign_in()
@@ -164,9 +164,9 @@ async def test_the_last_lines_come_first_and_earlier_ones_on_demand(story: night
 
 
 async def test_an_open_page_never_gives_the_output_of_one_attempt_the_name_of_another() -> None:
-    told = night.build_incident()
+    told = incident.build_incident()
     run_id = told.runs["failed"]
-    async with console(night.voters(told.db)) as site:
+    async with console(incident.voters(told.db)) as site:
         await site.sign_in()
         text = await site.get(f"runs/{run_id}")
         assert f"runs/{run_id}/output?stream=out&amp;attempt=3" in text
@@ -180,8 +180,8 @@ async def test_an_open_page_never_gives_the_output_of_one_attempt_the_name_of_an
         assert "<small>attempt 4</small>" in await site.get(f"runs/{run_id}")
 
 
-async def test_earlier_lines_join_those_below_without_a_gap(story: night.IncidentDriver) -> None:
-    voters, run_id = night.voters(story.db), story.runs["failed"]
+async def test_earlier_lines_join_those_below_without_a_gap(story: incident.IncidentDriver) -> None:
+    voters, run_id = incident.voters(story.db), story.runs["failed"]
     voters[0].owner.written[run_id, "out"] = WROTE
     async with console(voters) as site:
         await site.sign_in()
@@ -197,9 +197,9 @@ async def test_earlier_lines_join_those_below_without_a_gap(story: night.Inciden
 
 
 async def test_a_run_that_ran_again_counts_no_more_attempts_than_it_may_have() -> None:
-    told = night.build_incident()
-    run_id = told.run_occurrence(night.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
-    async with console(night.voters(told.db)) as site:
+    told = incident.build_incident()
+    run_id = told.run_occurrence(incident.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
+    async with console(incident.voters(told.db)) as site:
         await site.sign_in()
         assert "<small>1 of 1 attempt</small>" in await site.get(f"runs/{run_id}")
         told.do(Rerun(told.operation(), run_id))
@@ -208,31 +208,31 @@ async def test_a_run_that_ran_again_counts_no_more_attempts_than_it_may_have() -
         assert "for the audit log, required" in await site.get(f"act/cancel?run_id={run_id}")
 
 
-async def test_a_file_that_cannot_be_had_is_no_empty_file(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_a_file_that_cannot_be_had_is_no_empty_file(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         async with site.http.get(f"{site.url}runs/{story.runs['waiting']}/raw") as answer:
             assert answer.status == 503
             assert "Nothing of this run was launched" in await answer.text()
 
 
-async def test_an_address_from_outside_stays_one_part_of_what_is_asked(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_an_address_from_outside_stays_one_part_of_what_is_asked(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         await site.get("runs/x%3Fy=1&z%2F..%2F../output")
         asked = {each.target.partition("?")[0] for each in site.voters.requests if "/v1/runs/x" in each.target}
         assert asked == {"/v1/runs/x%3Fy%3D1%26z%2F..%2F..", "/v1/runs/x%3Fy%3D1%26z%2F..%2F../output"}
 
 
-async def test_a_run_that_nobody_knows_is_not_shown_as_one(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_a_run_that_nobody_knows_is_not_shown_as_one(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("runs/no-such-run")
         assert "This run cannot be shown" in text
 
 
-async def test_what_a_page_asks_for_finds_its_way_back_below_a_path_of_a_proxy(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_what_a_page_asks_for_finds_its_way_back_below_a_path_of_a_proxy(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         run_id = story.runs["waiting"]
         question = f"act/cancel?run_id={run_id}"

@@ -9,7 +9,7 @@ import pytest
 from fencepost.console.filters import run_filter
 from fencepost.console.outcome import Outcome, combine_outcomes, derive_key
 from fencepost.runner.ids import uuid7_ms
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.console import Console, console
 from tests.rigs.management import KEY, NOW_MS, VIEWER, decoded
 
@@ -21,8 +21,8 @@ DONE, LATE, LOST = (
 
 
 @pytest.fixture(scope="module")
-def story() -> night.IncidentDriver:
-    return night.build_incident()
+def story() -> incident.IncidentDriver:
+    return incident.build_incident()
 
 
 def rows(text: str) -> list[str]:
@@ -31,8 +31,8 @@ def rows(text: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", row).split()) for row in body.split("</tr>")[:-1]]
 
 
-async def test_the_newest_come_first_each_with_its_reason(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_the_newest_come_first_each_with_its_reason(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         found = rows(await site.get("runs"))
         assert found[0].startswith("03:12:35 Pending ops/rotate-keys")
@@ -49,8 +49,8 @@ async def test_the_newest_come_first_each_with_its_reason(story: night.IncidentD
         assert "gave up" not in await site.get("runs")
 
 
-async def test_an_address_says_which_runs_are_meant(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_an_address_says_which_runs_are_meant(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         found = rows(await site.get("runs?schedule=ops/nightly-backup&state=&worker="))
         assert [row.split()[1:3] for row in found] == [["Unknown", "ops/nightly-backup"], ["02:30", "Succeeded"]]
@@ -62,8 +62,8 @@ async def test_an_address_says_which_runs_are_meant(story: night.IncidentDriver)
         assert all(row.startswith("02:3") for row in only)
 
 
-async def test_a_part_of_a_name_is_enough_or_says_which_ones_it_may_mean(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_a_part_of_a_name_is_enough_or_says_which_ones_it_may_mean(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         whole = await site.get("runs?schedule=ops/nightly-backup")
         part = await site.get("runs?schedule=backup")
@@ -86,9 +86,9 @@ def test_a_time_is_read_in_the_zone_in_which_it_was_typed() -> None:
 
 
 async def test_a_page_goes_on_where_the_one_before_ended(
-    story: night.IncidentDriver, monkeypatch: pytest.MonkeyPatch
+    story: incident.IncidentDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         whole = rows(await site.get("runs"))
         monkeypatch.setattr(sys.modules["fencepost.console.pages.runs"], "ROWS", "4")
@@ -99,8 +99,8 @@ async def test_a_page_goes_on_where_the_one_before_ended(
         assert found + rows(text) == whole
 
 
-async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("runs?top=2026-12-17T03:00:00Z")
         assert rows(text)[0].startswith("03:00")
@@ -108,9 +108,9 @@ async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(story
 
 
 async def test_all_that_match_are_cancelled_and_their_number_stands_in_the_question(
-    story: night.IncidentDriver,
+    story: incident.IncidentDriver,
 ) -> None:
-    voters = night.voters(story.db)
+    voters = incident.voters(story.db)
     async with console(voters) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=media/transcode")
@@ -127,10 +127,10 @@ async def test_all_that_match_are_cancelled_and_their_number_stands_in_the_quest
 
 
 async def test_all_that_failed_run_again_but_for_webhooks_which_have_a_page_of_their_own() -> None:
-    told = night.build_incident()
-    later = told.run_occurrence(night.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
+    told = incident.build_incident()
+    later = told.run_occurrence(incident.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
     told.cancel(told.runs["sent"])
-    voters = night.voters(told.db)
+    voters = incident.voters(told.db)
     async with console(voters) as site:
         await site.sign_in()
         text = await site.get("runs?state=Failed")
@@ -144,8 +144,8 @@ async def test_all_that_failed_run_again_but_for_webhooks_which_have_a_page_of_t
         assert {op.run_id for op in voters[0].owner.ops} == {later, told.runs["failed"]}
 
 
-async def test_the_last_hour_is_one_click_away(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_the_last_hour_is_one_click_away(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("runs?schedule=ops/ping&until=2026-12-17T01:00")
         found = re.findall(r'href="\./(runs\?[^"]*since=[^"]*)">([^<]+)</a>', text)
@@ -155,8 +155,8 @@ async def test_the_last_hour_is_one_click_away(story: night.IncidentDriver) -> N
         assert 'name="since" value="2026-12-17T02:12"' in await site.get(unescape(links["1 h"]))
 
 
-async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=billing/invoices")
         assert "No matching run is pending or active" in question

@@ -7,8 +7,8 @@ from aiohttp.test_utils import make_mocked_request
 
 from fencepost.console.pages import PAGES
 from tests.rigs import payouts
+from tests.rigs.bulk_rows import insert_bulk_rows
 from tests.rigs.console import console
-from tests.rigs.many import insert_bulk_rows
 
 MOST_S = 0.05
 

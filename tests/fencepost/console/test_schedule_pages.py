@@ -8,7 +8,7 @@ from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_cron, describe_trigger
 from fencepost.models.runs import RangeForm
 from fencepost.models.schedules import ExplainedForm, ScheduleForm
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.console import Console, console
 from tests.rigs.management import TENANT, VIEWER, cluster, insert_schedule, spec
 from tests.rigs.responses import build
@@ -17,8 +17,8 @@ RULE = dict.fromkeys(("triggers", "after", "every_s", "at", "cron")) | {"timezon
 
 
 @pytest.fixture(scope="module")
-def story() -> night.IncidentDriver:
-    return night.build_incident()
+def story() -> incident.IncidentDriver:
+    return incident.build_incident()
 
 
 def text(page: str, part: str) -> str:
@@ -65,8 +65,8 @@ def test_a_rule_names_its_time_zone_where_that_matters() -> None:
     assert describe_trigger(build(ScheduleForm, RULE | {"after": "close"})) == "After close"
 
 
-async def test_schedules_in_trouble_come_first(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_schedules_in_trouble_come_first(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         page = await site.get("schedules")
         assert text(page, "states") == "All 8 Unhealthy 3 Disabled 1"
@@ -95,9 +95,9 @@ async def test_of_ten_thousand_schedules_the_voters_send_as_many_as_a_page_shows
 
 
 async def test_the_ledger_says_why_an_instant_was_skipped_and_the_next_ones_will_be(
-    story: night.IncidentDriver,
+    story: incident.IncidentDriver,
 ) -> None:
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         ledger = text(await site.get("schedules/ops/ping"), "ledger")
         assert "03:12:30 Skipped 2 occurrences since 03:12 : the run of 03:11:30 had not finished overlap" in ledger
@@ -110,10 +110,10 @@ async def test_the_ledger_says_why_an_instant_was_skipped_and_the_next_ones_will
 
 
 async def test_a_schedule_goes_on_once_somebody_attested_and_nobody_claims_to_know_more() -> None:
-    told = night.build_incident()
+    told = incident.build_incident()
     told.attest(told.runs["unknown"])
     told.launch(told.plan("ops/nightly-backup", "18T02:30:00"))
-    async with console(night.voters(told.db)) as site:
+    async with console(incident.voters(told.db)) as site:
         await site.sign_in()
         page = await site.get("schedules/ops/nightly-backup")
         assert "The result of its run of 02:30 is unknown, but it has stopped." in text(page, "verdict")
@@ -123,8 +123,8 @@ async def test_a_schedule_goes_on_once_somebody_attested_and_nobody_claims_to_kn
         )
 
 
-async def test_who_may_only_look_sees_no_command_and_no_button(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_who_may_only_look_sees_no_command_and_no_button(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in(VIEWER)
         page = await site.get("schedules/ops/nightly-backup")
         assert "/opt/jobs/run" not in page
@@ -134,8 +134,8 @@ async def test_who_may_only_look_sees_no_command_and_no_button(story: night.Inci
         assert "ops" not in text(await site.get("schedules"), "schedules")
 
 
-async def test_a_backfill_says_first_what_it_would_run(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_a_backfill_says_first_what_it_would_run(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         assert "Preview" in await site.get("act/backfill?schedule=ops/nightly-backup")
         span = "from=2026-12-15T12:00&to=2026-12-17T03:00&in=UTC"
@@ -150,9 +150,9 @@ async def test_a_backfill_says_first_what_it_would_run(story: night.IncidentDriv
     [("trigger", "/v1/trigger"), ("disable", "/v1/disable"), ("enable", "/v1/enable")],
 )
 async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(
-    story: night.IncidentDriver, act: str, sent: str
+    story: incident.IncidentDriver, act: str, sent: str
 ) -> None:
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         question = await site.get(f"act/{act}?schedule=ops/ping")
         key = re.search(r'name="key" value="([^"]+)"', question)
@@ -162,8 +162,10 @@ async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(
         assert site.voters.requests[-1].body == b'{"namespace":"ops","name":"ping"}'
 
 
-async def test_all_that_match_are_disabled_and_their_number_stands_in_the_question(story: night.IncidentDriver) -> None:
-    voters = night.voters(story.db)
+async def test_all_that_match_are_disabled_and_their_number_stands_in_the_question(
+    story: incident.IncidentDriver,
+) -> None:
+    voters = incident.voters(story.db)
     async with console(voters) as site:
         await site.sign_in()
         question = await site.get("act/disable-all?match=media/")
@@ -219,11 +221,11 @@ async def said(site: Console, act: str, **fields: str) -> str:
 
 
 async def test_the_duration_chart_scales_finished_runs_to_the_longest() -> None:
-    story = night.build_incident()
+    story = incident.build_incident()
     story.attest(story.runs["unknown"])
     for day, seconds in ((18, 900), (19, 1_800), (20, 3_600)):
         story.run_occurrence("ops/nightly-backup", f"{day}T02:30:00", seconds, succeeded=day != 19)
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         page = await site.get("schedules/ops/nightly-backup")
     bars = re.findall(r'<rect( class="failure")? [^>]*height="([\d.]+)"><title>', page)

@@ -18,7 +18,7 @@ from fencepost.config.invitation import Invitation
 from fencepost.console.context import PageContext
 from fencepost.console.sessions import Session
 from fencepost.runner.management.api.routes import StdinHandler
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.console import Console, console
 from tests.rigs.management import OPERATOR, TOKENS, VIEWER
 
@@ -108,7 +108,7 @@ async def test_who_was_signed_out_by_a_restart_is_told() -> None:
 
 
 async def test_a_session_ends_with_its_credential() -> None:
-    owner, follower = night.voters(night.build_incident().db)
+    owner, follower = incident.voters(incident.build_incident().db)
     async with console((owner, follower)) as site:
         await site.sign_in()
         others = Authenticator([(who, token) for who, token in TOKENS.items() if who != OPERATOR])

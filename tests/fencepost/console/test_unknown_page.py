@@ -11,7 +11,7 @@ import pytest
 from fencepost.console.actions import STATEMENT
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.registry import WorkerContact
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.browser import accessibility_violations, browser, page
 from tests.rigs.console import Console, console
 from tests.rigs.management import OPERATOR, RECOVERY, TOKENS
@@ -21,8 +21,8 @@ GROUND = "its host is destroyed, or off and fenced"
 
 
 @pytest.fixture
-def story() -> night.IncidentDriver:
-    return night.build_incident()
+def story() -> incident.IncidentDriver:
+    return incident.build_incident()
 
 
 async def question(site: Console, run_id: str) -> dict[str, str]:
@@ -51,8 +51,8 @@ def asked_for(site: Console) -> dict[str, object]:
     return {**json.loads(offer.body), "key": offer.headers["Idempotency-Key"]}
 
 
-async def test_the_oldest_comes_first_and_says_what_is_known_and_what_to_do(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_the_oldest_comes_first_and_says_what_is_known_and_what_to_do(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("unknown")
         ages = [story.runs[each] for each in ("unknown", "stuck")]
@@ -63,9 +63,9 @@ async def test_the_oldest_comes_first_and_says_what_is_known_and_what_to_do(stor
 
 
 async def test_the_line_that_looks_for_processes_says_none_only_if_it_could_look(
-    story: night.IncidentDriver, tmp_path: Path
+    story: incident.IncidentDriver, tmp_path: Path
 ) -> None:
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         found = re.search(r"<pre>(LC_ALL.*?)</pre>", await site.get("unknown"))
     assert found is not None
@@ -93,22 +93,22 @@ async def test_the_line_that_looks_for_processes_says_none_only_if_it_could_look
     assert said() == f"{tmp_path}/13/environ\n"
 
 
-async def test_what_its_worker_reported_is_told_in_words_the_newest_first(story: night.IncidentDriver) -> None:
+async def test_what_its_worker_reported_is_told_in_words_the_newest_first(story: incident.IncidentDriver) -> None:
     lines = (
         "2026-12-17T02:41:07Z lose incarnation_replaced: the last poll heard, number 3 of incarnation 35f5, lists it as x",
         "2026-12-17T02:50:00Z lose cannot_tell by worker2/77d0 from its ledger: outcome_unknown: its keeper was killed",
         "2026-12-17T02:55:00Z finish Failed exit_code=1 by worker2/77d0 from another ledger",
     )
     story.db.execute("UPDATE attempts SET evidence = ?, worker = 'worker1'", ("\n".join(lines),))
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         todo = (await site.get("unknown")).partition('id="todo"')[2]
     assert todo.index("its keeper was killed") < todo.index("02:41")
     assert "outcome_unknown" not in todo
 
 
-async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         form = await site.get(f"act/attest?run_id={story.runs['unknown']}&attempt=1&row_revision=1")
     pattern = re.search(r'name="statement" pattern="([^"]+)"', form)
@@ -117,10 +117,10 @@ async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: night
     assert re.fullmatch(pattern[1], "this run has not stopped") is None
 
 
-async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: night.IncidentDriver) -> None:
+async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: incident.IncidentDriver) -> None:
     run_id = story.runs["unknown"]
     read = queries.attempts(story.db, run_id)[-1]
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in(RECOVERY)
         fields = await question(site, run_id)
         assert "Done." in await answer(site, word(fields))
@@ -135,10 +135,12 @@ async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: 
         }
 
 
-async def test_wherever_an_attest_is_told_it_is_the_word_of_the_person_who_gave_it(story: night.IncidentDriver) -> None:
+async def test_wherever_an_attest_is_told_it_is_the_word_of_the_person_who_gave_it(
+    story: incident.IncidentDriver,
+) -> None:
     run_id = story.runs["unknown"]
     story.attest(run_id, attester="Ann Op")
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         for path in ("", "changes", "schedules/ops/nightly-backup"):
             said = " ".join(re.sub(r"<[^>]+>", " ", await site.get(path)).split())
@@ -147,9 +149,9 @@ async def test_wherever_an_attest_is_told_it_is_the_word_of_the_person_who_gave_
 
 
 async def test_an_operator_needs_a_recovery_credential_which_goes_with_that_change_alone(
-    story: night.IncidentDriver,
+    story: incident.IncidentDriver,
 ) -> None:
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         fields, token = await question(site, story.runs["unknown"]), TOKENS[RECOVERY].decode()
         assert "Not done." in await answer(site, word(fields))
@@ -171,19 +173,19 @@ async def test_an_operator_needs_a_recovery_credential_which_goes_with_that_chan
         assert asked_for(site)["key"] == fields["key"]
 
 
-async def test_a_run_that_was_settled_meanwhile_says_so(story: night.IncidentDriver) -> None:
-    async with console(night.voters(story.db)) as site:
+async def test_a_run_that_was_settled_meanwhile_says_so(story: incident.IncidentDriver) -> None:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         assert "This run is resolved." in await site.get(f"unknown?run={story.runs['failed']}")
 
 
 async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys_task(
-    story: night.IncidentDriver,
+    story: incident.IncidentDriver,
 ) -> None:
     run_id = story.plan("billing/invoices", "17T03:12:38")
     story.launch(run_id)
     story.cancel(run_id)
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         assert f"unknown?run={run_id}" not in await site.get(f"runs/{run_id}")
         said = await site.get(f"unknown?run={run_id}")
@@ -196,9 +198,9 @@ async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys
 
 
 async def test_an_open_page_says_that_its_case_is_settled_and_offers_no_way_to_attest_any_more(
-    story: night.IncidentDriver,
+    story: incident.IncidentDriver,
 ) -> None:
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("unknown")
         (top,) = re.findall(r"live=1&(?:amp;)?top=([^\"]+)", text)
@@ -215,9 +217,9 @@ async def test_an_open_page_says_that_its_case_is_settled_and_offers_no_way_to_a
 
 
 @pytest.mark.host
-async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story: night.IncidentDriver) -> None:
+async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story: incident.IncidentDriver) -> None:
     run_id = story.runs["unknown"]
-    async with console(night.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
+    async with console(incident.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
         await window.goto(f"{site.url}unknown?run={run_id}")
         await window.fill("input[name=token]", TOKENS[OPERATOR].decode())
         await window.click("text=Sign in >> nth=-1")
@@ -239,7 +241,7 @@ async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story
     ("last_contact_s", "advice"), [(1.0, "worker2 is in contact"), (600.0, "Restart worker worker2")]
 )
 async def test_advice_depends_on_the_workers_last_contact(story, last_contact_s, advice):
-    voters = night.voters(story.db)
+    voters = incident.voters(story.db)
     voters[0].owner.workers = lambda: [WorkerContact("worker2", "9be203", last_contact_s)]
     async with console(voters) as site:
         await site.sign_in()
@@ -249,6 +251,6 @@ async def test_advice_depends_on_the_workers_last_contact(story, last_contact_s,
 @pytest.mark.parametrize(("generation", "warns"), [(1, False), (2, True)])
 async def test_a_restored_cluster_warns_about_unlisted_jobs(story, generation, warns):
     story.db.execute("UPDATE head SET generation = ?", (generation,))
-    async with console(night.voters(story.db)) as site:
+    async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         assert ("between the backup and the restore are not listed" in await site.get("unknown")) is warns

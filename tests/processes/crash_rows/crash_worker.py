@@ -18,7 +18,7 @@ from tests.rigs.processes import HANG_S, wait_for
 
 if TYPE_CHECKING:
     from tests.processes.crash_rows.crash_cluster import CrashCluster
-    from tests.rigs.hooks import Request
+    from tests.rigs.webhook_receiver import Request
 
 CONTACT_S = 6.0
 _ONE_AT_A_TIME = Lock()

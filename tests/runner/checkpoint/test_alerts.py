@@ -23,7 +23,7 @@ from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.runner.notification_text import TYPES, render
 from fencepost.schedules.file_text import file_text
-from tests.rigs import night, rows
+from tests.rigs import incident, rows
 from tests.rigs.alert_services import ROUTING_KEY, is_valid_payload
 from tests.rigs.checkpoint import spec, webhook_checkpoint, webhook_spec
 from tests.rigs.console import console
@@ -209,7 +209,7 @@ async def test_status_and_the_console_show_an_endpoint_that_fails_for_one_run():
     run_id = driver.create_run()
     for n in range(1, 10):
         attempt(driver, run_id, n, 405)
-    voters = night.voters(driver.db)
+    voters = incident.voters(driver.db)
     assert [each["name"] for each in decoded(await voters[0].ask("GET", "/v1/status"))["held_up"]] == ["demo/ledger"]
     async with console(voters) as site:
         await site.sign_in()
@@ -225,5 +225,5 @@ async def test_metrics_report_a_failing_endpoint(failures, is_reported):
     run_id = driver.create_run()
     for n in range(1, failures + 1):
         attempt(driver, run_id, n, 500)
-    reply = await night.voters(driver.db)[0].ask("GET", "/metrics")
+    reply = await incident.voters(driver.db)[0].ask("GET", "/metrics")
     assert (b'fencepost_endpoint_unhealthy{endpoint="demo/ledger"} 1.0' in reply.body) is is_reported

@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.tables import cache
 from tests.explore.simulate.twins import find_divergence
 from tests.rigs.checkpoint import CLUSTER, CheckpointDriver, owned_checkpoint, spec
-from tests.rigs.stories import SCENARIO_FILES, run_scenario
+from tests.rigs.scenarios import SCENARIO_FILES, run_scenario
 
 
 def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:

@@ -10,6 +10,7 @@ from fencepost.runner.management.api import service
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.forms import occurrence_lists
 from fencepost.runner.schedule_spec import Cron
+from tests.rigs.incident import build_incident, voters
 from tests.rigs.management import (
     NOW_MS,
     RECOVERY,
@@ -25,7 +26,6 @@ from tests.rigs.management import (
     insert_schedule,
     spec,
 )
-from tests.rigs.night import build_incident, voters
 
 ROWS_AT_ONCE = Page((), None).rows_per_step
 

@@ -2,14 +2,14 @@
 
 import pytest
 
-from tests.rigs import night
+from tests.rigs import incident
 from tests.rigs.management import decoded
 
 
 @pytest.mark.parametrize("attempt", [1_001, 1_000_001, 2**31 - 1])
 async def test_output_is_readable_after_a_forced_backfill_or_restore(attempt):
-    scenario = night.build_incident()
-    owner, _ = night.voters(scenario.db)
+    scenario = incident.build_incident()
+    owner, _ = incident.voters(scenario.db)
     run_id = scenario.runs["failed"]
     scenario.db.execute("UPDATE attempts SET n = ? WHERE run_id = ? AND n = 1", (attempt, run_id))
     reply = await owner.ask("GET", f"/v1/runs/{run_id}/output", attempt=str(attempt))

@@ -7,8 +7,8 @@ import msgspec
 
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.planning.due_schedules import next_fire_time_of
+from tests.rigs.incident import ms
 from tests.rigs.management import Voter
-from tests.rigs.night import ms
 
 TEAMS = 50
 FIRST_MS, SPAN_MS = ms("16T15:00:00"), 12 * 3_600_000

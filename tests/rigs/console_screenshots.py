@@ -1,4 +1,4 @@
-"""Regenerates console screenshots: `PYTHONPATH=.venv/host python -m tests.rigs.console_pictures [FOLDER]`.
+"""Regenerates console screenshots: `PYTHONPATH=.venv/host python -m tests.rigs.console_screenshots [FOLDER]`.
 
 Writes the screenshots for docs/how-to/console.md, or, given FOLDER, every page in every size and colour scheme.
 """

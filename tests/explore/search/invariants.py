@@ -10,11 +10,11 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunS
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.worker.ledger.row import RowState
 from tests import promises
-from tests.explore.search.book import CheckpointView
 from tests.explore.search.bounds import Bounds
-from tests.explore.search.notes import LedgerModel
+from tests.explore.search.checkpoint import CheckpointView
+from tests.explore.search.invalid_requests import check_rejections
+from tests.explore.search.ledgers import LedgerModel
 from tests.explore.search.state import State, Task
-from tests.explore.search.strangers import check_rejections
 from tests.explore.search.world import World
 
 A, R = AttemptState, RunState

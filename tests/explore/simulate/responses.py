@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.management.api.replies import STALE
+from tests.explore.simulate.client_history import Observation
 from tests.explore.simulate.guests import UNAUTHORIZED
-from tests.explore.simulate.linear import Observation
 
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World

@@ -22,7 +22,7 @@ class OccurrenceChecker:
     def on_watermark_moved(self, before: Row, after: Row) -> None:
         """A watermark moved; what lies between was planned by the definition before."""
         if before["spec"]["trigger"]["type"] in {"after", "news"}:
-            return  # it has no calendar: `following.py` knows what one owes that runs after another
+            return  # it has no calendar: `dependencies.py` knows what one owes that runs after another
         if before["enabled"] and not before.get("deleted_ms"):
             span = (before["watermark_ms"], after["watermark_ms"])
             planned = list(_occurrences_between(before, *span))

@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.worker.protocol import Binding, CannotTell
-from tests.explore.search.book import RECOVERY, MemoizedCheckpoint
+from tests.explore.search.checkpoint import RECOVERY, MemoizedCheckpoint
 
 ASKABLE = (AttemptState.CLAIMED, AttemptState.ADMITTED)
 WATCHED = (AttemptState.ADMITTED, AttemptState.ACCEPTED, AttemptState.CANCELLING)

@@ -22,7 +22,7 @@ from tests.explore.simulate.hosts import CrashInjector
 from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.network import Call, NoConnection, ResponseLost
 from tests.explore.simulate.plan import Plan
-from tests.explore.simulate.room import SMALL
+from tests.explore.simulate.slots import SMALL
 
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World

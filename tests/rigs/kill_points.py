@@ -1,4 +1,4 @@
-"""Kills a command before each rename, unlink, mkdir and rmdir: `python -m tests.rigs.cut_off FOLDER ARG…`.
+"""Kills a command before each rename, unlink, mkdir and rmdir: `python -m tests.rigs.kill_points FOLDER ARG…`.
 
 Each run starts from a copy of FOLDER/before. The run in `whole` completes; the run in folder N is killed before its
 Nth change.
@@ -20,7 +20,7 @@ _KILLED = 9
 
 def kill_at_each_change(home: Path, *argv: str) -> list[Path]:
     """Return the folder that each kill left, in order."""
-    line = [sys.executable, "-m", "tests.rigs.cut_off", str(home), *argv]
+    line = [sys.executable, "-m", "tests.rigs.kill_points", str(home), *argv]
     subprocess.run(line, env=ENVIRON, check=True, timeout=120, stdout=subprocess.DEVNULL)
     return sorted((each for each in home.iterdir() if each.name.isdigit()), key=lambda each: int(each.name))
 

@@ -101,43 +101,45 @@ class IncidentDriver(CheckpointDriver):
 
 
 def build_incident() -> IncidentDriver:
-    night = IncidentDriver()
-    night.run_occurrence("ops/nightly-backup", "16T02:30:00", 1_325)
-    night.run_occurrence("billing/invoices", "16T02:00:00", 48)
-    night.run_occurrence("ops/rotate-keys", "16T03:00:00", 2)
-    night.run_occurrence(LONG_NAME, "17T00:00:00", 3_912)
-    invoices = night.run_occurrence("billing/invoices", "17T02:00:00", 12.4, succeeded=False, exit_code=3, tail=HOSTILE)
-    night.now_ms += 2_000
-    night.launch(invoices, W2)
-    night.now_ms += 11_000
-    night.finish(invoices, 2, succeeded=False, exit_code=3, tail=HOSTILE)
-    night.now_ms += 4_000
-    night.launch(invoices, W2)
-    night.now_ms += 9_000
-    night.finish(invoices, 3, succeeded=False, exit_code=75, tail=HOSTILE)
-    backup = night.plan("ops/nightly-backup", "17T02:30:00")
-    night.launch(backup, W2)
-    night.now_ms = ms("17T02:41:07")
-    night.lose(backup, evidence="its last poll, 31 s ago, listed it as running")
-    stuck = night.plan("media/transcode", "17T02:40:00")
-    night.launch(stuck)
-    night.now_ms = ms("17T02:52:00")
-    night.cancel(stuck)
-    night.lose(stuck, why="stop_deadline")
-    waiting = night.plan("media/transcode", "17T02:50:00", "17T03:00:00")
-    sent = night.plan("media/thumbnails", "17T03:00:00")
-    night.launch(sent, W2)
-    night.finish(sent, succeeded=False, reason="http", exit_code=None, http_status=503, tail="<h1>try later</h1>")
-    night.run_occurrence("ops/ping", "17T03:11:00", 0.3)
-    busy = night.plan("ops/ping", "17T03:11:30")
-    night.launch(busy)
-    night.plan("ops/ping", "17T03:12:00", "17T03:12:30")
-    night.now_ms = ms("17T03:12:35")
-    night.do(Trigger(night.operation(), "ops", "rotate-keys"))
-    night.runs |= {"failed": invoices, "unknown": backup, "stuck": stuck, "waiting": waiting, "sent": sent}
-    night.now_ms = NOW_MS
-    night.send()  # advances the checkpoint's clock
-    return night
+    incident = IncidentDriver()
+    incident.run_occurrence("ops/nightly-backup", "16T02:30:00", 1_325)
+    incident.run_occurrence("billing/invoices", "16T02:00:00", 48)
+    incident.run_occurrence("ops/rotate-keys", "16T03:00:00", 2)
+    incident.run_occurrence(LONG_NAME, "17T00:00:00", 3_912)
+    invoices = incident.run_occurrence(
+        "billing/invoices", "17T02:00:00", 12.4, succeeded=False, exit_code=3, tail=HOSTILE
+    )
+    incident.now_ms += 2_000
+    incident.launch(invoices, W2)
+    incident.now_ms += 11_000
+    incident.finish(invoices, 2, succeeded=False, exit_code=3, tail=HOSTILE)
+    incident.now_ms += 4_000
+    incident.launch(invoices, W2)
+    incident.now_ms += 9_000
+    incident.finish(invoices, 3, succeeded=False, exit_code=75, tail=HOSTILE)
+    backup = incident.plan("ops/nightly-backup", "17T02:30:00")
+    incident.launch(backup, W2)
+    incident.now_ms = ms("17T02:41:07")
+    incident.lose(backup, evidence="its last poll, 31 s ago, listed it as running")
+    stuck = incident.plan("media/transcode", "17T02:40:00")
+    incident.launch(stuck)
+    incident.now_ms = ms("17T02:52:00")
+    incident.cancel(stuck)
+    incident.lose(stuck, why="stop_deadline")
+    waiting = incident.plan("media/transcode", "17T02:50:00", "17T03:00:00")
+    sent = incident.plan("media/thumbnails", "17T03:00:00")
+    incident.launch(sent, W2)
+    incident.finish(sent, succeeded=False, reason="http", exit_code=None, http_status=503, tail="<h1>try later</h1>")
+    incident.run_occurrence("ops/ping", "17T03:11:00", 0.3)
+    busy = incident.plan("ops/ping", "17T03:11:30")
+    incident.launch(busy)
+    incident.plan("ops/ping", "17T03:12:00", "17T03:12:30")
+    incident.now_ms = ms("17T03:12:35")
+    incident.do(Trigger(incident.operation(), "ops", "rotate-keys"))
+    incident.runs |= {"failed": invoices, "unknown": backup, "stuck": stuck, "waiting": waiting, "sent": sent}
+    incident.now_ms = NOW_MS
+    incident.send()  # advances the checkpoint's clock
+    return incident
 
 
 PEERS = tuple(PeerStatus(f"node{n}", True, 40, str(n) * 32, "voter") for n in (1, 2, 3))

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from tests import promises
-from tests.explore.search.book import OPERATOR, RECOVERY
+from tests.explore.search.checkpoint import OPERATOR, RECOVERY
 from tests.explore.search.contact import last_contact, sign_of_life
 from tests.explore.search.owner import proposals
 from tests.explore.search.state import NONE, State, Task
