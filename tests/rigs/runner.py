@@ -213,7 +213,7 @@ class FakeWorker:
 
     def finish_of(self, run_id: str, attempt: int = 1, *, succeeded: bool = True, tail: str = "") -> Finish:
         return Finish(
-            **self._report_fields(run_id, attempt),
+            **self._of(run_id, attempt),
             succeeded=succeeded,
             reason=None if succeeded else "exit",
             exit_code=0 if succeeded else 1,
@@ -223,7 +223,7 @@ class FakeWorker:
 
     def http_result(self, claim: Claim, status: int = 200, **fields: Any) -> Finish:
         """Build the report of a delivery's HTTP response."""
-        of, ok = self._report_fields(claim.binding.run_id, claim.binding.attempt), 200 <= status < 300
+        of, ok = self._of(claim.binding.run_id, claim.binding.attempt), 200 <= status < 300
         how = {"succeeded": ok, "reason": None if ok else "http", "http_status": status, "ended_ms": NOON_MS}
         return Finish(**{**of, **how, **fields})
 
@@ -231,28 +231,28 @@ class FakeWorker:
         return self.stopped_of(claim.binding.run_id, claim.binding.attempt)
 
     def stopped_of(self, run_id: str, attempt: int) -> ConfirmStopped:
-        return ConfirmStopped(**self._report_fields(run_id, attempt), consumed=True, exit_code=None, ended_ms=NOON_MS)
+        return ConfirmStopped(**self._of(run_id, attempt), consumed=True, exit_code=None, ended_ms=NOON_MS)
 
     def stopped_before_launch(self, claim: Claim) -> ConfirmStopped:
         """Build the report of a stop recorded before the permit was consumed."""
-        of = self._report_fields(claim.binding.run_id, claim.binding.attempt)
+        of = self._of(claim.binding.run_id, claim.binding.attempt)
         return ConfirmStopped(**of, consumed=False, exit_code=None, ended_ms=NOON_MS)
 
     def cannot_tell(self, claim: Claim) -> CannotTell:
         return self.cannot_tell_of(claim.binding.run_id, claim.binding.attempt)
 
     def cannot_tell_of(self, run_id: str, attempt: int) -> CannotTell:
-        return CannotTell(**self._report_fields(run_id, attempt), evidence="no row")
+        return CannotTell(**self._of(run_id, attempt), evidence="no row")
 
     def handed_over(self, run_id: str) -> HandOver:
         """Build the report of a worker that exits and leaves an attempt running."""
-        return HandOver(**self._report_fields(run_id, 1), by=self.incarnation)
+        return HandOver(**self._of(run_id, 1), by=self.incarnation)
 
     def drop(self, claim: Claim) -> None:
         del self.held[claim.binding.run_id, claim.binding.attempt]
         self.slots += 1
 
-    def _report_fields(self, run_id: str, attempt: int) -> dict[str, Any]:
+    def _of(self, run_id: str, attempt: int) -> dict[str, Any]:
         return {"run_id": run_id, "attempt": attempt, "incarnation": self.incarnation, "ledger": self.ledger}
 
 

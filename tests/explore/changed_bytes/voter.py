@@ -132,7 +132,7 @@ class Voter:
         if self._link is not None:
             for index, command in enumerate(commands, start=after):
                 append = Append(index + 1, index, TERM if index > 1 else 0, ((TERM, REGULAR + command),))
-                self.replica.received(self._link, self._link.say(TERM, append))
+                self.replica.received(self._link, self._link.peer_frame(TERM, append))
                 self.replica.tick()
             index = self.replica.catch_up()
             return self.wait(lambda: not self.replica.read_must_wait(index))

@@ -103,7 +103,7 @@ async def test_a_frozen_cluster_is_not_well() -> None:
 
 @pytest.mark.parametrize("path", ["", "cluster", "unknown"])
 async def test_nothing_is_well_that_no_voter_says_any_more(path: str) -> None:
-    now = [payouts.night.NOW_MS]
+    now = [payouts.incident.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
         await site.sign_in()
         assert (await verdict(site, path))[0] == "succeeded"
@@ -118,7 +118,7 @@ async def test_nothing_is_well_that_no_voter_says_any_more(path: str) -> None:
 
 
 async def test_voters_and_workers_have_no_tick_of_long_ago() -> None:
-    now = [payouts.night.NOW_MS]
+    now = [payouts.incident.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
         await site.sign_in()
         states = re.compile(r'class="state succeeded"')
@@ -139,7 +139,7 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_while_all_voters_hang_pages_open_and_say_whose_fault_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    now = [payouts.night.NOW_MS]
+    now = [payouts.incident.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
         await site.sign_in()
         await site.get()
