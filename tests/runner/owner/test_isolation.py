@@ -68,7 +68,7 @@ def test_an_own_operation_that_cannot_be_applied_is_named_once_and_left_out_for_
             with capture_logs() as logs:
                 await asyncio.sleep(30)
             assert set_aside(logs) == [("Materialise", bad)]
-            assert one.node.on_connection_refused <= 3, "not in every turn"
+            assert one.node.refused <= 3, "not in every turn"
             assert {row.schedule for row in one.runs()} == {"good"}
             one.node.fails_trial = lambda _: False
             await asyncio.sleep(QUARANTINE_S)
@@ -149,7 +149,7 @@ def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered(
                 NotAppliedReason.FAILED_TRIAL,
                 NotAppliedReason.QUEUE_FULL,
             }
-            assert one.node.on_connection_refused == MAX_REFUSED
+            assert one.node.refused == MAX_REFUSED
             assert one.node.resigned == [], "many small commands are no sign of being stuck"
             one.node.fails_trial = lambda _: False
             assert (await one.apply(tick())).kind == "done"
