@@ -8,6 +8,10 @@ class Unfit(Exception):
     """
 
 
+class DataDirLocked(Unfit):
+    """Another process is using the data directory."""
+
+
 class LedgerBroken(BaseException):
     """Ledger I/O failed and its content is unknown. The process must exit without launching more work.
 

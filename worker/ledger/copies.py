@@ -4,19 +4,22 @@ import re
 from pathlib import Path
 from typing import Final
 
-from fencepost.worker.errors import Unfit
+from fencepost.log import get_logger
+from fencepost.worker.errors import DataDirLocked, Unfit
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import COPY_PATTERN
 
 _BITS: Final = 32
 
+_log = get_logger("worker.ledger")
+
 
 def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: Randomness) -> tuple[Ledger, Path]:
     """Open an unused ledger under a shared directory, or create one; return it and its subdirectory.
 
     Reusing the ledger of an exited process gets its attempts reported. The subdirectory's name is the instance ID, and
-    the worker is named `CREDENTIAL/ID`.
+    the worker is named `CREDENTIAL/ID`. An unusable ledger is logged and skipped.
 
     Raises:
         Unfit: the directory is unusable.
@@ -29,8 +32,10 @@ def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: 
     for folder in known:
         try:
             return _open_ledger(folder, credential, clock, randomness), folder
-        except Unfit:
-            continue  # locked by a running instance
+        except DataDirLocked:
+            continue
+        except Unfit as error:
+            _log.warning("skipped an unusable instance ledger; its attempts are not reported", why=str(error))
     folder = data_dir / f"{randomness.getrandbits(_BITS):08x}"
     return _open_ledger(folder, credential, clock, randomness), folder
 

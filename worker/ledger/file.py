@@ -19,7 +19,7 @@ from zlib import crc32
 import msgspec
 
 from fencepost.log import get_logger
-from fencepost.worker.errors import Unfit
+from fencepost.worker.errors import DataDirLocked, Unfit
 from fencepost.worker.ledger.incarnation import random_id
 from fencepost.worker.ledger.legacy import flag_live_attempts
 from fencepost.worker.ledger.lineage import Lineage
@@ -179,7 +179,7 @@ def _acquire_lock(data_dir: Path, name: str, mode: int) -> int:
         fcntl.flock(lock, mode | fcntl.LOCK_NB)
     except OSError as fault:
         os.close(lock)
-        raise Unfit(f"data_dir {data_dir} is in use by another process: stop that one first") from fault
+        raise DataDirLocked(f"data_dir {data_dir} is in use by another process: stop that one first") from fault
     return lock
 
 

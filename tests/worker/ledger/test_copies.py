@@ -2,6 +2,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from structlog.testing import capture_logs
 
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.copies import open_instance
@@ -41,6 +42,17 @@ def test_while_a_function_still_runs_nobody_takes_its_ledger(tmp_path: Path) -> 
     assert other.worker != one.worker
     other.close()
     one.close()
+
+
+def test_a_corrupt_ledger_is_logged_and_a_locked_one_is_not(tmp_path):
+    (running, _), (exited, folder) = opened(tmp_path), opened(tmp_path)
+    exited.close()
+    (folder / "ledger.db").write_bytes(b"corrupt" * 1000)
+    with capture_logs() as lines:
+        opened(tmp_path)[0].close()
+    running.close()
+    (line,) = lines
+    assert str(folder / "ledger.db") in line["why"]
 
 
 def test_what_else_lies_in_the_folder_is_left_alone(tmp_path: Path) -> None:
