@@ -200,7 +200,7 @@ class Invocation:
             return None
         waited_s = self._context.clock.mono_s() - asked_mono_s
         command = Consume(self._context.incarnation.id, answer.token, waited_s, self._context.timing.grant_expiry_s)
-        capability = await self._context.ledger.consume(*self.key, command)
+        capability = await self._context.ledger.consume(*self.key, command, asked_mono_s=asked_mono_s)
         if isinstance(capability, Denied):
             await self._fence(f"its grant was dropped: {capability.reason.value}", permit_known=True)
             return None

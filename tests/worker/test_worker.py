@@ -169,8 +169,8 @@ def test_a_worker_that_stood_still_between_its_note_and_the_start_starts_nothing
     world.owner.ready = [RUN]
     consume = Ledger.consume
 
-    async def slowly(self: Ledger, run_id: str, attempt: int, command: Consume) -> object:
-        capability = await consume(self, run_id, attempt, command)
+    async def slowly(self: Ledger, run_id: str, attempt: int, command: Consume, **kwargs) -> object:
+        capability = await consume(self, run_id, attempt, command, **kwargs)
         world.clock.suspended_s += 60.5 if (run_id, attempt) == RUN else 0.0
         return capability
 
@@ -178,6 +178,25 @@ def test_a_worker_that_stood_still_between_its_note_and_the_start_starts_nothing
     assert loop.run_until_complete(world.run_incarnation())
     assert world.submitted[RUN] == 0
     assert (world.owner.attempts[RUN].state, world.owner.attempts[RUN].reason) == ("Failed", "not_started")
+
+
+def test_a_slow_ledger_commit_does_not_extend_the_permit(loop, world, monkeypatch):
+    world.owner.ready = [RUN]
+    step, consume, remaining_s = Ledger.step, Ledger.consume, []
+
+    async def slow_step(self, run_id, attempt, command):
+        world.clock.suspended_s += 50 if isinstance(command, Consume) else 0
+        return await step(self, run_id, attempt, command)
+
+    async def record_expiry(self, *args, **kwargs):
+        capability = await consume(self, *args, **kwargs)
+        remaining_s.append(capability.expires_at_s - world.clock.mono_s())
+        return capability
+
+    monkeypatch.setattr(Ledger, "step", slow_step)
+    monkeypatch.setattr(Ledger, "consume", record_expiry)
+    assert loop.run_until_complete(world.run_incarnation())
+    assert 9 < remaining_s[0] <= 10  # of the permit's 60 s
 
 
 def test_without_an_answer_for_the_limit_the_attempt_is_fenced(loop: VirtualLoop, world: World) -> None:

@@ -143,12 +143,17 @@ class Ledger:
                 self._commit_queued()
         return await decided
 
-    async def consume(self, run_id: str, attempt: int, command: Consume) -> LaunchCapability | Denied:
-        """Durably consume a reserved row's permit. This is the only source of launch capabilities."""
+    async def consume(
+        self, run_id: str, attempt: int, command: Consume, *, asked_mono_s: float
+    ) -> LaunchCapability | Denied:
+        """Durably consume a reserved row's permit. This is the only source of launch capabilities.
+
+        The capability expires `command.limit_s` after the permit request at `asked_mono_s`, however slow the commit.
+        """
         decision = await self.step(run_id, attempt, command)
         if isinstance(decision, Denied):
             return decision
-        expires_at_s = self._clock.mono_s() + command.limit_s - command.waited_s
+        expires_at_s = asked_mono_s + command.limit_s
         return LaunchCapability(run_id, attempt, command.token, mint=MINT, expires_at_s=expires_at_s)
 
     def adopt_lineage(self, lineage: Lineage, why: str) -> list[Key]:

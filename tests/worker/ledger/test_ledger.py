@@ -76,13 +76,15 @@ def test_every_commit_is_synced(folder: Path) -> None:
 async def test_consuming_makes_one_capability_for_ever(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
-    assert isinstance(await ledger.consume("r1", 1, CONSUME), LaunchCapability)
-    assert await ledger.consume("r1", 1, CONSUME) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
+    assert isinstance(await ledger.consume("r1", 1, CONSUME, asked_mono_s=0), LaunchCapability)
+    assert await ledger.consume("r1", 1, CONSUME, asked_mono_s=0) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
     ledger.close()
     again = open_ledger(folder / "w1")
-    assert await again.consume("r1", 1, CONSUME) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
+    assert await again.consume("r1", 1, CONSUME, asked_mono_s=0) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
     assert await again.step("r1", 1, Reserve(BINDING, "x2")) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
-    assert await again.consume("r9", 1, CONSUME) == Denied(Reason.ILLEGAL_MOVE, None), "no row is no permission"
+    assert await again.consume("r9", 1, CONSUME, asked_mono_s=0) == Denied(Reason.ILLEGAL_MOVE, None), (
+        "no row is no permission"
+    )
     again.close()
 
 
@@ -91,7 +93,9 @@ async def test_a_fence_or_a_stop_before_consumption_leaves_no_capability(folder:
     for attempt, command in ((1, Fence("why")), (2, RecordStop())):
         await ledger.step("r1", attempt, Reserve(BINDING, "x1"))
         await ledger.step("r1", attempt, command)
-        assert await ledger.consume("r1", attempt, CONSUME) == Denied(Reason.ILLEGAL_MOVE, RowState.FENCED)
+        assert await ledger.consume("r1", attempt, CONSUME, asked_mono_s=0) == Denied(
+            Reason.ILLEGAL_MOVE, RowState.FENCED
+        )
     ledger.close()
 
 
@@ -100,7 +104,7 @@ async def test_a_failed_write_breaks_the_ledger_and_gives_no_capability(folder: 
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
     ledger._db.execute("CREATE TEMP TRIGGER full BEFORE UPDATE ON main.attempt BEGIN SELECT RAISE(FAIL, 'full'); END")
     with pytest.raises(LedgerBroken, match="full"):
-        await ledger.consume("r1", 1, CONSUME)
+        await ledger.consume("r1", 1, CONSUME, asked_mono_s=0)
     ledger.close()
     again = open_ledger(folder / "w1")
     row = again.row("r1", 1)
@@ -127,7 +131,7 @@ async def test_steps_that_come_together_share_one_commit_and_nobody_goes_on_befo
     async def launch(binding: Binding) -> None:
         await ledger.step(binding.run_id, 1, Reserve(binding, "x1"))
         assert on_disk(folder / "w1")[binding.run_id] == "reserved"
-        assert isinstance(await ledger.consume(binding.run_id, 1, CONSUME), LaunchCapability)
+        assert isinstance(await ledger.consume(binding.run_id, 1, CONSUME, asked_mono_s=0), LaunchCapability)
         assert on_disk(folder / "w1")[binding.run_id] == "consumed"
 
     await asyncio.gather(*(launch(binding) for binding in bindings(50)))
@@ -153,7 +157,7 @@ async def test_a_failed_write_stops_all_that_wait_for_it(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     await ledger.steps([((binding.run_id, 1), Reserve(binding, "x1")) for binding in bindings(3)])
     ledger._db.execute("PRAGMA query_only = ON")
-    asked = (ledger.consume(binding.run_id, 1, CONSUME) for binding in bindings(3))
+    asked = (ledger.consume(binding.run_id, 1, CONSUME, asked_mono_s=0) for binding in bindings(3))
     found = await asyncio.gather(*asked, return_exceptions=True)
     assert [type(each) for each in found] == [LedgerBroken] * 3
     assert {row.state for row in ledger.unanswered()} == {RowState.RESERVED}, "it knows only what is on disk"

@@ -154,7 +154,7 @@ async def test_a_lineage_is_on_disk_with_the_fences_that_it_brings(folder: Path)
     for binding in (reserved, consumed):
         await ledger.step(binding.run_id, 1, Reserve(binding, "x"))
     grant = Consume(BINDING.incarnation, 7, 0.0, 60.0)
-    await ledger.consume("r2", 1, grant)
+    await ledger.consume("r2", 1, grant, asked_mono_s=0)
     assert ledger.adopt_lineage(Lineage("c", 2), "restored") == [("r1", 1)]
     ledger.close()
     again = open_ledger(folder / "w1")
@@ -163,7 +163,7 @@ async def test_a_lineage_is_on_disk_with_the_fences_that_it_brings(folder: Path)
     assert first is not None
     assert second is not None
     assert (first.state, first.evidence, second.state) == (RowState.FENCED, "restored", RowState.CONSUMED)
-    assert isinstance(await again.consume("r1", 1, grant), Denied)
+    assert isinstance(await again.consume("r1", 1, grant, asked_mono_s=0), Denied)
     again.close()
 
 
