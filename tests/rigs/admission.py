@@ -12,6 +12,7 @@ JSON, MSGPACK = "application/json", "application/msgpack"
 
 
 async def post(voter: Voter, path: str, body: bytes, content_type: str = JSON) -> Reply:
+    """Authorize and handle a POST from worker `w1` without a socket. A `Problem` propagates."""
     (route,) = [route for route in admission_routes(voter.admission) if route.path == path]
     principal = Principal("w1", "worker")
     ADMISSION[route.method, path].authorize(principal)
@@ -19,4 +20,5 @@ async def post(voter: Voter, path: str, body: bytes, content_type: str = JSON) -
 
 
 def cannot_tell_reports(count: int) -> list[CannotTell]:
+    """Return one `CannotTell` report for each of the runs r0, r1, …."""
     return [CannotTell(run_id=f"r{n}", attempt=1, incarnation="i1", ledger="l1") for n in range(count)]

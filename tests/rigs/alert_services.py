@@ -13,14 +13,17 @@ ROUTING_KEY = "0123456789abcdef" * 2
 
 
 def _object(**required):
+    """Return the JSON Schema of an object with these required properties."""
     return {"type": "object", "properties": required, "required": [*required]}
 
 
 def _array(items):
+    """Return the JSON Schema of a non-empty array."""
     return {"type": "array", "minItems": 1, "items": items}
 
 
 def _text(max_length):
+    """Return the JSON Schema of a non-empty string."""
     return {"type": "string", "minLength": 1, "maxLength": max_length}
 
 
@@ -47,6 +50,7 @@ _MAX_BYTES = {"teams": 28_000, "pagerduty": 512_000}
 
 
 def is_valid_payload(service, body):
+    """Return whether a JSON body fits the service's schema and size limit."""
     fits = service not in _MAX_BYTES or len(json.dumps(body)) <= _MAX_BYTES[service]
     return fits and Draft202012Validator(_SCHEMAS[service]).is_valid(body)
 
@@ -88,7 +92,7 @@ class SmtpHandler(StreamRequestHandler):
 
 @contextmanager
 def serving(handler):
-    """Yield the port and the list of received messages."""
+    """Serve `handler` on loopback in a thread; yield the port and the list of received messages."""
     with ThreadingTCPServer(("127.0.0.1", 0), handler) as server:
         server.received = []
         Thread(target=server.serve_forever).start()

@@ -61,6 +61,7 @@ def _is_page_error(message: Any) -> bool:
 
 
 def _is_external(url: str, own_host: str) -> bool:
+    """Return whether loading `url` contacts a host other than `own_host`."""
     return urlsplit(url).netloc != own_host and not url.startswith(("data:", "blob:", "about:"))
 
 

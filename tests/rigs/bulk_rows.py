@@ -43,11 +43,13 @@ def insert_bulk_rows(owner: Voter, schedules: int = 10_000, runs: int = 20_000) 
 
 
 def _run_id(at_ms: int, n: int) -> str:
+    """Return a run ID that sorts by `at_ms` and then `n`."""
     digits = f"{at_ms:012x}"
     return f"{digits[:8]}-{digits[8:]}-8000-8000-{n:012x}"
 
 
 def _first_row(owner: Voter, table: str, where: str) -> tuple[list[str], dict[str, Any]]:
+    """Return a table's column names and its first matching row."""
     columns = [row[1] for row in owner.db.execute(f"PRAGMA table_info({table})")]
     return columns, dict(zip(columns, owner.db.execute(f"SELECT * FROM {table} WHERE {where}").fetchone(), strict=True))
 

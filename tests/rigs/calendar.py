@@ -11,6 +11,8 @@ from fencepost.runner.schedule_spec import CatchUp, TriggerSpec
 
 @dataclass(frozen=True)
 class Planned:
+    """An occurrence, its local time and the DST rule that applied, if any."""
+
     at_ms: int
     local: str
     rule: str | None
@@ -28,4 +30,5 @@ HOURLY = CatchUp()
 def plan(
     trigger: TriggerSpec, zone: str, anchor_ms: int, watermark_ms: int, now_ms: int, catch_up: CatchUp = HOURLY
 ) -> Plan:
+    """Return the due and missed occurrences after the watermark, up to `now_ms`."""
     return plan_of(Timing(trigger, zone, anchor_ms), catch_up, watermark_ms, now_ms)

@@ -33,11 +33,14 @@ HOUR_MS = 3_600_000
 
 
 def spec(name: str = "tick", **changes: Any) -> schedule_spec.ScheduleSpec:
+    """Return a one-second command schedule with the ID `SCHEDULE` if named `tick`, otherwise `OTHER_SCHEDULE`."""
     return rows.spec(name, **{"schedule_id": SCHEDULE if name == "tick" else OTHER_SCHEDULE, **changes})
 
 
 @dataclass
 class CheckpointDriver:
+    """Applies commands to a real in-memory checkpoint as `voter`, at the time `now_ms`, which tests set."""
+
     db: sqlite3.Connection = field(default_factory=InMemory)
     now_ms: int = 0
     voter: str = "node1"
@@ -49,6 +52,7 @@ class CheckpointDriver:
         self.machine.create(self.db)
 
     def send(self, *operations: ops.Op, epoch: int | None = None, revision: int | None = None) -> CommandResult:
+        """Apply and flush one command, by default expecting this driver's epoch and the current revision."""
         head = queries.head(self.db)
         command = ops.Command(
             version=ops.VERSION,
@@ -75,16 +79,19 @@ class CheckpointDriver:
         self.machine.clear_caches()
 
     def do(self, op: ops.Op) -> OpResult:
+        """Apply one operation, assert that compare-and-set succeeded, and return its result, which may be a refusal."""
         result = self.send(op)
         assert result.verdict == "applied", result
         return result.results[0]
 
     def acquire(self, voter: str = "node1") -> None:
+        """Make `voter` the owner in a new epoch, and send later commands as that voter."""
         self.voter = voter
         result = self.send(ops.Acquire(owner=voter), epoch=queries.head(self.db).epoch)
         self.epoch = result.epoch
 
     def operation(self, key: str | None = None, *, principal: str = "alice", digest: str = "d") -> Operation:
+        """Return the identity of a management request, by default with a new idempotency key."""
         self.keys += 1
         return Operation(principal=principal, key=key or f"key-{self.keys}", digest=digest)
 
@@ -94,6 +101,7 @@ class CheckpointDriver:
         pools: tuple[schedule_spec.PoolSpec, ...] = (),
         endpoints: tuple[schedule_spec.EndpointSpec, ...] = (),
     ) -> OpResult:
+        """Create or update schedules, pools and endpoints."""
         return self.do(Apply(operation=self.operation(), pools=pools, schedules=schedules, endpoints=endpoints))
 
     def claimable(self) -> list[str]:
@@ -106,6 +114,7 @@ class CheckpointDriver:
         return sorted(one.run_id for one in (*found, *sent))
 
     def materialise(self, *due_ms: int, name: str = "tick", until_ms: int | None = None, **changes: Any) -> OpResult:
+        """Create a schedule's runs for `due_ms` and advance its watermark to `until_ms`, by default now."""
         schedule = queries.schedule_named(self.db, "demo", name)
         assert schedule is not None
         values: dict[str, Any] = {
@@ -119,13 +128,14 @@ class CheckpointDriver:
         return self.do(Materialise(**{**values, **changes}))
 
     def create_run(self, due_ms: int = 1_000) -> str:
-        """Materialise one occurrence and return its run ID."""
+        """Advance the clock to at least `due_ms`, materialise that occurrence of `tick` and return its run ID."""
         self.now_ms = max(self.now_ms, due_ms)
         (run_id,) = self.materialise(due_ms).detail["runs"]
         assert isinstance(run_id, str)
         return run_id
 
     def claim(self, run_id: str, n: int = 1, worker: str = "w1/a", **changes: Any) -> OpResult:
+        """Claim attempt `n` for `worker`, given as NAME/INCARNATION."""
         name, incarnation = worker.split("/")
         values = {"run_id": run_id, "attempt": n, "worker": name, "incarnation": incarnation, "ledger": f"{name}-disk"}
         if draft := drafts(self.db, [run_id]).get(run_id):
@@ -133,12 +143,15 @@ class CheckpointDriver:
         return self.do(ClaimOp(**{**values, "authorities": ("default",), **changes}))
 
     def binding(self, run_id: str, n: int = 1) -> Binding:
+        """Return the binding with which a worker requests the permit of attempt `n`."""
         return binding_of(queries.head(self.db), self.run(run_id), self.attempt(run_id, n))
 
     def admit(self, run_id: str, n: int = 1, reservation: str = "x1", worker: str = "w1") -> OpResult:
+        """Request the launch permit of attempt `n`."""
         return self.do(AdmitOp(worker=worker, binding=self.binding(run_id, n), reservation=reservation))
 
     def admitted(self, due_ms: int = 1_000) -> str:
+        """Create a run, claim and admit its first attempt, and return the run ID."""
         run_id = self.create_run(due_ms)
         assert self.claim(run_id).kind == "claimed"
         assert self.admit(run_id).kind == "granted"
@@ -147,15 +160,18 @@ class CheckpointDriver:
     def report(
         self, report_type: Callable[..., AnyReport], of: str, n: int = 1, worker: str | None = None, **fields: Any
     ) -> OpResult:
+        """Apply a report about attempt `n` of the run `of`, by default from the worker that holds it."""
         attempt = self.attempt(of, n)
         who = {"run_id": of, "attempt": n, "incarnation": attempt.incarnation, "ledger": attempt.ledger}
         return self.do(ReportOp(worker or attempt.worker, report_type(**{**who, **fields})))
 
     def finish(self, run_id: str, n: int = 1, *, succeeded: bool = True, **fields: Any) -> OpResult:
+        """Report that attempt `n` has just exited with code 0, or 1 unless `succeeded`."""
         result = {"succeeded": succeeded, "reason": None if succeeded else "exit", "exit_code": 0 if succeeded else 1}
         return self.report(Finish, run_id, n, **{**result, "ended_ms": self.now_ms, **fields})
 
     def lose(self, run_id: str, n: int = 1, why: str = "worker_out_of_contact", **fields: Any) -> OpResult:
+        """Record that the outcome of attempt `n` cannot be confirmed."""
         return self.do(LoseOp(run_id=run_id, attempt=n, why=why, **fields))
 
     def cancel(self, run_id: str, key: str | None = None) -> OpResult:
@@ -177,11 +193,13 @@ class CheckpointDriver:
         return self.do(AttestOp(**{**values, **changes}))
 
     def run(self, run_id: str) -> Run:
+        """Return a run's stored record, which must exist."""
         found = queries.run(self.db, run_id)
         assert found is not None
         return found
 
     def attempt(self, run_id: str, n: int = 1) -> Attempt:
+        """Return an attempt's stored record, which must exist."""
         return next(each for each in queries.attempts(self.db, run_id) if each.n == n)
 
     def states(self, run_id: str) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ class _TimeSkippingSelector(selectors.DefaultSelector):
     now_s = 0.0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        """Return ready events without blocking. If there are none, advance `now_s` by `timeout`."""
         ready = super().select(0)
         if not ready:
             assert timeout is not None, "deadlock: all tasks are blocked and no timer is pending"
@@ -18,6 +19,8 @@ class _TimeSkippingSelector(selectors.DefaultSelector):
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
+    """An event loop that starts at time 0 and skips ahead whenever it would wait."""
+
     def __init__(self) -> None:
         self._timekeeper = _TimeSkippingSelector()
         super().__init__(self._timekeeper)
@@ -45,5 +48,6 @@ class VirtualClock:
 
 
 def simulate(scenario: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    """Run an async function to completion on a new `VirtualLoop`."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         runner.run(scenario())

@@ -56,6 +56,7 @@ async def start(folder: Path, *argv: str, limits: Limits = LIMITS, **target: obj
 
 
 async def submit(engine: CommandEngine, run_id: str, *argv: str, **target: object) -> CommandWork:
+    """Launch a command as attempt 1 of a run, with fencing token 7. `target` sets fields of its `CommandTarget`."""
     made = claim((run_id, 1), incarnation="i", ledger="l", target=CommandTarget(argv=argv, **target))
     return await engine.submit(LaunchCapability(run_id, 1, 7, mint=MINT), made)
 
@@ -70,6 +71,7 @@ async def run_to_completion(engine: CommandEngine, run_id: str, *argv: str, **ta
 
 
 async def shell(folder: Path, script: str, **options: object) -> Outcome:
+    """Run a shell script in a new engine and return its outcome. `options` are those of `start`."""
     work = await start(folder, "sh", "-c", script, **options)
     async with asyncio.timeout(60):
         return await work.observe()
@@ -100,6 +102,7 @@ def spawn_unrelated(*argv: str, stdout: Path | None = None) -> "subprocess.Popen
 
 
 def is_alive(process: host.Process) -> bool:
+    """Return whether this same process, rather than one that reused its PID, is still running."""
     now = host.read_process(process.pid)
     return now is not None and now.key == process.key and now.alive
 
@@ -129,4 +132,5 @@ def kill_all(folder: Path) -> None:
 
 
 def output(folder: Path, kind: str = "out") -> Path:
+    """Return the path of an output stream of the run named after `folder`."""
     return OutputFolder(folder / "output").directory(folder.name, 1) / kind

@@ -11,6 +11,7 @@ CLUSTER = "6cc7afe5-594d-455f-ae1b-7a1c56751555"
 def layout(
     voters: int = 3, workers: int = 1, hosts: dict[str, str] | None = None, tls_from_ms: int | None = None
 ) -> Layout:
+    """Return a cluster layout with a fixed ID and base port."""
     return Layout(
         cluster_id=CLUSTER,
         voters=voters,

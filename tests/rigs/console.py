@@ -56,6 +56,7 @@ class MemoryVoters(AsyncClient):
     requests: list[Request] = field(default_factory=list)
 
     async def _exchange(self, request: Request, token: bytes) -> Response | None:
+        """Record a request and pass it to its voter, applying injected faults. Return None if it is unreachable."""
         if request.voter in self.unreachable:
             return None
         self.requests.append(request)
@@ -86,10 +87,12 @@ class Console:
         return await self.post("sign-in", token=TOKENS[principal].decode(), **more)
 
     async def get(self, path: str = "", **headers: str) -> str:
+        """Return the text of the page at a relative path, whatever its status."""
         async with self.http.get(self.url + path, headers=headers) as answer:
             return await answer.text()
 
     async def post(self, path: str, **fields: str) -> aiohttp.ClientResponse:
+        """Submit a same-origin form and return the response, with its body already read."""
         async with self.http.post(self.url + path, data=fields, headers={"Sec-Fetch-Site": "same-origin"}) as answer:
             await answer.read()
             return answer

@@ -42,6 +42,7 @@ async def take_screenshot(
 
 
 async def write_screenshots(folder: Path | None) -> None:
+    """Write every screenshot into `folder`, or, if None, overwrite those in the manual."""
     target = folder or DOCS_FOLDER
     target.mkdir(parents=True, exist_ok=True)
     async with browser() as chromium:

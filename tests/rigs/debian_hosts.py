@@ -23,6 +23,7 @@ _OVERLAY_PROBE: Final = "cd $0 && mkdir a b c d && mount -t overlay overlay -o l
 
 
 def _missing_prerequisites() -> str:
+    """Describe the first unmet prerequisite for booting hosts, or return an empty string."""
     if not CAN_CREATE_CGROUPS:
         return "root and a cgroup tree (version 2) that it may write"
     if lacks := [each for each in _TOOLS if not shutil.which(each)]:
@@ -137,12 +138,14 @@ def running_host(folder: Path, name: str, network: str | None = None) -> Iterato
 
 
 def _systemd_pid(process: subprocess.Popen[bytes]) -> int | None:
+    """Return the PID of the process's systemd child, or None if it has yet to start. Fail if the process exited."""
     assert process.poll() is None, "it did not boot; see boot.log"
     children = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
     return next((int(pid) for pid in children if Path(f"/proc/{pid}/comm").read_text().strip() == "systemd"), None)
 
 
 def _try_remove_cgroup(cgroup: Path) -> bool:
+    """Try once to remove a cgroup tree; return whether it is gone."""
     for directory in sorted((each for each in cgroup.rglob("*") if each.is_dir()), reverse=True):
         with suppress(OSError):  # processes may still be exiting
             directory.rmdir()

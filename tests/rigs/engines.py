@@ -39,11 +39,11 @@ class EngineHarness(Protocol):
         ...
 
     def claim(self) -> Claim:
-        """A claim of work that lasts until `finish_job`."""
+        """Return a claim for a job that runs until `finish_job`."""
         ...
 
     def unstartable_claim(self) -> Claim:
-        """A claim of work that cannot be started."""
+        """Return a claim for a job that the engine cannot start."""
         ...
 
     def launch_count(self) -> int:
@@ -55,11 +55,12 @@ class EngineHarness(Protocol):
     async def is_alive(self) -> bool: ...
 
     def finish_job(self) -> None:
-        """Let the work succeed by itself."""
+        """Let the job exit successfully."""
         ...
 
 
 async def _until(condition: Callable[[], bool]) -> None:
+    """Poll until the condition holds; raise TimeoutError after 20 s."""
     async with asyncio.timeout(20):
         while not condition():  # noqa: ASYNC110 - polls files and other processes
             await asyncio.sleep(0.005)
@@ -89,6 +90,7 @@ class CommandHarness:
         return self._claim(str(self.folder / "no-such-program"))
 
     def _claim(self, *argv: str) -> Claim:
+        """Return a claim that runs `argv` in the harness's folder."""
         target = CommandTarget(argv=argv, cwd=str(self.folder))
         return claim((self.run_id, 1), incarnation="i", ledger="l", target=target)
 
@@ -121,6 +123,7 @@ class WebhookHarness:
             yield engine
 
     async def _answer(self, writer: asyncio.StreamWriter) -> None:
+        """Send interim responses until `finish_job`, then 200."""
         while not self.may_answer.is_set():  # only a write detects a closed connection
             writer.write(b"HTTP/1.1 102 Processing\r\n\r\n")
             await writer.drain()
@@ -141,6 +144,7 @@ class WebhookHarness:
         await _until(self.endpoint.request_arrived.is_set)
 
     async def is_alive(self) -> bool:
+        """Wait for any delivery's connection to close and return False; raise TimeoutError if it stays open."""
         if self.launch_count():
             async with asyncio.timeout(5):
                 await self.endpoint.hung_up.wait()
@@ -162,6 +166,7 @@ class TaskHarness:
         self.is_running = False
 
     async def function(self, _: Run) -> None:
+        """The task: wait for `finish_job` or cancellation."""
         with self._running():
             try:
                 while not self.may_end.is_set():  # noqa: ASYNC110 - another thread may set it
@@ -172,6 +177,7 @@ class TaskHarness:
 
     @contextmanager
     def _running(self) -> Iterator[None]:
+        """Count a launch and set `is_running` for the duration of the block."""
         self.count += 1
         self.is_running = True
         try:
@@ -210,6 +216,7 @@ class BlockingTaskHarness(TaskHarness):
     """Threaded tasks, which can only be cancelled cooperatively."""
 
     def function(self, run: Run) -> None:
+        """The task: block until `finish_job`, or raise InterruptedError once cancelled."""
         with self._running():
             while not self.may_end.wait(0.005):
                 if run.cancelled:
@@ -307,10 +314,12 @@ class SimulatedHarness:
         self.world = world
 
     def _after(self, delay_s: float, _: object, callback: Callable[..., None], *args: object) -> None:
+        """Stand in for the simulated loop's `after`, omitting timers that would never fire."""
         if delay_s < FOR_EVER_S:
             asyncio.get_running_loop().call_later(delay_s, callback, *args)
 
     def _behaviour(self, made: Claim) -> Behaviour:
+        """Return a refusal for the unstartable claim, and otherwise a job that runs until stopped."""
         if made == self.unstartable_claim():
             return Behaviour(accepts="refuses")
         return Behaviour(lasts_s=FOR_EVER_S, addressable=True, stop_delay_s=0.05, stop_exit_code=3)

@@ -46,6 +46,7 @@ class FakeLog:
         self.machine.clear_caches()
 
     def append(self, command: bytes) -> Applied:
+        """Apply and commit an encoded command, recording it and its results."""
         result = self.machine.apply(self.db, command)
         self.machine.flush(self.db)
         self.machine.committed()
@@ -86,6 +87,7 @@ class FakeNode:
         self._pending: set[asyncio.Future[None]] = set()
 
     def elect(self) -> None:
+        """Become leader in a new term. Does not depose other nodes."""
         self.log.term += 1
         self.leader_term, self.leader = self.log.term, self.name
         self._changed.set()
@@ -99,6 +101,7 @@ class FakeNode:
         self._changed.set()
 
     async def propose(self, command: bytes, within_s: float, version: int) -> Applied:
+        """Commit a command after one replication round, unless it times out or an injected failure applies."""
         self._require_leader()
         assert version == self.cluster_version
         try:
@@ -115,10 +118,12 @@ class FakeNode:
         return self.log.append(command)
 
     def lose_reply(self, command: bytes) -> Exception:
+        """For use as `fail`: commit the command, but return `OutcomeUnknown` for the proposer to raise."""
         self.log.append(command)
         return OutcomeUnknown("the reply was lost")
 
     async def barrier(self) -> int:
+        """Confirm leadership with one replication round and return the last log index."""
         self._require_leader()
         await self._replication_round()
         return len(self.log.commands) + 1
@@ -128,6 +133,7 @@ class FakeNode:
         return query(self.log.db)
 
     async def leadership(self) -> AsyncIterator[Leadership]:
+        """Yield the term and role now and after each change, until `ends` is set."""
         while not self.ends:
             self._changed.clear()
             yield Leadership(self.log.term, "leader" if self.leader_term is not None else "follower")
@@ -139,30 +145,36 @@ class FakeNode:
         return Status(self.name, role, self.log.term, self.leader, 1, 1, 1, "", (mine, *self.others))
 
     def clocks(self) -> tuple[PeerClock, ...]:
+        """Return a current reading of each clock in `peers`."""
         mono_s = self.clock.mono_s()
         return tuple(PeerClock(f"peer{n}", peer.wall_ms(), mono_s) for n, peer in enumerate(self.peers))
 
     def resign(self, why: str) -> None:
+        """If leader, record the reason and step down."""
         if self.leader_term is not None:
             self.resigned.append(why)
             self.depose()
 
     def mark_corrupt(self, why: str) -> None:
+        """Record the reason, and resign if there are other voters."""
         self.distrusted.append(why)
         if self.others:
             self.resign(why)
 
     async def transfer(self, within_s: float) -> str | None:
+        """Record the timeout, step down in favour of node2 and return its name."""
         self.transfers.append(within_s)
         await asyncio.sleep(ROUND_S)
         self.depose("node2")
         return self.leader
 
     def _require_leader(self) -> None:
+        """Raise `NotApplied` unless this node is leader."""
         if self.leader_term is None:
             raise NotApplied(NotAppliedReason.NOT_LEADER)
 
     async def _replication_round(self) -> None:
+        """Wait `ROUND_S` and until proposals are unblocked. Raise `OutcomeUnknown` if deposed meanwhile."""
         pending = asyncio.get_running_loop().create_future()
         self._pending.add(pending)
         try:

@@ -20,6 +20,8 @@ NOW = "2026-10-28 23:30:00"
 
 @dataclass(frozen=True)
 class Imported:
+    """A generated schedule file and its loaded schedules by name."""
+
     text: str
     schedules: dict[str, ScheduleBody]
 
@@ -31,6 +33,7 @@ class Imported:
         return Imported(self.text.partition("\n\n")[2], {}).comments()
 
     def only(self) -> ScheduleBody:
+        """Return the schedule, asserting that there is exactly one."""
         assert len(self.schedules) == 1, self.job_comments()
         return next(iter(self.schedules.values()))
 
@@ -45,6 +48,7 @@ class Imported:
 def run_import(
     folder: Path, text: str | Source, *, form: Format | None = None, defaults: Defaults | None = None, now: str = NOW
 ) -> Imported:
+    """Import `text` into `folder/schedules.toml` and load it. Fail if `apply` would reject the file."""
     source = Source({"": text}) if isinstance(text, str) else text
     (written,) = schedule_files(source, form, defaults or Defaults(), at_ms(now)).files
     path = folder / "schedules.toml"
@@ -57,6 +61,7 @@ def run_import(
 
 
 def at_ms(text: str) -> int:
+    """Convert an ISO time, taken as UTC, to Unix milliseconds, dropping fractions of a second."""
     return int(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp()) * 1000
 
 

@@ -45,7 +45,7 @@ NOW_MS = ms("17T03:12:40")
 
 
 class IncidentDriver(CheckpointDriver):
-    """A checkpoint with helpers for building the scenario."""
+    """A checkpoint driver with the scenario's schedules applied and no runs yet."""
 
     def __init__(self) -> None:
         super().__init__(now_ms=ms("15T00:00:00"))
@@ -67,6 +67,7 @@ class IncidentDriver(CheckpointDriver):
         self.do(SetEnabled(self.operation(), "media", "reindex", enabled=False))
 
     def define_schedule(self, name: str, trigger: Any, *, webhook: str = "", **changes: Any) -> ScheduleSpec:
+        """Build, without applying it, the schedule NAMESPACE/NAME, and record its new ID in `ids`."""
         namespace, _, short = name.partition("/")
         self.ids[name] = f"0190a0a0-0000-7000-8000-{len(self.ids):012x}"
         more = {"namespace": namespace, "schedule_id": self.ids[name], "trigger": trigger, **changes}
@@ -84,7 +85,7 @@ class IncidentDriver(CheckpointDriver):
         return str(made[-1]) if made else ""
 
     def launch(self, run_id: str, worker: str = W1) -> int:
-        """Launch a run once more; return the number of the attempt."""
+        """Claim, admit and accept a run's next attempt; return the attempt number."""
         n = len(queries.attempts(self.db, run_id)) + 1
         assert self.claim(run_id, n, worker).kind == "claimed"
         assert self.admit(run_id, n, worker=worker.partition("/")[0]).kind == "granted"
@@ -92,7 +93,7 @@ class IncidentDriver(CheckpointDriver):
         return n
 
     def run_occurrence(self, name: str, at: str, duration_s: float, **fields: Any) -> str:
-        """Plan, launch and finish one occurrence."""
+        """Plan, launch and finish one occurrence, advancing the clock, and return its run ID."""
         run_id = self.plan(name, at)
         n = self.launch(run_id)
         self.now_ms += round(duration_s * 1_000)
@@ -101,6 +102,7 @@ class IncidentDriver(CheckpointDriver):
 
 
 def build_incident() -> IncidentDriver:
+    """Return the scenario at `NOW_MS`. `runs` has the labels failed, unknown, stuck, waiting and sent."""
     incident = IncidentDriver()
     incident.run_occurrence("ops/nightly-backup", "16T02:30:00", 1_325)
     incident.run_occurrence("billing/invoices", "16T02:00:00", 48)
@@ -165,6 +167,8 @@ def voters(db: Any) -> tuple[Voter, Voter]:
 
 
 class BusyOwner(FakeOwner):
+    """An owner with one heavily loaded worker and one that accepts no work."""
+
     def workers(self) -> list[WorkerContact]:
         mixed = Places(10, {"command": 8, "remote": 2_000}, {"gpu": 1})
         taken = [Taken("command", "default", 7), Taken("command", "gpu", 1), Taken("remote", "default", 1_204)]
@@ -179,6 +183,7 @@ def client(voter: Voter) -> Client:
     handler = StdinHandler(voter.management, BEARERS)
 
     def exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
+        """Handle a request in memory as the operator, on a new event loop."""
         sent = {"authorization": f"Bearer {TOKENS[OPERATOR].decode()}"}
         sent |= {name.lower(): value for name, value in headers.items()}
         reply = asyncio.run(handler.answer(method, target, body, sent))

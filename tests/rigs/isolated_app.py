@@ -25,6 +25,7 @@ if "EXIT_ON_IMPORT" in os.environ:
 @around_task
 @contextmanager
 def announce(run):
+    """Print a line before each task, and another if it returns."""
     print("before", run.task)
     yield
     print("after")
@@ -32,6 +33,7 @@ def announce(run):
 
 @task("describe", isolation="process")
 def describe(run, path: Path):
+    """Print the run's context, the path's suffix and the environment, and return 42."""
     print(run.id, run.attempt, run.fencing_token, run.instant.isoformat(), run.deadline is not None)
     print(path.suffix, os.environ["DATABASE_URL"], SETUP_RAN_FIRST)
     return 42
@@ -39,6 +41,7 @@ def describe(run, path: Path):
 
 @task("die", isolation="process")
 def die(_run, how):
+    """Fail by "segfault", "sigkill" or "raise", without a core dump."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     match how:
         case "segfault":
@@ -55,6 +58,7 @@ if "CRASH_AT_EXIT" in os.environ:
 
 @task("deaf", isolation="process")
 def deaf(_run, folder: Path):
+    """Append the PID to `started` and wait for the file `release`, ignoring cancellation."""
     with (folder / "started").open("a") as file:
         print(os.getpid(), file=file)
     while not (folder / "release").exists():
@@ -64,11 +68,13 @@ def deaf(_run, folder: Path):
 
 @task("abandon", isolation="process")
 def abandon(run, folder: Path):
+    """Return immediately, leaving `deaf` running in a thread."""
     ThreadPoolExecutor().submit(deaf, run, folder)
 
 
 @task("polite", isolation="process")
 def polite(run, folder: Path):
+    """Write the PID to `started`, and raise InterruptedError once cancelled."""
     (folder / "started").write_text(f"{os.getpid()}\n")
     while not run.cancelled:
         time.sleep(0.01)
@@ -77,6 +83,7 @@ def polite(run, folder: Path):
 
 @task("awaiting", isolation="process")
 async def awaiting(_run, folder: Path):
+    """Write the PID to `started` and wait until cancelled."""
     (folder / "started").write_text(f"{os.getpid()}\n")
     await asyncio.Event().wait()
 
@@ -84,7 +91,10 @@ async def awaiting(_run, folder: Path):
 @task("pool")
 @task("isolated-pool", isolation="process")
 def pool(_run):
-    """Leaving the block sends SIGTERM to a child that may just have been forked, by this thread or the pool's."""
+    """Create and terminate several process pools; return the garbage collector's first threshold.
+
+    Leaving the block sends SIGTERM to a child that may just have been forked, by this thread or the pool's.
+    """
     for limit in (None, 1, None, 1):
         with multiprocessing.get_context("fork").Pool(1, maxtasksperchild=limit) as workers:
             if limit:
@@ -95,5 +105,6 @@ def pool(_run):
 
 @task("fork")
 async def fork(run, folder: Path):
+    """Return immediately, leaving `deaf` running in a forked child."""
     if os.fork() == 0:
         deaf(run, folder)

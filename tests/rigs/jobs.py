@@ -14,11 +14,12 @@ CHARGE = TaskTarget("charge", {"order": 42, "currency": "EUR"})
 
 
 def submission(driver, job_id="Order-42", delay_ms=0, *, bounded=False, **fields):
-    """Return a submission whose first try is now."""
+    """Build, without applying it, a `SubmitJob` with a new idempotency key dated at the driver's current time."""
     body = JobBody(**{"namespace": "demo", "id": job_id, "call": CHARGE, "retention_s": 3_600, **fields})
     key = uuid7(driver.now_ms, Random(driver.keys))
     return SubmitJob(driver.operation(key), replace(job_spec(body, 0), schedule_id=key), delay_ms, bounded)
 
 
 def submit(driver, *args, **fields):
+    """Apply a `submission` with these arguments and return its result."""
     return driver.do(submission(driver, *args, **fields))

@@ -19,7 +19,7 @@ _KILLED = 9
 
 
 def kill_at_each_change(home: Path, *argv: str) -> list[Path]:
-    """Return the folder that each kill left, in order."""
+    """Run a `fencepost` command once per kill point; return the folder that each kill left, in order."""
     line = [sys.executable, "-m", "tests.rigs.kill_points", str(home), *argv]
     subprocess.run(line, env=ENVIRON, check=True, timeout=120, stdout=subprocess.DEVNULL)
     return sorted((each for each in home.iterdir() if each.name.isdigit()), key=lambda each: int(each.name))
@@ -30,6 +30,7 @@ def _kill_before(change: int) -> None:
     left = change
 
     def watch(event: str, _: tuple[object, ...]) -> None:
+        """Count directory changes, and exit without cleanup at the chosen one."""
         nonlocal left
         left -= event in _CHANGES
         if left == 0:
@@ -39,6 +40,7 @@ def _kill_before(change: int) -> None:
 
 
 def _run(home: Path, argv: list[str]) -> None:
+    """Run the command to completion, then in forked children killed at change 1, 2, … until one survives."""
     shutil.copytree(home / "before", home / "whole")
     os.chdir(home / "whole")
     assert main(argv) == 0  # also imports every module before forking

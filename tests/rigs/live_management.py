@@ -20,6 +20,7 @@ class LiveOwner(FakeOwner):
     version = VERSION
 
     def live(self, voter: Voter) -> None:
+        """Attach to a voter, reset its head and pools to a new cluster's, and acquire ownership as node1."""
         self.voter, self.machine = voter, voter.machine
         for table in ("head", "pools"):
             voter.db.execute(f"DELETE FROM {table}")
@@ -28,6 +29,7 @@ class LiveOwner(FakeOwner):
         self.commit(Acquire("node1"))
 
     def commit(self, op: Op) -> OpResult:
+        """Apply and commit one operation at the voter's current time, and return its result."""
         head = queries.head(self.voter.db)
         command = Command(self.version, head.epoch, head.revision, self.voter.clock.now_ms, "node1", (op,))
         result = self.machine.apply(self.voter.db, encode(command))
@@ -41,6 +43,7 @@ class LiveOwner(FakeOwner):
 
 
 def live_cluster() -> tuple[Voter, Voter, LiveOwner]:
+    """Return the owning voter, a follower that relays to it, and the owner's `LiveOwner`."""
     live = LiveOwner("node1", "node1")
     owner, follower = cluster(first=live)
     live.live(owner)
@@ -48,14 +51,17 @@ def live_cluster() -> tuple[Voter, Voter, LiveOwner]:
 
 
 def key(n: int) -> str:
+    """Return the `n`th idempotency key, a UUIDv7 dated at the fake clock's initial time."""
     return f"019b76da-a800-7000-8000-{n:012x}"
 
 
 async def change(voter: Voter, path: str, body: object, n: int, **more: Any) -> Reply:
+    """POST a JSON body with the idempotency key `key(n)`. `more` is passed to `Voter.ask`."""
     return await voter.ask("POST", path, body, key=key(n), **more)
 
 
 async def trigger_and_admit(owner: Voter, live: LiveOwner, name: str, n: int) -> str:
+    """Trigger a schedule with `key(n)`, claim and admit the first attempt, and return the run ID."""
     run_id = decoded(await change(owner, "/v1/trigger", NAME | {"name": name}, n))["run_id"]
     claim_and_admit(owner, live, run_id)
     return run_id

@@ -126,6 +126,7 @@ class FakeNode:
         raise AssertionError("management proposes nothing by itself")
 
     async def barrier(self) -> int:
+        """Count the call, then hang or raise if scripted to, or return a fixed index."""
         self.barriers += 1
         if self.barrier_hangs:
             await asyncio.Event().wait()
@@ -134,6 +135,7 @@ class FakeNode:
         return 40
 
     async def replace(self, name: str, disk_id: str, within_s: float) -> int:
+        """Record a voter replacement, and return or raise `replace_result`."""
         assert within_s < 10
         self.replaced.append((name, disk_id))
         if isinstance(self.replace_result, BaseException):
@@ -144,6 +146,7 @@ class FakeNode:
         return query(self.db)
 
     async def copy(self) -> OpenCopy:
+        """Return the serialized database with its checksum, or raise `copy_raises`."""
         if self.copy_raises is not None:
             raise self.copy_raises
         content = self.db.serialize()
@@ -208,6 +211,7 @@ class FakeOwner:
         return self.answer
 
     def workers(self) -> list[WorkerContact]:
+        """Return one fixed worker with some slots in use."""
         places = Places(8, {"remote": 2_000}, {"gpu": 1})
         taken = [Taken("command", "gpu", 1), Taken("webhook", "default", 2), Taken("remote", "default", 7)]
         return [WorkerContact("w1", "a4", 1.23456, places=places, taken=taken)]
@@ -215,6 +219,7 @@ class FakeOwner:
     async def read_output(
         self, _worker: str, of: tuple[str, int], stream: str, offset: int, *, back: bool = False
     ) -> OutputPiece:
+        """Return a chunk of `written` that starts at `offset`, or with `back` ends there."""
         text = self.written.get((of[0], stream), b"")
         begins = max(0, min(offset, len(text)) - CHUNK_BYTES) if back else offset
         piece = text[begins : offset if back else begins + CHUNK_BYTES]
@@ -227,6 +232,7 @@ class FakeOwner:
         return None
 
     def upcoming(self, until_ms: int, most: int, _namespaces) -> list[str]:
+        """Return the IDs of the first schedules in `soonest` that are due by `until_ms`."""
         return [schedule_id for at_ms, schedule_id in self.soonest if at_ms <= until_ms][:most]
 
     def overloaded(self) -> dict[str, int]:
@@ -316,6 +322,7 @@ def cluster(owner: str | None = "node1", first: FakeOwner | None = None) -> tupl
 
 
 def decoded(reply: Reply) -> Any:
+    """Return a reply's parsed JSON body."""
     return msgspec.json.decode(reply.body)
 
 
@@ -327,6 +334,7 @@ def insert_row(db: sqlite3.Connection, table: str, **columns: object) -> None:
 def spec(
     namespace: str = "demo", name: str = "tick", trigger: Cron | Every | None = None, **changed: object
 ) -> ScheduleSpec:
+    """Return a schedule, by default every minute, whose command contains `s3cret` for redaction tests."""
     named = {"namespace": namespace, "schedule_id": schedule_id(namespace, name)}
     target = CommandTarget(argv=("echo", "s3cret"), env={"TOKEN": "s3cret"})
     return rows.spec(name, trigger or Every(60), **{**named, "target": target, **changed})
@@ -339,6 +347,7 @@ def schedule_id(namespace: str, name: str) -> str:
 def insert_schedule(
     db: sqlite3.Connection, row: ScheduleSpec, *, enabled: bool = True, slot: str | None = None
 ) -> None:
+    """Insert a schedule planned up to `NOW_MS`. `slot` is the ID of the run that holds its slot."""
     insert_row(
         db,
         "schedules",
@@ -365,6 +374,7 @@ def insert_run(
     *,
     manual: bool = False,
 ) -> None:
+    """Insert a run of the schedule `row`, scheduled for `at_ms` or, if `manual`, triggered then."""
     insert_row(
         db,
         "runs",
@@ -400,6 +410,7 @@ def insert_run(
 
 
 def insert_attempt(db: sqlite3.Connection, run_id: str, n: int, state: str, **changed: object) -> None:
+    """Insert an attempt admitted to worker `w1`. `changed` overrides columns."""
     columns: dict[str, object] = {
         "run_id": run_id,
         "n": n,
@@ -439,6 +450,7 @@ def insert_attempt(db: sqlite3.Connection, run_id: str, n: int, state: str, **ch
 def insert_event(
     db: sqlite3.Connection, revision: int, run_id: str | None, op: str, evidence: str | None = None
 ) -> None:
+    """Insert an audit event for a transition to Pending, `revision` milliseconds after `NOW_MS`."""
     insert_row(
         db,
         "events",

@@ -52,10 +52,12 @@ class PipeEnd:
             asyncio.get_running_loop().call_soon(node.received, end, frame)
 
     def close(self, why: str) -> None:
+        """Fail the test: no node is expected to close its link."""
         raise AssertionError(why)
 
 
 def link_nodes(one: Node, two: Node, session: str) -> None:
+    """Connect two nodes with an in-memory link."""
     ends = PipeEnd(two.identity, session), PipeEnd(one.identity, session)
     ends[0].far, ends[1].far = (two, ends[1]), (one, ends[0])
     one.connected(ends[0])
@@ -63,7 +65,7 @@ def link_nodes(one: Node, two: Node, session: str) -> None:
 
 
 def run_linked(tasks: asyncio.TaskGroup, nodes: Sequence[Node]) -> None:
-    """Run nodes that are all linked to each other."""
+    """Start the nodes in `tasks` and link every pair."""
     for node in nodes:
         tasks.create_task(node.run())
     for rank, one in enumerate(nodes):
@@ -79,6 +81,7 @@ def open_node(
     free_bytes: FreeBytes | None = None,
     tzdata: str = "",
 ) -> Node:
+    """Open, without running it, a node with an `AppendMachine` in an existing data directory."""
     return Node.open(
         home,
         name=name,
@@ -94,6 +97,7 @@ def open_node(
 
 
 def create_data_dir(home: Path, name: str = "node1", voters: int = 1) -> Path:
+    """Initialize a voter's data directory at `home/name` and return it."""
     create_disk(home / name, identity(name, voters))
     return home / name
 
@@ -102,6 +106,7 @@ async def wait_for_leader(*nodes: Node) -> Node:
     """Wait for one of the nodes to become leader and return it."""
 
     async def wait(node: Node) -> Node:
+        """Return the node once it is leader."""
         async for seen in node.leadership():
             if seen.role == "leader":
                 return node

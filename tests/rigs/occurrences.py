@@ -23,14 +23,17 @@ REPORT = NAME | {"name": "report", "after": "tick", "command": {"argv": ["report
 
 
 def at(hour):
+    """Return the timestamp `hour` hours after `NOW_MS`."""
     return format_timestamp(NOW_MS + round(hour * HOUR_MS))
 
 
 def hour_of(text):
+    """Convert a timestamp to hours after `NOW_MS`."""
     return (datetime.fromisoformat(text).timestamp() * 1000 - NOW_MS) / HOUR_MS
 
 
 def omitted_hours(reply):
+    """Return the reason for each occurrence that a backfill left out, by hour."""
     return {hour_of(each["scheduled_for"]): each["why"] for each in reply["left"]}
 
 
@@ -43,19 +46,23 @@ class ScheduleDriver:
         self.keys, self.permits, self.launched, self.commands = 0, set(), {}, []
 
     def key(self):
+        """Return a new idempotency key dated at the current time."""
         self.keys += 1
         stamp = f"{self.clock.now_ms:012x}"
         return f"{stamp[:8]}-{stamp[8:]}-7000-8000-{self.keys:012x}"
 
     async def post(self, path, body=NAME, **more):
+        """POST to `/v1/PATH` with a new idempotency key and return the parsed response, even an error."""
         return decoded(await self.owner.ask("POST", f"/v1/{path}", body, key=self.key(), **more))
 
     async def apply(self, *schedules, **more):
+        """Apply schedules, assert success and return the response."""
         reply = await self.post("apply", {"schedules": schedules}, **more)
         assert "schedules" in reply, reply
         return reply
 
     async def backfill(self, first, last, **options):
+        """Backfill `tick` between two hours, assert that a dry run predicted the result, and return the response."""
         body = NAME | {"from": at(first), "to": at(last)} | options
         preview, reply = await self.post("backfill", body | {"dry_run": True}), await self.post("backfill", body)
         assert [queries.run(self.db, each).occurrence for each in reply["runs"]] == preview["creates"]
@@ -63,11 +70,13 @@ class ScheduleDriver:
         return reply
 
     async def why(self, first, last, name="tick"):
+        """Return the `/v1/why` response for a schedule between two hours."""
         return decoded(
             await self.owner.ask("GET", "/v1/why", **NAME | {"name": name, "from": at(first), "to": at(last)})
         )
 
     def advance(self, *hours, work=False):
+        """Move the clock to each hour, expire runs and pauses, and plan. With `work`, also `drain` each time."""
         for hour in hours:
             now_ms = self.clock.now_ms = NOW_MS + round(hour * HOUR_MS)
             for run_id in queries.expired_pending_run_ids(self.db, now_ms, 100):
@@ -81,6 +90,7 @@ class ScheduleDriver:
                 self.drain()
 
     def start(self):
+        """Claim, admit and record the next claimable attempt; return (run ID, attempt number), or None."""
         found, _ = find_claimable(self.db, {"default": None}, self.clock.now_ms, ScanCursor())
         if not found:
             return None
@@ -95,6 +105,7 @@ class ScheduleDriver:
         return run_id, n
 
     def finish(self, attempt, *, succeeded=True):
+        """Report the exit of an attempt that `start` returned."""
         result = {"succeeded": succeeded, "reason": None if succeeded else "exit", "exit_code": int(not succeeded)}
         report = Finish(
             run_id=attempt[0], attempt=attempt[1], incarnation="a", ledger="l", ended_ms=self.clock.now_ms, **result
@@ -102,22 +113,25 @@ class ScheduleDriver:
         assert self.live.commit(ReportOp("w1", report)).kind == "recorded"
 
     def drain(self):
+        """Run all claimable attempts successfully; return the scheduled hour of every launch of `tick` so far."""
         while attempt := self.start():
             self.finish(attempt)
         return self.launched.get("tick", [])
 
     def block(self, until):
-        """Let the run of hour 1 last until a later hour."""
+        """Start the run of hour 1, advance to the hour `until` without finishing it, and return its attempt."""
         self.advance(1)
         attempt = self.start()
         self.advance(*range(2, until + 1))
         return attempt
 
     def restore(self, hour):
+        """Restore the current tables as generation 2 at `hour`, and plan just after it."""
         restore(self.db, Restore(2, NOW_MS + round(hour * HOUR_MS), "olga", "the voters are gone"))
         self.live.machine.clear_caches()
         self.advance(hour + 0.01)
 
     def prune(self, hour):
+        """Move the clock to `hour` and prune one batch of the history of `tick`."""
         self.clock.now_ms = NOW_MS + round(hour * HOUR_MS)
         self.live.commit(Prune(queries.schedule_named(self.db, "demo", "tick").schedule_id, self.clock.now_ms, 100))

@@ -37,7 +37,7 @@ def fencepost_on_reserved_ports() -> list[str]:
 def dev(
     folder: Path, *args: str, command: str = "dev", killed: bool = False
 ) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
-    """Yield the process and its output file. On exit, send SIGINT, or SIGKILL if `killed`."""
+    """Start `fencepost dev` in `folder`; yield it and its output file. On exit, send SIGINT, or SIGKILL if `killed`."""
     output = folder / "said"
     with output.open("ab") as out:
         process = subprocess.Popen(

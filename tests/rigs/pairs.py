@@ -36,6 +36,7 @@ EXPIRED_MS = NOW_MS + 60_001
 
 
 def claim(n: int = 1, **changes: Any) -> words.Claim:
+    """Build the command that claims attempt `n` of run `r` for worker `w1`."""
     values = {
         "run_id": "r",
         "n": n,
@@ -52,6 +53,7 @@ def claim(n: int = 1, **changes: Any) -> words.Claim:
 
 
 def admit(**changes: Any) -> words.Admit:
+    """Build a permit request whose binding matches the stored one."""
     return words.Admit(**{"requested": BINDING, "stored": BINDING, "reservation": "x1", "token": 7, **changes})
 
 
@@ -61,35 +63,43 @@ def facts(worker: str | None = "w1", **changes: Any) -> words.Facts:
 
 
 def accept(**changes: Any) -> Accept:
+    """Build the report that the job has started."""
     return Accept(**{**REPORT_FIELDS, "execution_id": "e1", "started_ms": 10, **changes})
 
 
 def finish(*, succeeded: bool = True, **changes: Any) -> Finish:
+    """Build the report of an exit with code 0, or 1 unless `succeeded`."""
     result = {"succeeded": succeeded, "reason": None if succeeded else "exit", "exit_code": 0 if succeeded else 1}
     return Finish(**{**REPORT_FIELDS, **result, "ended_ms": 20, **changes})
 
 
 def stopped(*, consumed: bool = True, **changes: Any) -> ConfirmStopped:
+    """Build the report that confirms a stop."""
     return ConfirmStopped(**{**REPORT_FIELDS, "consumed": consumed, "exit_code": None, "ended_ms": 30, **changes})
 
 
 def forfeit(**changes: Any) -> Forfeit:
+    """Build the report that the permit was not consumed."""
     return Forfeit(**{**REPORT_FIELDS, **changes})
 
 
 def hand_over(**changes: Any) -> HandOver:
+    """Build the report that the worker is exiting and leaving the job running."""
     return HandOver(**{**REPORT_FIELDS, "by": "i1", **changes})
 
 
 def quiet(**changes: Any) -> Quiet:
+    """Build the report that the host has proved that the job is no longer running."""
     return Quiet(**{**REPORT_FIELDS, **changes})
 
 
 def cannot_tell(**changes: Any) -> CannotTell:
+    """Build the report that the worker cannot determine the outcome."""
     return CannotTell(**{**REPORT_FIELDS, **changes})
 
 
 def attest(row_revision: int = 0, **changes: Any) -> words.Attest:
+    """Build an attestation that the job has stopped."""
     fields = {"attester": "Rita", "statement": "gone", "evidence": "ticket 7", "row_revision": row_revision}
     return words.Attest(**{**fields, **changes})
 
@@ -103,7 +113,7 @@ def now_for(command: words.Command) -> int:
 
 
 def attempt_after(*commands: words.Command, n: int = 1, **claimed: Any) -> Attempt:
-    """Return the attempt that these commands lead to, each of them taking effect."""
+    """Return a new, claimed attempt after applying `commands`, asserting that each takes effect."""
     attempt: Attempt | None = None
     for command in (claim(n, **claimed), *commands):
         attempt, decision = step(attempt, command, facts(next_n=n), now_ms=now_for(command))
@@ -146,4 +156,5 @@ def in_state(state: AttemptState, n: int = 1) -> Attempt:
 
 
 def unresolved() -> Attempt:
+    """Return a Cancelling attempt whose stop was not confirmed by the deadline."""
     return attempt_after(admit(), words.Cancel(), words.Lose("stop_deadline"))

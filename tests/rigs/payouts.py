@@ -33,12 +33,14 @@ class PayoutsDriver(IncidentDriver):
     """The `IncidentDriver` checkpoint with different schedules."""
 
     def apply(self, *schedules: ScheduleSpec, **more: Any) -> Any:
+        """Apply schedules, substituting this scenario's for those of the base class's constructor."""
         if self.ids and "ops/ping" in self.ids:  # replace the base class's schedules
             self.ids.clear()
             schedules, more = tuple(self._define_schedules()), {}
         return super().apply(*schedules, **more)
 
     def do(self, op: Any) -> Any:
+        """Apply an operation, ignoring any that enables or disables `reindex`, as the base class's constructor does."""
         return None if isinstance(op, SetEnabled) and op.name == "reindex" else super().do(op)
 
     def _define_schedules(self) -> list[ScheduleSpec]:
@@ -83,6 +85,7 @@ class PayoutsDriver(IncidentDriver):
 
 
 def day_and_time(at_ms: int) -> str:
+    """Format a time as `17T02:30:00`; the inverse of `ms`."""
     return datetime.fromtimestamp(at_ms / 1_000, UTC).strftime("%dT%H:%M:%S")
 
 

@@ -26,6 +26,7 @@ def identity(name: str) -> Identity:
 
 
 def hello_of(name: str, nonce: bytes = bytes(16)) -> messages.Hello:
+    """Return a valid handshake message from the named voter."""
     own = identity(name)
     return messages.Hello(messages.PROTOCOL_VERSION, own.cluster_id, own.generation, name, own.disk_id, 3, 7, nonce)
 
@@ -47,6 +48,7 @@ class FakeVoter:
         self.close_on_frame = b""
 
     def hello(self, nonce: bytes, life: str) -> bytes:
+        """Count the call and return the encoded `hello_as` with this nonce and process identity."""
         self.hellos += 1
         return messages.encode_hello(msgspec.structs.replace(self.hello_as, nonce=nonce, life=life))
 
@@ -58,6 +60,7 @@ class FakeVoter:
         self.notes.put_nowait(("connected", link.peer, link.session.encode()))
 
     def received(self, link: Link, frame: bytes) -> None:
+        """Queue a frame, and close the link if it equals `close_on_frame`."""
         self.notes.put_nowait(("received", link.peer, frame))
         if frame == self.close_on_frame:
             link.close("what came was wrong")
@@ -72,6 +75,7 @@ class FakeVoter:
         self.rejections.append((peer, why))
 
     async def expect_event(self, event: str) -> bytes:
+        """Wait for the next link event, assert its kind and return its session or frame."""
         async with asyncio.timeout(20):
             note = await self.notes.get()
         assert note[0] == event, note

@@ -157,6 +157,7 @@ class Cluster:
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def log(self, name: str) -> Path:
+        """Return the path of a process's log file."""
         return self.folder / f"{name}.log"
 
     def start(self, *names: str, program: Path = ROOT, options: Sequence[str] = ()) -> None:
@@ -176,6 +177,7 @@ class Cluster:
                 )
 
     def start_voters(self) -> None:
+        """Start all voters and wait until they are ready and connected to each other."""
         self.start(*self.voters)
         wait_for("every voter to be ready", lambda: {self.is_ready(name) for name in self.voters} == {True})
         wait_for("the links between the voters", lambda: all(map(self.has_linked, self.voters)))
@@ -187,10 +189,12 @@ class Cluster:
         return len(peers) == len(self.voters) - 1
 
     def is_ready(self, name: str) -> bool:
+        """Return whether a process has logged `ready` since its last start. Fail if it has exited."""
         assert self.processes[name].poll() is None, f"{name} ended: {self.log(name).read_text()[-3000:]}"
         return b'"event": "ready"' in self.log(name).read_bytes()[self._log_offsets.get(name, 0) :]
 
     def kill(self, *names: str) -> None:
+        """Send SIGKILL to the named processes, reap them and remove them from `processes`."""
         for name in names:
             self.processes[name].kill()
         for name in names:
@@ -205,9 +209,11 @@ class Cluster:
         return wait_for("an owner", self.owner)
 
     def runs(self, *args: str) -> list[dict[str, Any]]:
+        """Repeat `fencepost runs` with these arguments until it lists any, and return up to 1,000."""
         return wait_for("a list of runs", lambda: self.json("runs", "--limit", "1000", *args) or None)
 
     def apply(self, text: str) -> None:
+        """Write `text` to `schedules.toml`, apply it and assert success."""
         path = self.folder / "schedules.toml"
         path.write_text(text)
         done = self.cli("apply", "-f", str(path))

@@ -31,6 +31,7 @@ TIMING = Timing(raft_min_s=0.3, raft_max_s=0.6, heartbeat_s=0.1)
 
 
 def identity(name: str = "node1", voters: int = 3, cluster_id: str = CLUSTER) -> Identity:
+    """Return the identity of one of the voters node1 to nodeN, in generation 1."""
     members = {f"node{rank}": f"{rank:032x}" for rank in range(1, voters + 1)}
     return Identity(cluster_id, 1, name, members[name], members)
 
@@ -74,9 +75,11 @@ class FakeLink:
         self.closed.append(why)
 
     def sent(self, kind: type) -> list[Frame]:
+        """Return the frames sent so far whose message has the type `kind`."""
         return [frame for frame in self.frames if isinstance(frame.message, kind)]
 
     def peer_frame(self, term: int, message: Message, session: str | None = None, applied_index: int = 1) -> bytes:
+        """Return an encoded frame as the peer would send it, without delivering it."""
         return encode_frame(Frame(session or self._session, term, 5, applied_index, message))
 
 
@@ -101,6 +104,7 @@ class ReplicaHarness:
         self.open()
 
     def open(self) -> None:
+        """Open the stores and a new replica with no links, as after a restart. Does not close the old ones."""
         self.log = LogStore(self.home / "raft.db")
         path = self.home / "checkpoint.db"
         self.checkpoint = CheckpointStore(path, self.identity, self.machine, self.log.first_index)
@@ -118,18 +122,20 @@ class ReplicaHarness:
         self.links: dict[str, FakeLink] = {}
 
     def link(self, peer: str, session: str = "s1", disk_id: str | None = None) -> FakeLink:
+        """Connect a new fake link from `peer`, store it in `links` and return it."""
         link = self.links[peer] = FakeLink(peer, session, disk_id)
         self.replica.connected(link)
         return link
 
     def receive(self, peer: str, term: int, message: Message, *, applied_index: int = 1, tick: bool = True) -> None:
+        """Deliver a message from a linked peer to the replica, then tick unless `tick` is false."""
         link = self.links[peer]
         self.replica.received(link, link.peer_frame(term, message, applied_index=applied_index))
         if tick:
             self.replica.tick()
 
     def wait(self, seconds: float, step_s: float = 0.02) -> None:
-        """Let virtual time pass, ticking."""
+        """Advance the manual clock by `seconds`, ticking the replica every `step_s`."""
         end_s = self.clock.mono + seconds
         while self.clock.mono < end_s:
             self.clock.mono += step_s
@@ -143,6 +149,7 @@ class ReplicaHarness:
 
 
 def announce_peers(harness: ReplicaHarness) -> None:
+    """Deliver a `VoterStatus` from every linked peer."""
     for peer in harness.links:
         harness.receive(peer, 0, VoterStatus(1))
 
@@ -159,7 +166,7 @@ def become_candidate(harness: ReplicaHarness) -> int:
 
 
 def elect(harness: ReplicaHarness) -> int:
-    """Make the bench's voter leader; return its term."""
+    """Make the replica leader with node2's vote, leaving its no-op uncommitted; return its term."""
     term = become_candidate(harness)
     harness.receive("node2", term, Vote())
     assert harness.replica.leadership.role == "leader"
@@ -167,17 +174,17 @@ def elect(harness: ReplicaHarness) -> int:
 
 
 def become_leader(harness: ReplicaHarness) -> int:
-    """Make the bench's voter a leader that takes proposals: its no-op is committed; return its term."""
+    """Elect the replica and commit its no-op, so that it accepts proposals; return its term."""
     term = elect(harness)
     acknowledge_all(harness, term)
     return term
 
 
 def acknowledge_all(harness: ReplicaHarness, term: int) -> None:
-    """Let node2 acknowledge everything."""
+    """Deliver node2's acknowledgement of the whole log."""
     harness.receive("node2", term, Matched(harness.log.last_index))
 
 
 def become_follower(harness: ReplicaHarness, term: int = 1) -> None:
-    """Make node2 the leader of a term, with its no-op."""
+    """Deliver a no-op from node2 as the leader of `term`."""
     harness.receive("node2", term, Append(1, harness.log.last_index, harness.log.last_term, ((term, NO_OP),)))

@@ -28,6 +28,7 @@ async def send_raw(port: int, request: bytes) -> RawResponse:
 
 
 def request_bytes(method: str, path: str, *headers: bytes, body: bytes = b"") -> bytes:
+    """Build an unvalidated HTTP/1.1 request, adding Host and, for a body, Content-Length."""
     lines = [f"{method} {path} HTTP/1.1".encode(), b"Host: fencepost", *headers]
     if body:
         lines.append(b"Content-Length: %d" % len(body))

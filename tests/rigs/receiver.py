@@ -28,10 +28,12 @@ class Received:
     body: bytes
 
     def __getitem__(self, name: str) -> str:
+        """Return the value of a header that occurs exactly once, ignoring case."""
         (value,) = [value for each, value in self.headers if each.lower() == name.lower()]
         return value
 
     def names(self) -> list[str]:
+        """Return the lowercased header names in order."""
         return [name.lower() for name, _ in self.headers]
 
 
@@ -40,6 +42,8 @@ Answer = bytes | Callable[[asyncio.StreamWriter], Awaitable[None]]
 
 @dataclass
 class Receiver:
+    """An endpoint's state. `answer` is the raw response, or a coroutine function that writes it."""
+
     port: int = 0
     answer: Answer = OK
     received: list[Received] = field(default_factory=list)
@@ -52,6 +56,7 @@ class Receiver:
         return f"http://127.0.0.1:{self.port}"
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Record one request, send `answer`, close the connection and set `hung_up`."""
         self.serving.add(asyncio.current_task())
         try:
             head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
@@ -73,6 +78,7 @@ class Receiver:
 
 @asynccontextmanager
 async def receiver(answer: Answer = OK) -> AsyncIterator[Receiver]:
+    """Yield a `Receiver` that listens on a free loopback port."""
     made = Receiver(answer=answer)
     server = await asyncio.start_server(made.serve, "127.0.0.1", 0)
     made.port = server.sockets[0].getsockname()[1]
@@ -94,6 +100,7 @@ def delivery_claim(
     headers: Mapping[str, Value] | None = None,
     sign_with: tuple[str, ...] = (),
 ) -> Claim:
+    """Return a claim for a webhook delivery of run `r1` to `url`."""
     endpoint = Endpoint(url=url, timeout_ms=timeout_ms, headers=dict(headers or {}), sign_with=sign_with)
     target = WebhookTarget(endpoint="hook", body=body)
     return claim(("r1", attempt), incarnation="i", ledger="l", target=target, endpoint=endpoint)
@@ -103,21 +110,25 @@ def delivery_claim(
 async def webhook_engine(
     folder: Path, *, allowed_networks: Sequence[object] = LOOPBACK
 ) -> AsyncIterator[WebhookEngine]:
+    """Yield a real webhook engine that reads secrets from `folder/secrets`."""
     async with WebhookEngine(SecretFiles(folder / "secrets"), networks=allowed_networks, clock=HostClock()) as engine:
         yield engine
 
 
 async def submit_delivery(engine: WebhookEngine, claimed: Claim) -> Delivery:
+    """Start a delivery with fencing token 7, without waiting for its outcome."""
     binding = claimed.binding
     return await engine.submit(LaunchCapability(binding.run_id, binding.attempt, 7, mint=MINT), claimed)
 
 
 async def run_delivery(engine: WebhookEngine, claimed: Claim) -> Outcome:
+    """Start a delivery and wait for its outcome."""
     async with asyncio.timeout(90):
         return await (await submit_delivery(engine, claimed)).observe()
 
 
 def write_secret(folder: Path, name: str, text: str, namespace: str = "demo") -> None:
+    """Write the owner-only file `folder/secrets/NAMESPACE/NAME`."""
     path = folder / "secrets" / namespace / name
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text + "\n")

@@ -89,6 +89,7 @@ class RemoteService:
         return len(effects.read_text().split()) if effects.exists() else 0
 
     def is_alive(self) -> bool:
+        """Return whether the job has started and is still running."""
         return self._process is not None and self.launch_count() > 0 and not Path(f"{self.file_prefix}.over").exists()
 
     @property
@@ -97,6 +98,7 @@ class RemoteService:
         return json.dumps({"place": str(self.file_prefix)})
 
     def finish_job(self) -> None:
+        """Let the job exit successfully."""
         Path(f"{self.file_prefix}.go").touch()
 
 

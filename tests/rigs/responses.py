@@ -33,4 +33,5 @@ def build(model, partial):
 
 
 def _shared_fields(model, partial):
+    """Return how many keys of `partial` are fields of `model`."""
     return len(partial.keys() & getattr(model, "__struct_encode_fields__", ())) if isinstance(partial, dict) else 0

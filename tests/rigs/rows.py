@@ -18,6 +18,7 @@ NOON_MS = 1_774_785_600_000  # 2026-03-29T12:00:00Z
 
 
 def spec(name: str = "tick", trigger: Cron | Every | None = None, **changes: Any) -> ScheduleSpec:
+    """Return a schedule definition, by default running `true` every second in the namespace `demo`."""
     values: dict[str, Any] = {
         "namespace": "demo",
         "name": name,
@@ -46,6 +47,7 @@ def webhook(name: str = "tick", to: str = "ledger", body: str = "{}", **changes:
 
 
 def schedule(schedule_id: str = "s1", trigger: Cron | Every | None = None, **changes: Any) -> Schedule:
+    """Return an enabled schedule's record, planned up to `NOON_MS`."""
     row = Schedule(
         spec=spec(schedule_id, trigger, timezone=changes.pop("timezone", "UTC")),
         schedule_id=schedule_id,
@@ -61,6 +63,7 @@ def schedule(schedule_id: str = "s1", trigger: Cron | Every | None = None, **cha
 
 
 def attempt(run_id: str = "r1", n: int = 1, state: AttemptState = AttemptState.ACCEPTED, **changes: Any) -> Attempt:
+    """Return the record of an attempt claimed for worker `w1` at `NOON_MS`."""
     row = Attempt(
         run_id=run_id,
         n=n,
@@ -94,6 +97,7 @@ def attempt(run_id: str = "r1", n: int = 1, state: AttemptState = AttemptState.A
 
 
 def run(run_id: str = "r1", **changes: Any) -> Run:
+    """Return the record of a Pending run of `demo/tick`, scheduled for `NOON_MS`."""
     row = Run(
         run_id=run_id,
         schedule_id="s1",
@@ -135,6 +139,7 @@ def pool(name: str = "default", limit: int = 64, held: int = 0) -> Pool:
 
 
 def contact(worker: str = "w1", **changes: Any) -> Contact:
+    """Return the owner's record of a worker's last poll: four free slots and no attempts."""
     row = Contact(
         worker=worker,
         pools=None,
@@ -154,6 +159,7 @@ def contact(worker: str = "w1", **changes: Any) -> Contact:
 
 
 def by_worker(attempts: Iterable[Attempt]) -> AttemptsByWorker:
+    """Index attempts by worker name and then by (run ID, attempt number)."""
     found: dict[str, dict[AttemptKey, Attempt]] = {}
     for each in attempts:
         found.setdefault(each.worker, {})[each.run_id, each.n] = each
@@ -163,6 +169,7 @@ def by_worker(attempts: Iterable[Attempt]) -> AttemptsByWorker:
 def held(
     run_id: str = "r1", n: int = 1, phase: Phase = "accepted", *, observable: bool = True
 ) -> dict[AttemptKey, Held]:
+    """Return a value for `Contact.held` that lists one attempt."""
     return {(run_id, n): Held(run_id, n, phase, observable)}
 
 

@@ -60,9 +60,11 @@ class Voter:
         return queries.runs(self.log.db, schedule_id=None, state=None, limit=10_000)[::-1]
 
     def states(self) -> list[str]:
+        """Return the state of each run, oldest first, omitting skipped ranges."""
         return [row.state.value for row in self.runs() if isinstance(row, Run)]
 
     def attempts(self) -> list[Attempt]:
+        """Return the attempts of all runs, oldest run first."""
         found = [row for row in self.runs() if isinstance(row, Run)]
         return [one for row in found for one in queries.attempts(self.log.db, row.run_id)]
 
@@ -73,6 +75,7 @@ class Voter:
         pools: tuple[schedule_spec.PoolSpec, ...] = (),
         endpoints: tuple[schedule_spec.EndpointSpec, ...] = (),
     ) -> Any:
+        """Submit definitions to the runner under the idempotency key `key`, and return the result."""
         return await self.runner.submit(Apply(operation(key), pools, specs, endpoints))
 
     async def wait_until_owner(self) -> None:
@@ -83,6 +86,7 @@ class Voter:
 
 
 def operation(key: str) -> Operation:
+    """Return the identity of an operator's request with this idempotency key."""
     return Operation("operator", key, f"digest of {key}")
 
 
@@ -94,6 +98,7 @@ def voter(
     timing: Timing | None = None,
     **timing_overrides: float,
 ) -> Voter:
+    """Build a voter, not yet running, whose clock starts at `NOON_MS`. Voters of one cluster share `log`."""
     timing = replace(timing or Timing(), **timing_overrides)
     clock = VirtualClock(NOON_MS)
     node = FakeNode(log or FakeLog(), clock, name)
@@ -145,10 +150,12 @@ class FakeWorker:
         return Principal(self.name, "worker", pools=self.pools, namespaces=self.namespaces)
 
     def next_number(self) -> int:
+        """Increment and return the message sequence number."""
         self.number += 1
         return self.number
 
     def message(self, wait_s: float = 0.0) -> Poll:
+        """Build a poll that lists the held attempts, using up a sequence number."""
         rows = list(self.held.values())
         return Poll(
             version=VERSION,
@@ -166,17 +173,20 @@ class FakeWorker:
         )
 
     async def poll(self, wait_s: float = 0.0) -> PollReply:
+        """Poll once, assert that the voter is the owner, and adopt its epoch."""
         reply = await self.voter.admission.poll(self.principal, self.message(wait_s))
         assert isinstance(reply, PollReply), reply
         self.epoch = reply.epoch
         return reply
 
     async def poll_non_owner(self) -> NotOwner:
+        """Poll once and return the reply, asserting that it is `NotOwner`."""
         reply = await self.voter.admission.poll(self.principal, self.message())
         assert isinstance(reply, NotOwner), reply
         return reply
 
     def hold(self, claim: Claim, phase: Any = "reserved", *, observable: bool = True) -> None:
+        """Take a slot and list the attempt in later polls."""
         row = Held(claim.binding.run_id, claim.binding.attempt, phase, observable)
         self.held[row.run_id, row.attempt] = row
         self.slots -= 1
@@ -190,10 +200,12 @@ class FakeWorker:
                         return claim
 
     async def permit(self, claim: Claim, reservation: str = "x1") -> Answer:
+        """Request a claim's permit and return the answer."""
         request = PermitRequest(claim.binding, reservation)
         return only_answer(await self.voter.admission.permits(self.principal, self.permits(request)))
 
     def permits(self, *requests: PermitRequest) -> Permits:
+        """Build a batch of permit requests, using up a sequence number."""
         return Permits(VERSION, self.next_number(), list(requests))
 
     async def launched(self, *, phase: Any = "accepted", observable: bool = True) -> Claim:
@@ -205,13 +217,16 @@ class FakeWorker:
         return claim
 
     async def report(self, report: Any) -> Answer:
+        """Send one report and return the answer."""
         message = Reports(VERSION, self.next_number(), [report])
         return only_answer(await self.voter.admission.reports(self.principal, message))
 
     def finish(self, claim: Claim, *, succeeded: bool = True, tail: str = "") -> Finish:
+        """Build, without sending it, the report of an exit with code 0, or 1 unless `succeeded`."""
         return self.finish_of(claim.binding.run_id, claim.binding.attempt, succeeded=succeeded, tail=tail)
 
     def finish_of(self, run_id: str, attempt: int = 1, *, succeeded: bool = True, tail: str = "") -> Finish:
+        """Build an exit report like `finish`, by run ID."""
         return Finish(
             **self._of(run_id, attempt),
             succeeded=succeeded,
@@ -228,9 +243,11 @@ class FakeWorker:
         return Finish(**{**of, **how, **fields})
 
     def stopped(self, claim: Claim) -> ConfirmStopped:
+        """Build the report that confirms the stop of a launched attempt."""
         return self.stopped_of(claim.binding.run_id, claim.binding.attempt)
 
     def stopped_of(self, run_id: str, attempt: int) -> ConfirmStopped:
+        """Build a stop confirmation like `stopped`, by run ID."""
         return ConfirmStopped(**self._of(run_id, attempt), consumed=True, exit_code=None, ended_ms=NOON_MS)
 
     def stopped_before_launch(self, claim: Claim) -> ConfirmStopped:
@@ -239,9 +256,11 @@ class FakeWorker:
         return ConfirmStopped(**of, consumed=False, exit_code=None, ended_ms=NOON_MS)
 
     def cannot_tell(self, claim: Claim) -> CannotTell:
+        """Build the report that the outcome is unknown because the ledger has no row."""
         return self.cannot_tell_of(claim.binding.run_id, claim.binding.attempt)
 
     def cannot_tell_of(self, run_id: str, attempt: int) -> CannotTell:
+        """Build an unknown-outcome report like `cannot_tell`, by run ID."""
         return CannotTell(**self._of(run_id, attempt), evidence="no row")
 
     def handed_over(self, run_id: str) -> HandOver:
@@ -249,24 +268,29 @@ class FakeWorker:
         return HandOver(**self._of(run_id, 1), by=self.incarnation)
 
     def drop(self, claim: Claim) -> None:
+        """Stop listing the attempt in polls and free its slot."""
         del self.held[claim.binding.run_id, claim.binding.attempt]
         self.slots += 1
 
     def _of(self, run_id: str, attempt: int) -> dict[str, Any]:
+        """Return the fields that identify an attempt and this worker in a report."""
         return {"run_id": run_id, "attempt": attempt, "incarnation": self.incarnation, "ledger": self.ledger}
 
 
 def only_answer(reply: Answers | NotOwner) -> Answer:
+    """Return a reply's answer, asserting that there is exactly one."""
     assert isinstance(reply, Answers), reply
     (answer,) = reply.items
     return answer
 
 
 def tick(name: str = "tick", every_s: int = 1, **changes: Any) -> schedule_spec.ScheduleSpec:
+    """Return the definition of an interval schedule that runs `true`."""
     return spec(name, schedule_spec.Every(every_s), **changes)
 
 
 async def trigger_run(one: Voter, key: str = "t1", name: str = "tick") -> str:
+    """Trigger `demo/NAME` with an idempotency key and return the run ID."""
     result = await one.runner.submit(Trigger(operation(key), "demo", name))
     run_id = result.detail["run_id"]
     assert isinstance(run_id, str)
@@ -274,8 +298,10 @@ async def trigger_run(one: Voter, key: str = "t1", name: str = "tick") -> str:
 
 
 async def cancel(one: Voter, run_id: str, key: str = "c1") -> None:
+    """Request a run's cancellation and assert that it is accepted."""
     assert (await one.runner.submit(CancelOp(operation(key), run_id))).kind == "done"
 
 
 def elapsed_s() -> float:
+    """Return the virtual time since the loop started."""
     return asyncio.get_running_loop().time()

@@ -40,7 +40,10 @@ BACKOFF_UNITS = {"backoff": "ms", "factor": "milli", "max": "ms"}
 
 
 class ScenarioRunner:
-    """Runs a scenario on one checkpoint, naming runs r1, r2, … in order of appearance."""
+    """Runs a scenario on one checkpoint, naming runs r1, r2, … in order of appearance.
+
+    Each method `do_VERB` executes that verb with the line's arguments and returns the text to compare.
+    """
 
     def __init__(self) -> None:
         self.driver = CheckpointDriver()
@@ -51,6 +54,7 @@ class ScenarioRunner:
         }
 
     def execute(self, line: str) -> str:
+        """Execute a line of the form `VERB KEY=VALUE…` and return its output. `now=` first sets the clock."""
         verb, *fields = shlex.split(line)
         args = dict(each.split("=", 1) for each in fields)
         self.driver.now_ms = int(args.pop("now", self.driver.now_ms))
@@ -164,6 +168,7 @@ class ScenarioRunner:
         return self._format_result(self.driver.do(CancelOp(operation=self._operation(args), run_id=self._run_id(args))))
 
     def do_attest(self, args: Arguments) -> str:
+        """Attest an attempt. `behind=N` cites a row revision that is N too old."""
         run_id, n = self._attempt_key(args)
         fields = {part: args.get(part, "") for part in ("attester", "statement", "evidence")}
         read = self.driver.attempt(run_id, n).revision - int(args.get("behind", 0))
@@ -172,6 +177,7 @@ class ScenarioRunner:
         )
 
     def do_attest_all(self, args: Arguments) -> str:
+        """Attest the attempts in `rows=r1.1,…` of one worker incarnation together."""
         worker, incarnation = args["worker"].split("/")
         fields = {part: args.get(part, "") for part in ("attester", "statement", "evidence")}
         named = [each.split(".") for each in args["rows"].split(",")]
@@ -221,6 +227,7 @@ class ScenarioRunner:
         )
 
     def do_let_in(self, _: Arguments) -> str:
+        """List which of the tokens v1 to v3 currently authenticate."""
         known = principals_by_digest(credentials.list_all(self.driver.db), self.driver.now_ms)
         values = {_digest(value): value for value in ("v1", "v2", "v3")}
         return " ".join(sorted(values[each.hex()] for each in known if each.hex() in values)) or "nobody"
@@ -229,13 +236,14 @@ class ScenarioRunner:
         return self._format_result(self.driver.do(CloseOp(run_id=self._run_id(args))))
 
     def do_stale_owner_admits(self, args: Arguments) -> str:
-        """The old owner's proposal, in flight when another voter acquired."""
+        """Request a permit under the previous epoch, as a deposed owner's in-flight proposal would."""
         name, _ = args["worker"].split("/")
         admit = AdmitOp(worker=name, binding=self.bindings[self._attempt_key(args)], reservation=args["reservation"])
         result = self.driver.send(admit, epoch=self.driver.epoch - 1)
         return f"{result.verdict} epoch={result.epoch}"
 
     def do_show(self, args: Arguments) -> str:
+        """Describe a run and its attempts, with their evidence."""
         run_id = self._run_id(args)
         lines = [self._run_line(run_id)]
         for attempt in queries.attempts(self.driver.db, run_id):
@@ -246,9 +254,11 @@ class ScenarioRunner:
         return "\n".join(lines)
 
     def do_counts(self, _: Arguments) -> str:
+        """List the nonzero run counts by state."""
         return " ".join(f"{state}={n}" for state, n in queries.counts_by_state(self.driver.db).items() if n)
 
     def do_events(self, args: Arguments) -> str:
+        """List a run's audit events, oldest first."""
         lines = []
         for event in reversed(rendered_events(self.driver.db, run_id=self._run_id(args), limit=100)):
             attempt = "run" if event.attempt is None else str(event.attempt)
@@ -260,6 +270,7 @@ class ScenarioRunner:
         return "\n".join(lines)
 
     def _report(self, kind: type[AnyReport], args: Arguments, **fields: Any) -> str:
+        """Apply a worker's report of type `kind` and return the formatted result."""
         run_id, n = self._attempt_key(args)
         name, incarnation = args["worker"].split("/")
         of = {"run_id": run_id, "attempt": n, "incarnation": incarnation, "ledger": args.get("ledger", f"{name}-disk")}
@@ -267,6 +278,7 @@ class ScenarioRunner:
         return self._format_result(self.driver.do(ReportOp(name, report)))
 
     def _operation(self, args: Arguments) -> Operation:
+        """Return a request identity from the arguments `key`, `by` and `body`."""
         return self.driver.operation(args.get("key"), principal=args.get("by", "alice"), digest=args.get("body", "d"))
 
     @staticmethod
@@ -279,16 +291,19 @@ class ScenarioRunner:
         return schedule_spec.Missed(int(first), int(last), int(count), known)
 
     def _register_runs(self, result: OpResult) -> list[str]:
+        """Give short names to the runs that an operation created, and return a line for each."""
         self.runs += result.detail.get("runs", ())
         return [self._run_line(run_id) for run_id in result.detail.get("runs", ())]
 
     def _run_id(self, args: Arguments) -> str:
+        """Resolve the argument `run=rN` to a run ID."""
         return self.runs[int(args["run"].removeprefix("r")) - 1]
 
     def _attempt_key(self, args: Arguments) -> tuple[str, int]:
         return self._run_id(args), int(args.get("attempt", 1))
 
     def _run_line(self, run_id: str) -> str:
+        """Format a run's short name, state, reason and flags."""
         run = self.driver.run(run_id)
         name = f"r{self.runs.index(run_id) + 1}"
         reason = [] if run.reason is None else [run.reason]

@@ -23,7 +23,7 @@ class ReceivedRequest:
 
 
 class ScriptedVoter:
-    """Serves one connection per act, in order; refuses connections once the script is over."""
+    """A context manager that serves one connection per responder, in order, then refuses connections."""
 
     def __init__(self, *responders: Responder) -> None:
         self._responders = responders
@@ -43,6 +43,7 @@ class ScriptedVoter:
         self._listening.close()
 
     def _serve(self) -> None:
+        """Accept and record one request for each responder, call it, and finally stop listening."""
         for responder in self._responders:
             try:
                 connection, _ = self._listening.accept()
@@ -64,27 +65,31 @@ def closed_url() -> str:
 
 
 def responds_json(status: int, content: Any, **headers: str) -> Responder:
+    """Return a responder that sends `content` as JSON."""
     return responds_raw(status, json.dumps(content).encode(), **headers)
 
 
 def responds(model, partial, **headers):
-    """Succeed with a response of type `model` that has the given fields."""
+    """Return a responder that sends 200 with a `model`, filling in the fields that `partial` omits."""
     return responds_json(200, complete(model, partial), **headers)
 
 
 def problem(status: int, certainty: str | None, detail: str = "as scripted", **headers: str) -> Responder:
+    """Return a responder that sends an error document, with `certainty` if given."""
     return responds_json(
         status, {"title": "Scripted", "detail": detail, **({"certainty": certainty} if certainty else {})}, **headers
     )
 
 
 def responds_raw(status: int, body: bytes, **headers: str) -> Responder:
+    """Return a responder that sends `body` unchanged. Underscores in header names become hyphens."""
     lines = [f"HTTP/1.1 {status} Scripted", f"Content-Length: {len(body)}"]
     lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
     return sends("\r\n".join(lines).encode() + b"\r\n\r\n" + body)
 
 
 def sends(data: bytes) -> Responder:
+    """Return a responder that sends exactly these bytes, without HTTP framing."""
     return lambda connection: connection.sendall(data)
 
 
@@ -93,6 +98,7 @@ def hangs_up(_: socket.socket) -> None:
 
 
 def resets(connection: socket.socket) -> None:
+    """Make the connection close with a TCP reset and no response."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
@@ -110,6 +116,7 @@ KEY = "01890a5d-ac96-774b-bcce-b302099a8057"
 
 
 def write_operator_config(folder: Path, *urls: str) -> str:
+    """Write `operator.toml` for these URLs and its token file; return the configuration's path."""
     token = folder / "operator.token"
     token.write_text("a-token-that-must-stay-unseen\n")
     token.chmod(0o600)

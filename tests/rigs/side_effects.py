@@ -8,7 +8,7 @@ from pathlib import Path
 RECORD_LAUNCH = "echo $FENCEPOST_SCHEDULE $FENCEPOST_SCHEDULED_FOR $FENCEPOST_RUN_ID $FENCEPOST_ATTEMPT >> effects.log"
 
 WAIT_FOR_RELEASE = "for i in $(seq 1800); do test -e let_go && break; sleep 0.1; done"
-"""Runs until `release_jobs`, or for three minutes where a test never comes to that."""
+"""A shell command that blocks until `release_jobs`, or for at most three minutes."""
 
 
 def release_jobs(folder: Path) -> None:

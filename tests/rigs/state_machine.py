@@ -53,6 +53,7 @@ class AppendMachine:
             self._buffered = []
 
     def committed(self) -> None:
+        """Assert that all writes were flushed, and record the flushed position as committed."""
         assert not self._buffered, "committed before buffered writes were flushed"
         self.committed_position = self._flushed or None
 
@@ -65,6 +66,7 @@ class AppendMachine:
 
 
 def _last(db: sqlite3.Connection) -> tuple[int, str]:
+    """Return the last stored position and command, or (0, "") if there is none."""
     row = db.execute("SELECT position, op FROM appended ORDER BY position DESC LIMIT 1").fetchone()
     return row or (0, "")
 

@@ -31,12 +31,15 @@ class StdinRunner:
         self.input.flush()
 
     def answer(self) -> dict[str, Any]:
+        """Block for the next output line and return it parsed."""
         return json.loads(self.output.readline())
 
     def ask(self, line: str) -> dict[str, Any]:
+        """Send a command line and return the parsed response."""
         self.write(line.encode() + b"\n")
         return self.answer()
 
     def close(self) -> None:
+        """Close both pipes without waiting for the process."""
         self.input.close()
         self.output.close()

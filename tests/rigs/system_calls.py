@@ -85,10 +85,12 @@ def read_calls(lines: Iterable[str]) -> list[Call]:
 
 
 def _bytes_of(escaped: str) -> bytes:
+    """Decode a string of strace's hexadecimal escapes."""
     return bytes.fromhex(escaped.replace("\\x", ""))
 
 
 def _path_of(shown: str) -> str:
+    """Decode a descriptor's path if it is escaped; return a socket description unchanged."""
     return _bytes_of(shown).decode() if shown.startswith("\\x") else shown
 
 
@@ -186,6 +188,7 @@ def check_ordering(calls: list[Call], management_port: int) -> Findings:
 
 
 def _record_check(found: Findings, rule: str, passed: object, problem: str) -> None:
+    """Count one check of `rule`, and record `problem` unless it passed."""
     found.checked[rule] += 1
     if not passed:
         found.problems.append(f"{rule}: {problem}")

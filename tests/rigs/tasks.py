@@ -11,6 +11,7 @@ from tests.rigs.worker import claim
 
 
 async def submit(engine, task="work", run_id="r1", timeout_ms=None, **args):
+    """Launch a task with `args` as attempt 1 of a run, with fencing token 7."""
     made = claim((run_id, 1), incarnation="i", ledger="l", target=TaskTarget(task, args, timeout_ms))
     return await engine.submit(LaunchCapability(run_id, 1, 7, mint=MINT), made)
 
@@ -22,11 +23,13 @@ async def start(folder, function, **args):
 
 
 async def outcome_of(folder, function, **args):
+    """Run a function as an in-process task and return its outcome."""
     _, outcome = await start(folder, function, **args)
     return await asyncio.wait_for(outcome, 30)
 
 
 async def until(condition):
+    """Poll until the condition holds; raise TimeoutError after 30 s."""
     async with asyncio.timeout(30):
         while not condition():  # noqa: ASYNC110 - threads and processes set the condition
             await asyncio.sleep(0.002)

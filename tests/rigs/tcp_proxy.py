@@ -38,12 +38,13 @@ class Proxy:
             writer.transport.abort()
 
     def heal(self) -> None:
-        """Let everything through."""
+        """Accept connections again and resume both directions."""
         self._cut = False
         for flow in self._flows.values():
             flow.set()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Forward an accepted connection, tracking it for `cut`, and abort it afterwards."""
         self._writers.add(writer)
         try:
             await self._forward(reader, writer)
@@ -52,6 +53,7 @@ class Proxy:
             writer.transport.abort()
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Unless cut, connect to the target and copy both ways until either side closes."""
         with contextlib.suppress(OSError):
             if self._cut:
                 return
@@ -74,6 +76,7 @@ class Proxy:
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, flow: asyncio.Event) -> None:
+    """Copy bytes until EOF or a socket error, pausing while `flow` is clear."""
     with contextlib.suppress(OSError):
         while data := await reader.read(1 << 16):
             await flow.wait()

@@ -25,6 +25,7 @@ class Request:
 
     @property
     def key(self) -> str:
+        """The idempotency key."""
         return self.headers["x-idempotency-key"]
 
 
@@ -76,6 +77,7 @@ class WebhookReceiver:
         self.server.server_close()
 
     def handle(self, path: str, headers: dict[str, str], body: bytes) -> int | None:
+        """Record a request and return its scripted status. On 204, verify it and store its effect once per key."""
         with self._lock:
             request = Request(headers, body, len(self.received[path]) + 1)
             self.received[path].append(request)
@@ -88,6 +90,7 @@ class WebhookReceiver:
         return status
 
     def _connect(self) -> sqlite3.Connection:
+        """Open a new connection to the tenant's database."""
         db = sqlite3.connect(self._database, timeout=30)
         db.execute("PRAGMA synchronous = OFF")  # this process is not killed
         return db

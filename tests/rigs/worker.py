@@ -66,6 +66,7 @@ class CrashInjector:
         self.dead = False
 
     def crash_point(self, label: str) -> None:
+        """Record a crash point, and raise `Killed` if the chosen point has been reached."""
         if self.dead:
             raise Killed(label)
         self.passed.append(label)
@@ -88,6 +89,8 @@ class CrashingLedger(Ledger):
 
 @dataclass
 class Attempt:
+    """The fake owner's record of an attempt, with every report received for it."""
+
     claim: Claim
     state: str = "Claimed"
     reason: str | None = None
@@ -120,6 +123,7 @@ class Owner:
     alter: Callable[[PollReply], PollReply] = lambda reply: reply
 
     def poll(self, poll: Poll) -> PollReply:
+        """Record the worker's held attempts, claim `ready` runs for its free slots and return the `alter`ed reply."""
         if poll.incarnation != self.incarnation:
             self._replace_incarnation(poll)
         assert poll.number > self.number, "numbers grow"
@@ -138,6 +142,7 @@ class Owner:
         return self.alter(self._reply())
 
     def has_updates(self) -> bool:
+        """Return whether a long poll should return now: for a stop, retirement or a claim that the worker lacks."""
         reply = self._reply()
         return (
             bool(reply.stops)
@@ -146,6 +151,7 @@ class Owner:
         )
 
     def permit(self, binding: Binding, reservation: str) -> Answer:
+        """Grant a Claimed attempt's permit, repeat an Admitted one's for the same reservation, or deny it."""
         attempt = self.attempts[(binding.run_id, binding.attempt)]
         self.before_permit(attempt)
         if self.denial is not None:
@@ -161,6 +167,7 @@ class Owner:
         return Answer("granted", token=self.tokens)
 
     def fence(self, binding: Binding) -> Answer:
+        """Mark an attempt NotLaunched and queue the next, unless it has a permit."""
         attempt = self.attempts[(binding.run_id, binding.attempt)]
         if attempt.token is not None:
             return Answer("permit_exists")
@@ -168,12 +175,14 @@ class Owner:
         return Answer("fenced")
 
     def report(self, report: AnyReport) -> Answer:
+        """Apply a report between the `before_report` and `after_report` hooks."""
         self.before_report(report)
         answer = self._record(report)
         self.after_report(report)
         return answer
 
     def _record(self, report: AnyReport) -> Answer:
+        """Store a report, apply its state transition and return the answer."""
         attempt = self.attempts.get((report.run_id, report.attempt))
         if attempt is None:
             return Answer("no_such_run")
@@ -202,6 +211,7 @@ class Owner:
         return Answer("recorded")
 
     def cancel(self, key: Key) -> None:
+        """Drop a queued or Claimed attempt without a retry, or mark an unfinished, admitted one Cancelling."""
         attempt = self.attempts.get(key)
         if attempt is None:
             self.ready = [each for each in self.ready if each != key]
@@ -213,11 +223,13 @@ class Owner:
 
     @property
     def settled(self) -> bool:
+        """Whether the queue is empty and every attempt is finished, Unknown or unresolved."""
         return not self.ready and all(
             each.state in TERMINAL or each.state == "Unknown" or each.unresolved for each in self.attempts.values()
         )
 
     def _replace_incarnation(self, poll: Poll) -> None:
+        """Adopt a restarted worker: requeue claims, and mark attempts it cannot observe Unknown or unresolved."""
         seen = {(each.run_id, each.attempt) for each in poll.held if each.observable}
         self.incarnation, self.number, self.retired = poll.incarnation, 0, False
         for attempt in list(self.attempts.values()):
@@ -229,11 +241,13 @@ class Owner:
                 attempt.unresolved = True
 
     def _set_state(self, attempt: Attempt, state: str, reason: str | None = None, *, retry: bool = True) -> None:
+        """Set an attempt's state. With `retry`, queue the next attempt if this one never launched."""
         attempt.state, attempt.reason, attempt.unresolved = state, reason, False
         if retry and (state == "NotLaunched" or reason == "not_consumed"):
             self.ready.append((attempt.key[0], attempt.key[1] + 1))
 
     def _reply(self) -> PollReply:
+        """Build a poll reply with this incarnation's claims and all pending stops."""
         mine = [each for each in self.attempts.values() if each.claim.binding.incarnation == self.incarnation]
         return PollReply(
             version=1,
@@ -250,6 +264,7 @@ class Owner:
 def claim(
     key: Key, *, incarnation: str, ledger: str, target: Target | None = None, endpoint: Endpoint | None = None
 ) -> Claim:
+    """Build a claim for worker `w1` of the attempt (run ID, number), by default running `true`."""
     target = target if target is not None else CommandTarget(argv=("true",))
     binding = Binding(
         cluster_id="c",
@@ -280,6 +295,8 @@ def claim(
 
 @dataclass
 class FakeWork:
+    """A job on the fake engine, which follows the settings in `World`."""
+
     world: "World"
     key: Key
     receipt: Receipt | None
@@ -295,6 +312,7 @@ class FakeWork:
         pass
 
     async def observe(self) -> Outcome | Receipt:
+        """Return a late receipt, or else wait for the outcome. Raise `OutcomeUnknown` if `unknown_reason` is set."""
         world = self.world
         if self.receipt is None and self.late is not None:
             await asyncio.sleep(1)
@@ -337,7 +355,7 @@ class FakeWebhookEngine:
 
 
 class World:
-    """The worker's environment. Each call to `run_incarnation` runs one incarnation."""
+    """A worker's fake engine and admission client, which outlive each `run_incarnation`."""
 
     def __init__(self, loop: VirtualLoop, data_dir: Path, *, seed: int = 1) -> None:
         self.loop = loop
@@ -370,6 +388,7 @@ class World:
     # the engine
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> FakeWork:
+        """Spend the permit and start a fake job, passing crash points. Fail if the attempt was launched before."""
         key = (claim.binding.run_id, claim.binding.attempt)
         self.crashes.crash_point("before submit")
         started_ms = self.clock.wall_ms()
@@ -392,6 +411,7 @@ class World:
     def read_output(
         self, run_id: str, attempt: int, stream: str, offset: int, most: int, *, back: bool = False
     ) -> tuple[int, bytes]:
+        """Return the start offset and a chunk of `written` that starts at `offset`, or with `back` ends there."""
         written = self.written.get((run_id, attempt, stream), b"")
         begins = max(0, min(offset, len(written)) - most) if back else offset
         return begins, written[begins : offset if back else begins + most]
@@ -400,6 +420,7 @@ class World:
         pass
 
     def reattach(self, ref: WorkRef) -> FakeWork | None:
+        """Count a reattachment and return the job, or None unless jobs are `addressable` and it has an execution ID."""
         if not self.addressable or ref.execution_id is None:
             return None
         key = (ref.run_id, ref.attempt)
@@ -420,6 +441,7 @@ class World:
     # the admission port
 
     async def poll(self, message: Poll) -> PollReply:
+        """Long-poll the fake owner until it has updates or `wait_s` passes."""
         await self._send(message)
         reply = self.owner.poll(message)
         end_s = self.loop.time() + message.wait_s
@@ -444,6 +466,7 @@ class World:
         return answers
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
+        """Deliver reports to the fake owner. Fail if one confirms the stop of a running job."""
         await self._send(message)
         answers = []
         for item in message.items:
@@ -454,10 +477,12 @@ class World:
         return answers
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
+        """Acknowledge output chunks, which are kept only in `sent`."""
         await self._send(message)
         return [Answer("recorded")] * len(message.items)
 
     async def _send(self, message: object) -> None:
+        """Simulate the request leg: pass a crash point, record the message, and raise `Unreachable` if `down`."""
         self.crashes.crash_point(f"before sending {type(message).__name__}")
         self.sent.append(message)
         if self.down():
@@ -465,6 +490,7 @@ class World:
         await asyncio.sleep(0.01)
 
     def _reply(self, message: object) -> None:
+        """Simulate the response leg: pass a crash point, and raise `ReplyLost` if `lose_reply` selects the message."""
         self.crashes.crash_point(f"before hearing of {type(message).__name__}")
         if self.lose_reply(message):
             raise ReplyLost("lost on the way")
@@ -472,6 +498,7 @@ class World:
     # incarnations
 
     def open(self) -> Ledger:
+        """Open the worker's ledger with crash injection. The caller closes it."""
         ledger = CrashingLedger.open(self.data_dir, worker="w1", clock=self.clock, randomness=self.random)
         ledger.crashes = self.crashes
         return ledger
@@ -486,6 +513,7 @@ class World:
         hands_over: bool = False,
         host: Host | None = None,
     ) -> Iterator[Worker]:
+        """Yield a real worker, not yet running, and close its ledger on exit."""
         ledger = self.open()
         try:
             yield Worker(
@@ -533,6 +561,7 @@ class World:
             await asyncio.sleep(0.05)
 
     def count_unanswered_rows(self) -> int:
+        """Reopen the ledger and count the rows whose final report is unacknowledged."""
         ledger = self.open()
         try:
             return len(ledger.unanswered())

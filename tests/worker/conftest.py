@@ -11,6 +11,7 @@ from tests.rigs.worker import World
 
 @pytest.fixture
 def loop() -> Iterator[VirtualLoop]:
+    """A virtual-time event loop, which the test must run itself."""
     loop = VirtualLoop()
     yield loop
     loop.close()
@@ -33,4 +34,5 @@ async def kill_leftovers(folder: Path) -> AsyncIterator[None]:
 
 @pytest.fixture
 def world(loop: VirtualLoop, folder: Path) -> World:
+    """A worker's fake environment on `loop`, with its ledger in `folder`."""
     return World(loop, folder / "w1")

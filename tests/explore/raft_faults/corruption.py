@@ -19,7 +19,7 @@ WAL_HEADER, FRAME_HEADER = 32, 24
 
 
 def copy_disk(disk: Disk, name: str) -> Path:
-    """Copy a folder as it is now, to be put back later."""
+    """Copy a disk's current folder to the sibling `name`, and return the copy."""
     to = disk.folder.parent / name
     shutil.copytree(disk.folder, to, ignore=shutil.ignore_patterns("*-shm"))
     return to
@@ -39,7 +39,7 @@ def restore_files(folder: Path, earlier: Path, *, wal: bool = True, state: bool 
 
 
 def lose_wal_tail(folder: Path, transactions: int, *, corrupt: bool) -> bool:
-    """Cut the newest transactions off raft.db's WAL, or let the first of them rot; return whether there were so many."""
+    """Truncate the newest transactions of raft.db's WAL, or `corrupt` the first of them. False if there are too few."""
     path = folder / WAL
     content = bytearray(path.read_bytes()) if path.exists() else bytearray()
     size = FRAME_HEADER + int.from_bytes(content[8:12], "big")
@@ -113,6 +113,7 @@ def corrupt_byte(disk: Disk, identity: Identity, random: Random) -> bool:
 
 
 def _can_start(folder: Path, identity: Identity) -> bool:
+    """Return whether the stores in `folder` open and recover, which may modify them."""
     try:
         log = LogStore(folder / LOG)
         with closing(log):
@@ -125,7 +126,7 @@ def _can_start(folder: Path, identity: Identity) -> bool:
 
 
 def _applied(path: Path) -> int:
-    """Return how far a checkpoint.db has come; 1 if there is none."""
+    """Return a checkpoint's applied index, or 1 if it is missing or unreadable."""
     if not path.exists():
         return 1
     db = sqlite3.connect(path)
@@ -138,7 +139,7 @@ def _applied(path: Path) -> int:
 
 
 def corrupt_entry(folder: Path, random: Random) -> bool:
-    """Change a letter of one command in raft.db; return whether there was one."""
+    """Flip a bit in a random command in raft.db; return whether there was one."""
     db = sqlite3.connect(folder / LOG, isolation_level=None)
     try:
         found = db.execute("SELECT idx, command FROM log WHERE length(command) > 1 ORDER BY idx").fetchall()

@@ -66,6 +66,7 @@ class RecoveryCache:
 
     @property
     def opened(self) -> int:
+        """The number of distinct crash images that were recovered."""
         return len(self._seen)
 
     def recover(self, voter: str, image: Content) -> RecoveredState | str:
@@ -79,12 +80,13 @@ class RecoveryCache:
             write_out(image, folder)
             try:
                 self._seen[key.digest()] = self._open(folder, self._identities[voter])
-            except (FailStop, Exception) as error:  # noqa: BLE001 - whatever it is, the voter would not start
+            except (FailStop, Exception) as error:  # noqa: BLE001 - any error would prevent startup
                 self._seen[key.digest()] = repr(error)
             shutil.rmtree(folder)
         return self._seen[key.digest()]
 
     def _open(self, folder: Path, identity: Identity) -> RecoveredState:
+        """Open and recover the stores in `folder`, apply the committed entries, and return the resulting state."""
         log = LogStore(folder / RAFT)
         try:
             checkpoint = CheckpointStore(folder / CHECKPOINT, identity, AppendMachine(), log.first_index)
@@ -117,6 +119,7 @@ class CrashChecker:
         world.history.listeners.append(self._on_event)
 
     def _on_event(self, event: Event) -> None:
+        """After a storage event, check recovery from each crash image. Other events are ignored."""
         if not isinstance(event, STORED):
             return
         self.crash_points += 1
@@ -131,6 +134,7 @@ class CrashChecker:
         self._before[event.voter] = now
 
     def _crash_images(self, disk: Disk, event: Event, before: Content, now: Content) -> Iterator[tuple[str, Content]]:
+        """Yield a description and the surviving files for each kind of crash during or after an event."""
         yield "kill -9", now
         yield "power loss of all that is not synced", disk.files.durable()
         for _ in range(RANDOM_POWER_LOSSES):
@@ -146,13 +150,13 @@ class CrashChecker:
                 pass
 
     def _torn_commit(self, before: Content, now: Content, name: str) -> Iterator[tuple[str, Content]]:
-        """Die between two writes of a commit, or within one."""
+        """Yield an image in which a commit to the WAL `name` stops at a random byte."""
         old, new = before.get(name, b""), now.get(name, b"")
         place = self._random.randint(0, len(new))
         yield "kill -9 within it", {**now, name: up_to(place, old, new)}
 
     def _torn_checkpoint(self, before: Content, now: Content, name: str) -> Iterator[tuple[str, Content]]:
-        """Die while a WAL, which is synced first, is copied into its file, before it is emptied."""
+        """Yield images in which a synced WAL has been partly copied into the database `name`."""
         wal = f"{name}-wal"
         copying = {**now, wal: before.get(wal, b"")}
         old, new = before.get(name, b""), now[name]
@@ -160,6 +164,7 @@ class CrashChecker:
             yield f"{how} within it", {**copying, name: torn_write(self._random, old, new)}
 
     def _check_recovery(self, event: Event, where: str, image: Content, *, power: bool) -> None:
+        """Recover a crash image, and add a problem if startup fails or its log, term or digest is wrong."""
         found = self._reopened.recover(event.voter, image)
         if isinstance(found, str):
             self.problems.append(f"{event.voter} does not start after {where}: {found}")
@@ -177,7 +182,7 @@ class CrashChecker:
             self.problems.append(f"{event.voter} has another digest at {found.applied} after {where}")
 
     def _log_matches(self, found: LogView, expected: LogView) -> bool:
-        """Whether a log is the expected one, or that with an installation finished or forgotten."""
+        """Return whether a recovered log is the expected one, with any snapshot installation completed or abandoned."""
         if expected.installing is None:
             return found == expected
         index, term = expected.installing
@@ -189,7 +194,7 @@ class CrashChecker:
 
 
 def play_scenario(world: World) -> None:
-    """Election, batches, a conflict, compaction, a snapshot, crashes, a leadership transfer: each at least once."""
+    """Drive a cluster through elections, a log conflict, compaction, a snapshot, a handover and restarts."""
     for name in world.names:
         world.start(name)
     world.connect_all()
@@ -222,6 +227,7 @@ def _killed_at(world: World, name: str, place: int) -> Iterator[None]:
     left = place
 
     def count(event: Event) -> None:
+        """Count the voter's storage events, and raise `Killed` at the chosen one."""
         nonlocal left
         if event.voter == name and isinstance(event, STORED):
             left -= 1
@@ -236,6 +242,7 @@ def _killed_at(world: World, name: str, place: int) -> Iterator[None]:
 
 
 def _restart_and_check_snapshot(world: World, name: str) -> bool:
+    """Restart a voter if it is down, and return whether its durable log starts after index 1."""
     if name not in world.live:
         world.start(name)
         world.connect_all()
@@ -256,6 +263,7 @@ def _cut_off(world: World, leader: Process) -> None:
 
 
 def _compact_beyond(world: World, index: int) -> None:
+    """Commit commands until the leader has compacted its log past `index`."""
     for _ in range(20):
         if _leader(world).log.first_index > index:
             return
@@ -265,6 +273,7 @@ def _compact_beyond(world: World, index: int) -> None:
 
 
 def _commit_commands(world: World, count: int) -> None:
+    """Propose `count` commands to the leader and run until all are acknowledged."""
     ops = [world.propose(_leader(world).name, size=10) for _ in range(count)]
     _until(world, lambda: world.acknowledged >= set(ops), "work to be done")
 
@@ -276,6 +285,7 @@ def _leader(world: World) -> Process:
 
 
 def _until(world: World, condition: Callable[[], bool], what: str) -> None:
+    """Run until the condition holds; fail after 20 virtual seconds."""
     assert world.run_until(condition, 20.0), f"timed out waiting for {what}: {world.violations[:3]}"
 
 

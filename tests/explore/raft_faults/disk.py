@@ -68,6 +68,7 @@ class CrashingConnection:
         return self._db.executemany(sql, *args)
 
     def _demand_space(self) -> None:
+        """Raise SQLite's disk-full error if the simulated disk has no space."""
         if not self._has_space():
             raise sqlite3.OperationalError("database or disk is full")
 
@@ -95,6 +96,7 @@ class Connection(CrashingConnection):
         self._disk, self._name = disk, name
 
     def _run(self, sql: str, *args: Any) -> sqlite3.Cursor:
+        """Execute a statement, and record the commit or WAL checkpoint that it causes."""
         copies = "wal_checkpoint" in sql
         if copies:
             self._disk.wal_synced(self._name)
@@ -108,6 +110,7 @@ class Connection(CrashingConnection):
         return cursor
 
     def _committed(self) -> None:
+        """Record the database's committed state in the history, and any WAL restart in the durability model."""
         voter = self._disk.voter
         written: Event = (
             LogWritten(voter, log_view(self._db)) if self._name == RAFT else StateWritten(voter, state_view(self._db))
@@ -131,7 +134,7 @@ class Flush(WalFlush):
 
 
 class Checkpoint(CheckpointStore):
-    """The real store, on connections that can die; it opens a new one when it installs a snapshot."""
+    """The real checkpoint store, with crash injection and event recording on every connection that it opens."""
 
     def __init__(
         self,
@@ -148,7 +151,7 @@ class Checkpoint(CheckpointStore):
     def _open(self, void_at: tuple[int, int] | None = None, known=None) -> None:
         super()._open(void_at, known)
         if self.is_corrupt:
-            return  # it gives way at once
+            return  # it is replaced immediately
         self._disk.history.record(StateFound(self._disk.voter, state_view(self._db)))
 
     def _connect(self) -> sqlite3.Connection:
@@ -177,6 +180,7 @@ class Disk:
     def open(
         self, identity: Identity, machine: StateMachine, point: Callable[[], None], has_space: Callable[[], bool]
     ) -> tuple[LogStore, CheckpointStore]:
+        """Open the log and checkpoint stores with `point` as their crash point, and start recording their I/O."""
         self._detect_swapped_files()
         synced: list[str] = []  # syncs during startup, recorded after the Started event
         WATCHED[self.folder] = lambda what, path: synced.append(path.name) if what == "file synced" else None
@@ -202,16 +206,17 @@ class Disk:
     # ---- durability model; tests/processes checks it against SQLite's system calls
 
     def wal_synced(self, name: str) -> None:
-        """A WAL was synced, and with its first sync its own name."""
+        """Record that the WAL of the database `name` and its directory entry are durable."""
         self.files.named_and_synced(f"{name}-wal")
         self.history.record(FileSynced(self.voter, f"{name}-wal"))
 
     def file_synced(self, name: str) -> None:
-        """A WAL was copied into its file, and that was synced; a WAL that was emptied then was not."""
+        """Record that a file's content is durable. This does not cover the truncation of its WAL."""
         self.files.file_synced(name)
         self.history.record(FileSynced(self.voter, name))
 
     def _on_file_operation(self, what: str, path: Path) -> None:
+        """Apply an operation reported by `files_watched` to the durability model and the history."""
         match what:
             case "file synced" | "WAL copied":
                 self.file_synced(path.name)
@@ -231,7 +236,7 @@ class Disk:
     # ---- crashes
 
     def die(self, *, power: bool) -> None:
-        """Keep the page cache (kill -9), or only what was synced and any part of the rest (power loss)."""
+        """Move to a new folder with all written data, or after a `power` loss the synced data and a random part of the rest."""
         WATCHED.pop(self.folder)
         self._lives += 1
         self._power = power

@@ -44,6 +44,7 @@ class Faults:
         )  # separate stream, so other faults are unaffected
 
     def step(self) -> None:
+        """Run due repairs, draw and inject this step's faults, and schedule the restart of dead voters."""
         world, random = self._world, self._random
         due = [act for at_s, act in self._later if at_s <= world.now_s]
         self._later = [(at_s, act) for at_s, act in self._later if at_s > world.now_s]
@@ -83,9 +84,11 @@ class Faults:
                 self._after(1.5, _Restart(world, name))
 
     def _after(self, at_most_s: float, act: Callable[[], object]) -> None:
+        """Schedule a repair after a random delay of up to `at_most_s`."""
         self._later.append((self._world.now_s + self._random.random() * at_most_s, act))
 
     def _clients(self, leader: str | None) -> None:
+        """Propose one command or a burst, mostly to the leader, and sometimes start a linearizable read."""
         random = self._random
         for _ in range(1 if random.random() < 0.85 else random.randint(3, 25)):
             name = leader if leader and random.random() < 0.8 else random.choice(self._world.names)
@@ -96,6 +99,7 @@ class Faults:
             self._world.read_through_barrier(leader or random.choice(self._world.names))
 
     def _cut_one(self, _: str | None) -> None:
+        """Close a random link and reconnect it later."""
         links = self._world.network.links()
         if links:
             one, two = self._random.choice(links)
@@ -103,6 +107,7 @@ class Faults:
             self._after(2.0, lambda: self._world.connect(one, two))
 
     def _cut_leader_off(self, leader: str | None) -> None:
+        """Temporarily isolate the leader by closing or silencing all its links."""
         others = [name for name in self._world.names if leader and name != leader]
         half_open = self._random.random() < 0.5
         both_ways = self._random.random() < 0.5
@@ -116,17 +121,20 @@ class Faults:
         self._after(3.0, lambda: self._reconnect(str(leader), others))
 
     def _reconnect(self, one: str, others: list[str]) -> None:
+        """Close and reopen the links from one voter to the others."""
         for other in others:
             self._world.network.disconnect(one, other)
             self._world.connect(one, other)
 
     def _slow(self, _: str | None) -> None:
+        """Temporarily add latency in one direction between two random voters."""
         if len(self._world.names) > 1:
             one, two = self._random.sample(self._world.names, 2)
             self._world.network.slow[one, two] = self._random.choice((0.1, 0.5, 1.5, 3.0))
             self._after(3.0, lambda: self._world.network.fast_again(one, two))
 
     def _stall(self, leader: str | None) -> None:
+        """Pause a random voter, often the leader, for up to 1.5 s."""
         name = leader if leader and self._random.random() < 0.5 else self._random.choice(self._world.names)
         if name in self._world.live:
             self._world.live[name].stalled_until_s = self._world.now_s + 1.5 * self._random.random()
@@ -143,6 +151,7 @@ class Faults:
         self._world.steps_s[name] = self._random.choice((0.0, 3.0, -3.0, 1e4, -1e4, 3e9, -3e9))
 
     def _slow_disk(self, _: str | None) -> None:
+        """Set a random voter's flush latency to a random value."""
         name = self._random.choice(self._world.names)
         if name in self._world.live:
             self._world.live[name].flush_s = self._random.choice((0.0, 0.03, 0.1, 0.4))
@@ -159,6 +168,7 @@ class Faults:
             process.crash_countdown = self._random.randint(1, 60)
 
     def _kill_all(self) -> None:
+        """Kill all voters at once, half the time by power loss."""
         power = self._random.random() < 0.5
         for name in list(self._world.live):
             self._world.kill(name, power=power)
@@ -171,6 +181,7 @@ class Faults:
         self.losses.lose(self._random.choice(others if others and self._random.random() < 0.8 else self._world.names))
 
     def _find_old_disk(self, _: str | None) -> None:
+        """Swap a lost disk back in, unless some voter has unrepaired data loss."""
         if not self._world.damaged:  # otherwise the rolled-back disk could not be tracked
             self.losses.old_disk()
 
@@ -185,12 +196,13 @@ class Faults:
         self._after(3.0, lambda: self._world.free_disk_space(name))
 
     def _hand_over(self, leader: str | None) -> None:
+        """Start a leadership transfer, and make the old leader resign within a second."""
         if leader:
             self._world.live[leader].replica.transfer_leadership()
             self._after(1.0, lambda: leader in self._world.live and self._world.live[leader].replica.resign())
 
     def _reject_leader(self, leader: str | None) -> None:
-        """Cut the leader from some others by a firewall that refuses: to them it looks as if it had died."""
+        """Temporarily make some followers' connections to the leader fail as if it had died."""
         others = [name for name in self._world.names if name != leader and name in self._world.live]
         for other in others if leader else ():
             if self._random.random() < 0.6:
@@ -234,7 +246,7 @@ class Faults:
 
 
 class _Restart:
-    """Start a process again and connect it."""
+    """A callback that starts and connects a dead voter, sometimes upgrading it."""
 
     def __init__(self, world: World, name: str) -> None:
         self._world, self.name = world, name
@@ -263,6 +275,7 @@ def run_seed(seed: int) -> tuple[list[str], World]:
 
 
 def _run_faults_and_heal(world: World) -> None:
+    """Start the cluster, inject faults for `FAULTY_S`, then heal and check it unless there was a violation."""
     for name in world.names:
         world.start(name)
     world.connect_all()

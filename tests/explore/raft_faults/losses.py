@@ -11,8 +11,8 @@ class Loss:
     """One voter whose disk was lost.
 
     Attributes:
-        disks: those it has had, by their identity.
-        accepted: what was answered as accepted, by identity.
+        disks: its former disks, by ID.
+        accepted: the IDs of disks whose replacement was acknowledged.
     """
 
     name: str
@@ -26,10 +26,13 @@ class Losses:
     def __init__(self, world: World) -> None:
         self._world, self._random = world, world.random
         self._losses: dict[str, Loss] = {}
-        self.waiting: str | None = None  # whose new disk does not count yet
+        self.waiting: str | None = None  # the voter whose new disk has no vote yet
 
     def lose(self, name: str) -> None:
-        """Lose a voter's disk, unless another one is not made good yet; it stays down until `start`."""
+        """Kill a voter and give it an empty disk, leaving it down.
+
+        Skipped without a leader, with a single voter, during another voter's replacement, and usually for the leader.
+        """
         world = self._world
         leader = world.leader()
         if len(world.names) == 1 or leader is None or self.waiting not in {None, name}:
@@ -54,6 +57,7 @@ class Losses:
             self._request_replacement(asked, name)
 
     def _request_replacement(self, asked: str, name: str) -> None:
+        """Ask the voter `asked` to accept the current disk of `name`, unless they are the same voter."""
         disk_id, loss = self._world.live[name].disk_id, self._losses[name]
         if asked != name:
             self._world.replace(asked, name, lambda: loss.accepted.add(disk_id))
@@ -78,6 +82,7 @@ class Losses:
                 self._world.connect_all()
 
     def _swap_disk(self, loss: Loss, disk_id: str) -> None:
+        """Kill a voter if it is running, and exchange its disk for a former one."""
         world, name = self._world, loss.name
         if name in world.live:
             world.kill(name)
@@ -88,6 +93,7 @@ class Losses:
         return self._world.disks[name].disk_id
 
     def _has_vote(self, name: str) -> bool:
+        """Return whether the leader has accepted a voter's current disk and counts its vote."""
         leader = self._world.leader()
         if leader is None:
             return False

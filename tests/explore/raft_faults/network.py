@@ -67,7 +67,7 @@ class Network:
         self.close_reasons: dict[tuple[str, str], str] = {}  # last close reason by (closer, peer)
 
     def connect(self, one: str, two: str, points: dict[str, Callable[[], None]]) -> bool:
-        """Connect two processes, unless they are connected already or one is not there; return whether they are now."""
+        """Link two live, unlinked processes, with `points` as their crash points; return whether a link was created."""
         key = frozenset((one, two))
         if key in self._up or one not in self._hosts or two not in self._hosts:
             return False
@@ -101,9 +101,11 @@ class Network:
             end.silent = end.silent or end.owner == one
 
     def fast_again(self, one: str, two: str) -> None:
+        """Remove the added latency from `one` to `two`."""
         self.slow.pop((one, two), None)
 
     def send(self, end: End, frame: bytes) -> None:
+        """Record a frame and, if its link is open, queue it in order with a random delay."""
         self._history.record(Sent(end.owner, end.peer, frame))
         if self._up.get(frozenset((end.owner, end.peer)), (None, None)).count(end):
             delay_s = self.slow.get((end.owner, end.peer), 0.02) * self._random.random()
@@ -111,6 +113,7 @@ class Network:
             end.in_flight.append((max(self.now_s + delay_s, earliest_s), frame))
 
     def deliver_due(self, name: str) -> None:
+        """Deliver the frames that are due at a voter. With `replays`, sometimes also replay an old frame."""
         for ends in list(self._up.values()):
             for end in ends:
                 while end.peer == name and not end.silent and end.in_flight and end.in_flight[0][0] <= self.now_s:
@@ -122,6 +125,7 @@ class Network:
         return [(ends[0].owner, ends[1].owner) for ends in self._up.values()]
 
     def _deliver(self, end: End) -> None:
+        """Dequeue the oldest frame from `end` and pass it to the peer, if alive."""
         _, frame = end.in_flight.popleft()
         if end.peer in self._hosts:
             self._hosts[end.peer].received(end.other, frame)

@@ -78,6 +78,7 @@ class DurabilityChecker:
         self._sent_of_term: dict[tuple[int, int], int] = {}  # (leader's term, index) -> term of the entry
 
     def take(self, event: Event) -> None:
+        """Update a voter's disk model with one event, and record any violations."""
         voter, disk = event.voter, self.disks[event.voter]
         match event:
             case Swapped():
@@ -111,12 +112,14 @@ class DurabilityChecker:
                 )
 
     def _expect(self, condition: object, voter: str, message: str) -> None:
+        """Record a violation by `voter` unless the condition holds."""
         if not condition:
             self.violations.append(f"order: {voter} {message}")
 
     # ---- storage
 
     def _started(self, voter: str, disk: Disk, log: LogView, *, power: bool) -> None:
+        """Check that a restarted voter's log is one that its crash could leave, and adopt it."""
         if disk.swapped:
             disk.log, disk.log_written, disk.sent_term, disk.renamed = log, log, log.term, None
         expected = [disk.log, disk.log_written] if power else [disk.log_written]
@@ -127,6 +130,7 @@ class DurabilityChecker:
             disk.log, disk.renamed = log, None
 
     def _state_found(self, voter: str, disk: Disk, state: StateView) -> None:
+        """Check an opened checkpoint against the durable index, the log and the known digests, and adopt it."""
         if (
             disk.swapped or state.digest == PLACEHOLDER_DIGEST
         ):  # one of the two files may have gone back without the other
@@ -149,6 +153,7 @@ class DurabilityChecker:
             disk.durably_applied, disk.lost_power = state.applied, False
 
     def _file_synced(self, voter: str, disk: Disk, name: str) -> None:
+        """Mark the written log, incoming snapshot or checkpoint as durable, according to the file's name."""
         if name.startswith(RAFT):
             self._log_synced(voter, disk, disk.log_written)
         elif name == INCOMING:
@@ -157,6 +162,7 @@ class DurabilityChecker:
             disk.durably_applied = max(disk.durably_applied, disk.applied)
 
     def _log_synced(self, voter: str, disk: Disk, log: LogView) -> None:
+        """Mark a log as durable, and check its term, vote, compaction point and installation marker."""
         was, disk.log = disk.log, log
         if log != was:  # a WAL may be copied, and so synced, while a tick waits for its own sync of it
             disk.log_end_before = was.last
@@ -174,12 +180,14 @@ class DurabilityChecker:
             disk.wal_removed = disk.wal_gone = False
 
     def _folder_synced(self, disk: Disk) -> None:
+        """Mark a pending WAL removal and snapshot rename as durable."""
         disk.wal_gone = disk.wal_gone or disk.wal_removed
         if disk.renamed is not None:
             disk.durably_applied = max(disk.durably_applied, disk.renamed.applied)
             disk.renamed = None
 
     def _renamed(self, voter: str, disk: Disk, state: StateView) -> None:
+        """Check that a snapshot's installation followed the required syncs, and adopt its index."""
         self._expect(disk.copy_synced, voter, "installs a copy whose bytes are not synced")
         self._expect(disk.wal_gone, voter, "installs a copy beside the old WAL, or before its removal is on disk")
         noted = disk.log.installing
@@ -192,6 +200,7 @@ class DurabilityChecker:
         disk.renamed, disk.applied, disk.copy_synced = state, state.applied, False
 
     def _applied(self, voter: str, disk: Disk, event: EntryApplied) -> None:
+        """Record an applied entry, and check that it is committed, locally durable and has the agreed digest."""
         index = event.index
         disk.readable = index
         self._check_committed(voter, index, event.term, "applies that")
@@ -203,6 +212,7 @@ class DurabilityChecker:
     # ---- messages
 
     def _sent(self, voter: str, disk: Disk, peer: str, raw: bytes) -> None:
+        """Check that a frame or handshake claims no more than its sender's durable state."""
         try:
             frame: Frame | Hello = decode_frame(raw)
         except Malformed:
@@ -222,6 +232,7 @@ class DurabilityChecker:
         self._check_any_term(voter, disk, peer, frame)
 
     def _check_against_disk(self, voter: str, disk: Disk, peer: str, frame: Frame) -> None:
+        """Check the vote or log position in a current-term frame against the sender's durable log."""
         log = disk.log
         match frame.message:
             case Append():
@@ -260,6 +271,7 @@ class DurabilityChecker:
                 pass
 
     def _vote(self, voter: str, disk: Disk, term: int, candidate: str) -> None:
+        """Record a vote, and check that it is the voter's only choice in that term."""
         told = disk.votes.setdefault(term, candidate)
         self._expect(told == candidate, voter, f"votes for {told} and for {candidate} in term {term}")
 
@@ -276,4 +288,5 @@ class DurabilityChecker:
         self.committed = index
 
     def _has(self, disk: Disk, index: int, term: int | None) -> bool:
+        """Return whether the durable log holds an entry with this index and term."""
         return term is not None and disk.log.term_at(index) == term

@@ -18,7 +18,7 @@ Content = dict[str, bytes]  # of a folder, by name
 
 
 class Inode:
-    """One file, whatever its name is now, and its bytes that are on disk for certain."""
+    """A file's inode number and durable content."""
 
     def __init__(self, number: int, synced: bytes) -> None:
         self.number, self.synced = number, synced
@@ -28,7 +28,7 @@ class Folder:
     """Tracks the durable and cached contents of a voter's files."""
 
     def __init__(self, path: Path, names: tuple[str, ...]) -> None:
-        """Begin with everything that is there durable."""
+        """Track the named files, treating their current content as durable."""
         self._names = names
         self._paths = self._at(path)
         self._numbers: dict[str, int] = {}
@@ -42,14 +42,14 @@ class Folder:
     # ---- what was synced
 
     def file_synced(self, name: str) -> None:
-        """The bytes that a file has now are durable; its name need not be."""
+        """Mark a file's current content, but not its directory entry, as durable."""
         if name not in self._live:
             self._rescan()
         if name in self._live:
             self._live[name].synced = self._read(name)
 
     def named_and_synced(self, name: str) -> None:
-        """A file is durable with the name that it was made with, as SQLite sees to with the first sync of a file."""
+        """Mark a file's content and directory entry as durable, as SQLite does on its first sync."""
         self.file_synced(name)
         if name in self._live and len(self._states) > 1:
             self._states = [{**state, name: self._live[name]} for state in self._states]
@@ -63,12 +63,12 @@ class Folder:
             self._live[name].synced = header  # the remaining frames have the old salt and are ignored
 
     def folder_synced(self) -> None:
-        """All names are durable as they are now."""
+        """Mark the current directory entries as durable."""
         self._rescan()
         self._states = [self._live]
 
     def renamed_or_removed(self) -> None:
-        """Names have changed; a power loss may leave them as they were before, or as they are now."""
+        """Record a directory change, which a power loss may undo."""
         self._rescan()
 
     # ---- crash images
@@ -110,6 +110,7 @@ class Folder:
         self._states = states if states[-1] == self._live else [*states, self._live]
 
     def _rescan(self) -> None:
+        """Stat the files, and append a directory state if any name now has a different inode."""
         numbers = {name: self._inode_number(place) for name, place in self._paths.items()}
         if numbers == self._numbers:
             return
@@ -120,6 +121,7 @@ class Folder:
         self._states.append(live)
 
     def _inode_number(self, path: str) -> int:
+        """Return a file's inode number, or 0 if it is missing."""
         try:
             return os.stat(path).st_ino  # noqa: PTH116 - looked at after every commit of a long fuzz
         except FileNotFoundError:
@@ -130,6 +132,7 @@ class Folder:
             return file.read(size)
 
     def _at(self, path: Path) -> dict[str, str]:
+        """Return the path of each tracked file in a folder."""
         return {name: str(path / name) for name in self._names}
 
 
@@ -163,7 +166,7 @@ def up_to(offset: int, before: bytes, after: bytes) -> bytes:
 
 
 def _pieces(random: Random, before: bytes, after: bytes, size: int) -> bytes:
-    """Return the file with each piece in its old or its new form; a length that changed did so or did not."""
+    """Return a file with the old or new length, in which each block of `size` bytes is randomly old or new."""
     length = random.choice((len(before), len(after)))
     mixed = bytearray(length)
     for start in range(0, length, size):

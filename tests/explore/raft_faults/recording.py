@@ -59,7 +59,7 @@ class Swapped:
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """A voter has opened its files; `power` = as a power loss left them, else as they were."""
+    """A voter opened its files, after a power loss if `power`."""
 
     voter: str
     log: LogView
@@ -76,7 +76,7 @@ class StateFound:
 
 @dataclass(frozen=True, slots=True)
 class LogWritten:
-    """A transaction of raft.db has ended: kill -9 leaves it, power loss may not."""
+    """A raft.db transaction committed; it may not survive a power failure."""
 
     voter: str
     log: LogView
@@ -196,7 +196,7 @@ def state_view(db: sqlite3.Connection) -> StateView:
 
 
 def state_of(path: Path) -> StateView:
-    """Read a checkpoint.db that stands alone, changing nothing."""
+    """Read a checkpoint file's applied position without modifying it, ignoring any WAL."""
     db = sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
     try:
         return state_view(db)
@@ -220,10 +220,13 @@ def files_watched() -> Iterator[None]:
         return
 
     def notify(what: str, path: Path, folder: Path) -> None:
+        """Call the folder's listener, if it has one."""
         if (function := WATCHED.get(folder)) is not None:
             function(what, path)
 
     def watched(function: Callable[..., Any], what: str, target: int = 0, before: str = "") -> Any:
+        """Wrap a file operation to report `before`, if given, and afterwards `what`, for its argument number `target`."""
+
         def wrapper(*paths: Any, **options: Any) -> Any:
             path = paths[target]
             folder = path if what == "folder synced" else path.parent

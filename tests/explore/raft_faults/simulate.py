@@ -13,7 +13,7 @@ from tests.explore.raft_faults.fuzz import quiet, replay_line, run_seed
 
 
 def summarize_seed(seed: int) -> tuple[int, int, list[str]]:
-    """Run one seed in a process of its own; (seed, acknowledged commands, violations)."""
+    """Run one seed; return it with its number of acknowledged commands and its violations."""
     violations, world = run_seed(seed)
     return seed, len(world.acknowledged), violations
 

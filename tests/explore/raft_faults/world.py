@@ -55,7 +55,7 @@ class Process:
         self.crash_countdown: int | None = None  # crash points left before it is killed
         self.disk_error_countdown: int | None = None  # disk operations left before an I/O error
         self.stalled_until_s = 0.0
-        self.flush_s = 0.0  # how long the disk takes for a flush: the voter's loop goes on meanwhile, its ticks do not
+        self.flush_s = 0.0  # flush latency; messages still arrive meanwhile, but ticks wait
         self._step: Iterator[Callable[[], None]] | None = None
         self._flush: Callable[[], None] = lambda: None
         self._flushed_s = 0.0
@@ -86,6 +86,7 @@ class Process:
         self.worked = False  # its executor has done something that no tick has seen yet
 
     def point(self) -> None:
+        """Count a crash point, and raise `Killed` once the countdown has expired."""
         if self.crash_countdown is not None:
             self.crash_countdown -= 1
             if self.crash_countdown <= 0:
@@ -113,7 +114,7 @@ class Process:
                 raise sqlite3.OperationalError(IO_ERROR)
 
     def _has_space(self) -> bool:
-        """Whether a write goes through: a start, and a tick that began with room, may use up the reserve."""
+        """Return whether a write succeeds. Startup, and a tick that has begun, may use the reserved space."""
         return self._starts or self.flushing or self._world.free[self.name] >= RESERVE_BYTES
 
     @property
@@ -218,18 +219,20 @@ class World:
     # ---- processes
 
     def start(self, name: str) -> None:
+        """Start a voter without linking it. A failure other than an injected crash is a violation."""
         try:
             self.live[name] = Process(self, name)
         except Killed as death:
             self.disks[name].die(power=self._is_power_loss(death))
-        except (FailStop, Exception) as error:  # noqa: BLE001 - whatever it is, a voter that cannot start is a finding
+        except (FailStop, Exception) as error:  # noqa: BLE001 - any startup failure is a violation
             self.violations.append(f"{name} cannot start: {error!r}")
 
     def _is_power_loss(self, death: Killed) -> bool:
+        """Return whether a crash is a power loss, drawing at random if it does not specify."""
         return self.random.random() < 0.5 if death.power is None else death.power
 
     def kill(self, name: str, *, power: bool = False) -> None:
-        """End a process between two instructions; nothing of it runs again.
+        """Kill a voter immediately, apply the crash to its disk and close its links.
 
         Its host's kernel refuses later connections; after a power loss no kernel is left to refuse them.
         """
@@ -245,11 +248,11 @@ class World:
                 self.refuse(other, name)
 
     def refuse(self, name: str, peer: str) -> None:
-        """Let a process find, a moment later, that a peer's address refuses connections."""
+        """Schedule a notification to the voter `name` that `peer` refuses connections."""
         self.refusals.append((self.now_s + 0.05 * self.random.random(), self.live[name], peer))
 
     def swap_in_empty_disk(self, name: str) -> Disk:
-        """Lose a voter's disk and put an empty one in its place; return the lost one, which may yet turn up again."""
+        """Power off a voter and give it an empty replacement disk; return the old disk."""
         if name in self.live:
             self.kill(name, power=True)
         self.prepared += 1
@@ -268,6 +271,7 @@ class World:
         answers: list[Outcome] = []
 
         def answer(outcome: Outcome) -> None:
+            """Record the outcome, call `accepted` if it was applied, and report a repeated answer."""
             answers.append(outcome)
             if isinstance(outcome, Applied):
                 accepted()
@@ -281,6 +285,7 @@ class World:
         return answers
 
     def connect(self, one: str, two: str) -> None:
+        """Link two voters if both are live and unlinked, and record their handshakes."""
         points = {name: process.point for name, process in self.live.items()}
         if self.network.connect(one, two, points):
             for name, peer in ((one, two), (two, one)):
@@ -294,6 +299,7 @@ class World:
     # ---- time
 
     def step(self, duration_s: float = 0.02) -> None:
+        """Advance time, deliver due refusals and frames, and tick each live voter that is not stalled."""
         self.now_s += duration_s
         self.network.now_s = self.now_s
         due = [refusal for refusal in self.refusals if refusal[0] <= self.now_s]
@@ -312,12 +318,14 @@ class World:
             self.step()
 
     def run_until(self, condition: Callable[[], bool], seconds: float) -> bool:
+        """Step until the condition holds or `seconds` pass; return whether it holds."""
         end_s = self.now_s + seconds
         while self.now_s < end_s and not condition():
             self.step()
         return condition()
 
     def tick(self, process: Process) -> None:
+        """Perhaps run an executor job, then run a voter's due ticks and check it. Kill it on a crash or `FailStop`."""
         installed, first = process.replica._maintenance.snapshots_installed, process.log.first_index
         try:
             if process.executor.waiting and self.random.random() < 0.3:
@@ -368,12 +376,14 @@ class World:
         self.free[name] = unlimited_space()
 
     def leader(self) -> Process | None:
+        """Return the live leader with the highest term, if any."""
         leaders = [process for process in self.live.values() if process.replica.leadership.role == "leader"]
         return max(leaders, key=lambda process: process.replica.leadership.term, default=None)
 
     # ---- clients
 
     def propose(self, name: str, size: int = 0, kind: str = "", within_s: float = math.inf, version: int = 1) -> str:
+        """Propose a new command, prefixed with `kind` and padded by `size`; return its text, the key in `answers`."""
         op = f"{kind}op{len(self.answers) + 1}{'x' * size}"
         self.answers[op] = []
         process = self.live.get(name)
@@ -388,6 +398,7 @@ class World:
         return op
 
     def _answer(self, op: str, outcome: Outcome) -> None:
+        """Record a proposal's outcome, and add an acknowledgement to the history."""
         self.answers[op].append(outcome)
         self.answered += 1
         if isinstance(outcome, Applied):
@@ -395,13 +406,14 @@ class World:
             self.history.record(Answered(self.proposed_to[op].name, outcome))
 
     def read_through_barrier(self, name: str) -> None:
-        """A linearizable read sees whatever was acknowledged before it was asked for."""
+        """Start a linearizable read, which `check` requires to see every command acknowledged so far."""
         process = self.live.get(name)
         if process is None:
             return
         before = set(self.acknowledged)
 
         def on_barrier(outcome: Outcome) -> None:
+            """If the barrier succeeded, queue the read for the next check."""
             if isinstance(outcome, Applied):
                 self.history.record(Answered(name, outcome))
                 process.replica.catch_up()
@@ -415,7 +427,7 @@ class World:
     # ---- invariants
 
     def check(self, process: Process) -> None:
-        """After each tick: one entry per index, equal digests at equal index, one leader per term."""
+        """Record violations by a voter after a tick: divergent entries or digests, stale reads or invalid leadership."""
         name, applied = process.name, process.checkpoint.applied_index
         if process.log.may_vote and process.log.corruption is None:
             self.damaged.discard(name)
@@ -440,6 +452,7 @@ class World:
             self.violations.append(f"{name} leads from a disk that nobody has accepted")
 
     def _read(self, process: Process) -> None:
+        """Perform and check the pending barrier reads, and check the state machine's committed position."""
         for before in process.readers:
             if missing := before - set(process.replica.read(appended)):
                 self.violations.append(f"a read on {process.name} misses {sorted(missing)[:3]}")
@@ -451,7 +464,7 @@ class World:
             )
 
     def converged(self) -> bool:
-        """Whether all voters are there and have applied the same, whoever reads their tables."""
+        """Ask voters to catch up; return whether there is a leader and all are up and have applied equally long logs."""
         for process in self.live.values():
             process.replica.catch_up()
         ends = {process.log.last_index for process in self.live.values()}
@@ -459,7 +472,7 @@ class World:
         return self.leader() is not None and len(self.live) == len(self.names) and ends == applied and len(ends) == 1
 
     def check_at_end(self) -> None:
-        """When everything is healed: all states equal, nothing lost, nothing twice, every caller answered once."""
+        """After healing, record violations: unequal states, lost or repeated commands, missing or repeated answers."""
         states = {name: process.replica.read(appended) for name, process in self.live.items()}
         state = states[min(states)]
         if len({process.checkpoint.cluster_version for process in self.live.values()}) != 1:
@@ -480,6 +493,7 @@ class World:
             self._check_answers(op, outcomes, state)
 
     def _check_answers(self, op: str, outcomes: list[Outcome], state: list[str]) -> None:
+        """Check that a command was answered once, unless its voter died, and that the answer matches `state`."""
         process = self.proposed_to.get(op)
         died = process is not None and self.live.get(process.name) is not process
         if len(outcomes) > 1 or (not outcomes and not died):
@@ -499,6 +513,7 @@ class World:
 
 
 def cluster(home: Path, voters: int = 3, seed: int = 7) -> tuple[World, Process]:
+    """Start a cluster and run it until it converges; return the world and its leader."""
     world = World(home, seed, voters)
     for name in world.names:
         world.start(name)
@@ -510,10 +525,12 @@ def cluster(home: Path, voters: int = 3, seed: int = 7) -> tuple[World, Process]
 
 
 def others(world: World, process: Process) -> list[str]:
+    """Return the names of all voters except this one."""
     return [name for name in world.names if name != process.name]
 
 
 def heal(world: World) -> None:
+    """Start and link all voters, and assert that they converge with no violations."""
     for name in world.names:
         if name not in world.live:
             world.start(name)

@@ -60,6 +60,7 @@ def main() -> int:
 
 
 def _run_searches(chosen: list[Bounds], *, first: bool, limit: int, jobs: int) -> Iterator[SearchResult]:
+    """Yield each search's result in order, using a process pool unless `jobs` is 1."""
     one = partial(walk, first=first, limit=limit)
     if jobs == 1:
         _silence_logs()

@@ -5,28 +5,28 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True)
 class Bounds:
-    """The size of a walk.
+    """The size and features of one search.
 
     Attributes:
-        runs: planned instants; with `batch` all fall due in one look at the clock.
-        attempts: launches of one run that are followed.
-        allowed: launches in all when failures are confirmed (the schedule's retry.attempts).
-        webhook: each run is a delivery, tried until its deadline.
-        on_unknown: of the schedule of all others.
-        workers: worker names, one live process each at the start.
-        lives: process lives in all.
-        capacity: of the pool.
-        remote: the engine may lose a request or its answer, and a later life can ask it about its work; else it accepts
-            or refuses at once, and nobody but the life that launched the work sees how it ends.
-        keeps: commands have keepers: what runs outlives its worker, which may hand it over and takes it up, looks on at what
-            it gave up, and is alone in a cgroup of its own.
-        expiry: a worker may give up waiting for its permit, or get it too late.
-        ends: what engines may say of the work: S it succeeded, F it failed, R refused.
-        late_messages: a message may arrive after later ones of the same attempt.
-        late_polls: a poll may arrive after later messages of the same life.
-        overlap: what becomes of an instant while an earlier run holds the slot.
-        concurrent: for overlap `allow`: how many runs may be alive at once.
-        budget: how often each fault or human act may happen; see `state.BUDGETS`.
+        runs: the number of occurrences; with `batch`, all become due together.
+        attempts: the most attempts of one run to explore.
+        allowed: the schedule's `retry.attempts`.
+        webhook: each run is a delivery, retried until its deadline.
+        on_unknown: the schedule's policy, unless it is a webhook.
+        workers: the number of workers, each initially running.
+        lives: worker incarnations in total, counting the initial ones as one.
+        capacity: the pool's limit.
+        remote: the engine may lose a request or response, and a restarted worker can reattach to its jobs. Otherwise
+            it accepts or refuses immediately, and only the launching incarnation sees the outcome.
+        keeps: commands have keepers and each worker has its own cgroup, so that jobs can be handed over, reattached
+            and rechecked after being lost.
+        expiry: a worker may stop waiting for its permit, or receive it too late.
+        ends: the possible outcomes: S (succeeded), F (failed) and R (refused).
+        late_messages: a message may arrive after later ones about the same attempt.
+        late_polls: a poll may arrive after later messages from the same incarnation.
+        overlap: the schedule's overlap policy.
+        concurrent: its `max_concurrent`, for the policy `allow`.
+        budget: how often each fault or operator action may happen; see `state.BUDGETS`.
     """
 
     name: str

@@ -30,14 +30,17 @@ Rule = tuple[int, Callable[[object], object]]
 
 
 def _zero(value: object) -> object:
+    """Replace any value but None with 0."""
     return None if value is None else 0
 
 
 def _deadline(value: object) -> object:
+    """Reduce a deadline to `PAST_MS` or `FAR_MS`, preserving None."""
     return value if value is None else FAR_MS if value > NOW_MS else PAST_MS
 
 
 def _reason(value: object) -> object:
+    """Reduce any reason outside `SIGNIFICANT_REASONS` to "lost", preserving None."""
     return value if value is None or value in SIGNIFICANT_REASONS else "lost"
 
 

@@ -81,7 +81,7 @@ class CheckpointView:
 
 @dataclass
 class MemoizedCheckpoint:
-    """The checkpoint of one walk."""
+    """The state machine of one search. Checkpoints are interned in `states` and operations in `numbered`."""
 
     bounds: Bounds
     states: Interned = field(default_factory=Interned)
@@ -107,7 +107,7 @@ class MemoizedCheckpoint:
             self._db.execute(f"DELETE FROM {table}")
 
     def apply(self, checkpoint: int, op: int) -> Change:
-        """Apply one operation, by its number, as a command of its own under the present epoch."""
+        """Return the memoized result of applying an interned operation to an interned checkpoint in its current epoch."""
         found = self._changes.get((checkpoint, op))
         if found is None:
             found = self._changes[checkpoint, op] = self._apply(checkpoint, op, self.view(checkpoint).head.epoch)
@@ -156,11 +156,12 @@ class MemoizedCheckpoint:
         return self._capture_and_roll_back()
 
     def closing_ms(self, checkpoint: int, run_id: str) -> int | None:
-        """Return a run's closing instant."""
+        """Return the time at which a run expires, if any."""
         view = self.view(checkpoint)
         return runs_of.expiry_ms(write_run.history_of(view.runs[run_id], view.attempts[run_id]))
 
     def _apply(self, checkpoint: int, number: int, epoch: int) -> Change:
+        """Apply an interned operation in `epoch`, roll the database back, and return the checked change."""
         op: ops.Op = self.numbered[number]
         self._load(checkpoint)
         self._db.execute("SAVEPOINT before")
@@ -169,24 +170,27 @@ class MemoizedCheckpoint:
         return Change(after, result) if after == checkpoint else self._checked_change(checkpoint, after, result, op)
 
     def _checked_change(self, checkpoint: int, after: int, result: OpResult, op: ops.Op | None) -> Change:
+        """Build a `Change`, flagging a result that exceeds the bounds or makes an illegal transition."""
         found = self.view(after)
         too_large = any(len(attempts) > self.bounds.attempts for attempts in found.attempts.values())
         return Change(after, result, TOO_LARGE if too_large else _illegal_change(self.view(checkpoint), found, op))
 
     def restore(self, checkpoint: int) -> Change:
-        """Begin the next generation, as `fencepost restore` does with an image."""
+        """Return the checked result of restoring a checkpoint as the next generation."""
         self._load(checkpoint)
         self._db.execute("SAVEPOINT before")
         restore(self._db, Restore(self.view(checkpoint).head.generation + 1, NOW_MS, "olga", "all voters are gone"))
         return self._checked_change(checkpoint, self._capture_and_roll_back(), OpResult("done"), None)
 
     def _capture_and_roll_back(self) -> int:
+        """Intern the current rows, roll back to the savepoint `before`, and return the interned state."""
         rows = self._canonical()
         self._db.execute("ROLLBACK TO before")
         self._db.execute("RELEASE before")
         return self.states.number(rows)
 
     def _send(self, op: ops.Op, epoch: int = 1, now_ms: int = NOW_MS) -> OpResult:
+        """Apply one operation to the loaded tables. A compare-and-set failure is returned as a refusal."""
         command = ops.Command(
             version=ops.VERSION,
             expect_epoch=epoch,
@@ -204,6 +208,7 @@ class MemoizedCheckpoint:
         return [row[1] for row in self._db.execute(f"PRAGMA table_info({table})")]
 
     def _canonical(self) -> Rows:
+        """Return the loaded tables' rows in canonical form."""
         return tuple(
             tuple(
                 canonical_row(row, self._rules[table])
@@ -255,6 +260,7 @@ RECOVERY = Operation(principal="rita", key="k", digest="d")
 
 
 def _spec(bounds: Bounds) -> schedule_spec.ScheduleSpec:
+    """Return the definition of the search's only schedule."""
     when = {"trigger": schedule_spec.Every(interval_s=INTERVAL_MS // 1_000), "schedule_id": SCHEDULE}
     if bounds.webhook:
         return rows.webhook(**when)
@@ -293,10 +299,12 @@ def _illegal_change(before: CheckpointView, after: CheckpointView, op: ops.Op | 
 
 
 def _status(attempt: Attempt) -> tuple[AttemptState, bool]:
+    """Return an attempt's state and whether it is unresolved."""
     return attempt.state, attempt.unresolved
 
 
 def _illegal_transition(attempt: Attempt, moved: Attempt, op: ops.Op | None, head: Head) -> str:
+    """Describe why an attempt's transition is illegal, or return an empty string."""
     way = f"from {attempt.state.value} to {moved.state.value}"
     if attempt.state in ATTEMPT_TERMINAL and moved.state is not attempt.state:
         return f"promise 2: a terminal attempt moved {way}"

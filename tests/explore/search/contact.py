@@ -47,6 +47,7 @@ def listed(world: World, s: State, i: int) -> Listed:
 
 
 def _listed(world: World, s: State, who: Incarnation) -> Listed:
+    """Compute `listed` without the cache."""
     found = []
     for at, task in enumerate(s.tasks):
         if task.row:
@@ -64,6 +65,7 @@ def with_capacity(world: World, s: State) -> tuple[int, ...]:
 
 
 def _with_capacity(world: World, s: State, polled: tuple[tuple[int, Listed], ...]) -> tuple[int, ...]:
+    """Compute `with_capacity` with the product's capacity rules, without the cache."""
     view = world.view(s)
     known = []
     for i, lists in polled:

@@ -40,6 +40,7 @@ def check_rejections(checkpoint: MemoizedCheckpoint, number: int) -> Iterator[st
 
 
 def _invalid_permit_requests(attempt: Attempt, binding: Binding) -> Iterator[tuple[str, AdmitOp]]:
+    """Yield permit requests that each have one wrong field, with a description."""
     mine = attempt.reservation or "x"
     yield "to another incarnation", AdmitOp(attempt.worker, replace(binding, incarnation="other"), mine)
     yield "to another worker", AdmitOp("other", binding, mine)
@@ -54,9 +55,11 @@ def _attest(attempt: Attempt, row_revision: int) -> AttestOp:
 
 
 def _cannot_tell(attempt: Attempt) -> ReportOp:
+    """Build an unknown-outcome report from a ledger that does not hold the attempt."""
     of = {"run_id": attempt.run_id, "attempt": attempt.n, "incarnation": attempt.incarnation}
     return ReportOp(attempt.worker, CannotTell(**of, ledger="other"))
 
 
 def _answer(checkpoint: MemoizedCheckpoint, number: int, op: ops.Op) -> str:
+    """Return the kind of result that an operation has on the interned checkpoint `number`."""
     return checkpoint.apply(number, checkpoint.numbered.number(op)).result.kind

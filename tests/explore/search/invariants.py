@@ -70,6 +70,7 @@ def _check_rows(world: World, s: State) -> CheckedRows:
 
 
 def _as_run(run: Run, bounds: Bounds) -> promises.Run:
+    """Convert a stored run to the shared checkers' form."""
     return promises.Run(
         run.state.value,
         run.cancelled,
@@ -81,6 +82,7 @@ def _as_run(run: Run, bounds: Bounds) -> promises.Run:
 
 
 def _claimed(attempt: Attempt) -> promises.Attempt:
+    """Convert a stored attempt to the shared checkers' form, without observations."""
     return promises.Attempt(attempt.n, attempt.state.value, attempt.reason, attempt.fenced, attempt.released)
 
 
@@ -88,7 +90,7 @@ def _with_observations(ledgers: LedgerModel, one: promises.Attempt, task: Task) 
     """Add the observed permits, submissions and job state to an attempt."""
     work = "alive" if _may_start(ledgers, task) else WORK[task.engine]
     permits, n_submissions = len(set(task.permits)), task.submissions
-    vouched = one.state == "Quiesced"  # each statement was judged when it was taken (`people`)
+    vouched = one.state == "Quiesced"  # `operators.py` checks each attestation when it is accepted
     return one._replace(permits=permits, submissions=n_submissions, work=work, vouched=vouched)
 
 
@@ -111,6 +113,7 @@ def _check_slots(view: CheckpointView) -> Iterator[str]:
 
 
 def _check_occurrences(view: CheckpointView, planned: list[int]) -> Iterator[str]:
+    """Yield a violation unless each occurrence up to the watermark has exactly one run or skip."""
     past = [instant_ms for instant_ms in planned if instant_ms <= view.watermark_ms]
     runs = [run.scheduled_for_ms for run in view.runs.values() if run.scheduled_for_ms is not None]
     return promises.check_occurrences(past, runs, [(skip.first_ms, skip.last_ms, skip.count) for skip in view.skips])
@@ -123,6 +126,7 @@ def _may_start(ledgers: LedgerModel, task: Task) -> bool:
 
 
 def _check_capacity(alive: dict[str, int], bounds: Bounds) -> Iterator[str]:
+    """Yield a violation if more jobs are running than the pool allows."""
     if sum(alive.values()) > bounds.capacity:
         yield "invariant 7: more is alive than the pool allows"
 
@@ -135,6 +139,7 @@ def is_goal(world: World, s: State) -> bool:
 
 
 def _done(world: World, view: CheckpointView, workers: bool) -> bool:
+    """Return whether all occurrences are planned and each run is settled or cannot proceed within the bounds."""
     if view.watermark_ms < world.instants[-1]:
         return False
     beyond = any(len(view.attempts[run_id]) == world.bounds.attempts for run_id in view.claimable)
@@ -147,6 +152,7 @@ def _done(world: World, view: CheckpointView, workers: bool) -> bool:
 
 
 def _is_settled(run: Run, attempts: list[Attempt]) -> bool:
+    """Return whether a run is finished or awaits only attestation."""
     if run.state in TERMINAL:
         return True
     doubtful = [attempt for attempt in attempts if attempt.state not in OVER]
@@ -158,6 +164,7 @@ def _is_settled(run: Run, attempts: list[Attempt]) -> bool:
 
 
 def _answered(world: World, s: State, task: Task) -> bool:
+    """Return whether a task has no unacknowledged row in a live worker's ledger."""
     row = world.ledgers.row(task)
     if row is None or row.answer is not None:
         return True

@@ -27,7 +27,7 @@ FAILED = Outcome(succeeded=False, reason="exit", exit_code=1, ended_ms=0)
 STOPPED = Outcome(succeeded=False, reason="exit", exit_code=-15, ended_ms=0)
 REFUSED = Outcome(succeeded=False, reason="refused", exit_code=None, ended_ms=0)
 ENDS = {"S": SUCCEEDED, "F": FAILED, "X": STOPPED, "R": REFUSED}
-"""How each end of work in `Task.engine` is noted."""
+"""The outcome that the ledger stores for each final value of `Task.engine`."""
 
 Message = PendingReport | PermitRequest
 
@@ -61,7 +61,7 @@ class LedgerModel:
         return self.rows[task.row]
 
     def step(self, task: Task, command: Command) -> tuple[Task, Decision]:
-        """Return the task after one command on its row, and what the table answered."""
+        """Apply a ledger command to a task's row; return the new task and the decision."""
         key = (task.row, command)
         found = self._steps.get(key)
         if found is None:
@@ -150,7 +150,7 @@ class LedgerModel:
         return found
 
     def answer(self, message_id: int, result: OpResult) -> Answer:
-        """Return what the listener answers."""
+        """Convert an operation's result to the answer that the worker receives for this message."""
         is_report = not isinstance(self.messages[message_id], PermitRequest | FenceRequest)
         return to_answers([result], refused="evidence" if is_report else "denied").items[0]
 

@@ -31,7 +31,7 @@ from tests.explore.search.world import (
 
 
 def steps(world: World, s: State) -> Iterator[Step]:
-    """Yield acts and faults."""
+    """Yield every operator action and fault that the remaining budgets allow."""
     yield from _cancels(world, s)
     yield from _reruns(world, s)
     yield from _attests(world, s)
@@ -42,6 +42,7 @@ def steps(world: World, s: State) -> Iterator[Step]:
 
 
 def _cancels(world: World, s: State) -> Iterator[Step]:
+    """Yield each cancellation and redelivery that would change the checkpoint."""
     left = s.spend("cancel")
     for n, run_id in enumerate(world.view(s).runs if left else (), 1):
         after, change, wrong = world.commit(left, world.checkpoint.numbered.number(CancelOp(OPERATOR, run_id)))
@@ -69,6 +70,7 @@ def _reruns(world: World, s: State) -> Iterator[Step]:
 
 
 def _attests(world: World, s: State) -> Iterator[Step]:
+    """Yield each accepted attestation of an attempt or an incarnation, checked against the real job state."""
     left = s.spend("attest")
     if left is None:
         return
@@ -115,11 +117,12 @@ def _attestation_violation(world: World, s: State, stated: list[int], *, whole: 
 
 
 def is_attestable(attempt: Attempt) -> bool:
-    """Return whether a human may attest it."""
+    """Return whether an attempt is Unknown, or Cancelling and unresolved."""
     return attempt.state is AttemptState.UNKNOWN or (attempt.state is AttemptState.CANCELLING and attempt.unresolved)
 
 
 def _freezes(world: World, s: State) -> Iterator[Step]:
+    """Yield a freeze, or an unfreeze if the cluster is frozen."""
     changed = s if s.frozen else s.spend("freeze")
     if changed is None:
         return
@@ -130,6 +133,7 @@ def _freezes(world: World, s: State) -> Iterator[Step]:
 
 
 def _worker_faults(world: World, s: State) -> Iterator[Step]:
+    """Yield worker crashes, handovers, drains, exits and starts."""
     for i, who in enumerate(s.lives):
         if who.alive and (left := s.spend("crash")) is not None:
             yield Step(("%s is killed", who.incarnation), FAULT, _dead(world, left, i))
@@ -158,6 +162,7 @@ def _hands_over(world: World, s: State, i: int) -> Iterator[Step]:
 
 
 def _starts(world: World, s: State, worker: str) -> Iterator[Step]:
+    """Yield the cloning of a live worker, or a dead one's restart with its own or a wiped ledger."""
     mine = [each for each in s.lives if each.worker == worker]
     fresh = f"{worker}-disk{len({each.ledger for each in mine}) + 1}"
     if any(each.alive for each in mine):
@@ -181,6 +186,7 @@ def _starts(world: World, s: State, worker: str) -> Iterator[Step]:
 
 
 def _ledger(world: World, task: Task) -> str:
+    """Return the ID of the ledger that holds a task's row."""
     return world.ledgers.row(task).binding.ledger
 
 
@@ -198,10 +204,12 @@ def _orphaned(world: World, task: Task) -> Task:
 
 
 def _busy(world: World, s: State, i: int) -> bool:
+    """Return whether incarnation `i` is handling any task."""
     return any(is_handled_by(world.ledgers, task, s.lives[i]) for task in s.tasks)
 
 
 def _failovers(world: World, s: State) -> Iterator[Step]:
+    """Yield failovers, with and without an old proposal in flight, and the arrival of such a proposal."""
     left = s.spend("takeover")
     if left is not None:
         after, _, wrong = world.commit(left, world.checkpoint.numbered.number(ops.Acquire("n2")))
@@ -220,7 +228,7 @@ def _failovers(world: World, s: State) -> Iterator[Step]:
 
 
 def _restores(world: World, s: State) -> Iterator[Step]:
-    """A backup is taken, and some time later all voters are gone: the image becomes the next generation."""
+    """Yield the taking of a backup or, if there is one, its restore as the next generation."""
     left = s.spend("restore")
     if left is None:
         return

@@ -18,7 +18,7 @@ from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, host_
 
 Proposal = tuple[tuple[object, ...], str, ops.Op]
 Effect = tuple[tuple[object, ...], str, int, tuple[int, ...], str]
-"""What a step says, its kind, the checkpoint after it, whom the owner hears then, and what is wrong."""
+"""A step's description, kind, resulting checkpoint, incarnations in contact, and violation."""
 SILENT = "worker_out_of_contact"
 
 
@@ -31,6 +31,7 @@ def steps(world: World, s: State) -> Iterator[Step]:
 
 
 def _effects(world: World, s: State) -> list[Effect]:
+    """Return the effects of the proposals that change the checkpoint, and of deadlines passing."""
     found = []
     for said, kind, op in proposals(world, s):
         after, change, wrong = world.commit(s, world.checkpoint.numbered.number(op))
@@ -59,6 +60,7 @@ def proposals(world: World, s: State) -> Iterator[Proposal]:
 
 
 def _calendar(world: World, s: State) -> Iterator[Proposal]:
+    """Yield the planning of the next occurrence or batch, skipping it if it precedes a restore."""
     view = world.view(s)
     due = [ms for ms in world.instants if ms > view.watermark_ms]
     if not due:
@@ -78,6 +80,7 @@ def _calendar(world: World, s: State) -> Iterator[Proposal]:
 
 
 def _claims(world: World, s: State) -> Iterator[Proposal]:
+    """Yield a claim for each claimable run and eligible incarnation, within the attempt bound."""
     view = world.view(s)
     for run_id in view.claimable:
         n = len(view.attempts[run_id]) + 1
@@ -143,6 +146,7 @@ _STOP_S = TIMING.stop_grace_s + TIMING.stop_deadline_s
 
 
 def _time_passes(world: World, s: State) -> Iterator[Effect]:
+    """Yield, for each unfinished run with a future deadline, the effect of that deadline passing."""
     for run_id, run in world.view(s).runs.items():
         closing_ms = world.checkpoint.closing_ms(s.checkpoint, run_id)
         if run.state in TERMINAL or closing_ms is None or closing_ms <= NOW_MS:
@@ -153,4 +157,5 @@ def _time_passes(world: World, s: State) -> Iterator[Effect]:
 
 
 def _run_number(world: World, run_id: str) -> int:
+    """Return a run's number in traces, counted from 1."""
     return world.run_ids.index(run_id) + 1

@@ -13,7 +13,7 @@ NEEDLESS = "section 4: lost although the life that polled has it in hand"
 
 
 def steps(world: World, s: State) -> Iterator[Step]:
-    """Yield polls that arrive at once, one that is sent and stays on its way, and its arrival."""
+    """Yield immediate polls, and the sending, loss or arrival of a delayed poll."""
     for i, who in enumerate(s.lives):
         if not who.alive:
             continue
@@ -27,6 +27,7 @@ def steps(world: World, s: State) -> Iterator[Step]:
 
 
 def _arrives(world: World, s: State, flight: DelayedPoll, description: str, kind: str) -> Iterator[Step]:
+    """Yield the steps that a poll's arrival can cause, or none if its incarnation is refused."""
     i, who = flight.life, s.lives[flight.life]
     heard = world.memoized(("heard", s.heard, s.lives, i), lambda: (_in_contact_after(s, i),))[0]
     if heard is None:

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from fencepost.worker.protocol import Held
 
 NONE = 0
-"""The interned number of what is not there."""
+"""The interned number of an absent value."""
 
 BUDGETS = (
     "crash",
@@ -33,10 +33,10 @@ class Incarnation(NamedTuple):
 
     Attributes:
         ledger: which ledger file of its worker it has open.
-        number: counts the lives of that ledger.
+        number: that ledger's start counter.
         closing: it was asked to drain, or was told that it is retired.
-        attested: a human stated that nothing of it is alive.
-        generation: the highest that its ledger heard of.
+        attested: recovery staff attested that all its jobs have stopped.
+        generation: the highest generation that its ledger has seen.
     """
 
     worker: str
@@ -54,13 +54,13 @@ class Task(NamedTuple):
 
     Attributes:
         row: the ledger row.
-        said: the words that were ever sent of it: each may arrive, late or twice or never.
-        hand: what the living invocation is doing: `asking`, `launching` (it holds the lock), `watching`, or nothing.
+        said: the interned set of messages sent; each may arrive late, repeatedly or never.
+        phase: the worker's activity: `asking` for the permit, `launching` under the lock, `watching`, or empty.
         engine: `-` never asked, `i` the request is on its way, `L` it got lost, `a` the work is alive,
             `S` and `F` it ended by itself, `R` refused, `X` it was stopped.
         stopping: the engine was asked to stop it.
         submissions: how often the engine was asked to start it.
-        permits: who was ever told of a permit: incarnation and reservation.
+        permits: the (incarnation, reservation) pairs that were granted a permit.
     """
 
     row: int = NONE
@@ -73,14 +73,14 @@ class Task(NamedTuple):
 
 
 Listed = tuple[tuple[int, Held, bool], ...]
-"""What a poll lists: places of tasks, how it tells them, and whether that very life has them in hand."""
+"""For each attempt in a poll: its task index, its entry, and whether the polling incarnation is handling it."""
 
 
 class DelayedPoll(NamedTuple):
     """An in-flight poll.
 
     Attributes:
-        epoch: of the owner whose reply the life had last heard.
+        epoch: the epoch of the last reply that the incarnation had received.
         asked: tasks whose permit was asked for after this poll was sent, as far as the present owner knows.
     """
 
@@ -94,10 +94,10 @@ class State(NamedTuple):
     """The complete system state.
 
     Attributes:
-        book: the checkpoint's rows.
-        heard: for each worker the life that the owner last heard, -1 for none in this tenure.
+        checkpoint: the interned checkpoint rows.
+        heard: per worker, the incarnation that last polled this owner, or `NOBODY`.
         tasks: for each run and each of its attempts, in order.
-        flight: a poll that is long on its way.
+        flight: the delayed poll, if any.
         stale: the operation that a replaced owner still has in flight.
         image: the checkpoint's rows as a backup holds them.
     """
@@ -124,7 +124,7 @@ class State(NamedTuple):
         return self._replace(tasks=(*self.tasks[:at], task, *self.tasks[at + 1 :]))
 
     def with_incarnation(self, at: int, life: Incarnation) -> "State":
-        """Return the state with one life changed."""
+        """Return the state with one incarnation replaced."""
         return self._replace(lives=(*self.lives[:at], life, *self.lives[at + 1 :]))
 
 
@@ -136,7 +136,7 @@ class Interned:
         self._values: list[object] = [None]
 
     def number(self, value: object) -> int:
-        """Return the number of a value."""
+        """Return a value's number, assigning the next one if the value is new."""
         found = self._numbers.get(value)
         if found is None:
             found = self._numbers[value] = len(self._values)

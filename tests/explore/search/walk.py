@@ -78,6 +78,7 @@ class _Tree:
         self.ends: set[int] = set()
 
     def grow(self, at: int, step: Step) -> None:
+        """Add a step's state as a child of state `at` if it is new, and record the edge unless it is a fault."""
         to = self.index.get(step.state)
         if to is None:
             to = self.index[step.state] = len(self.states)
@@ -121,6 +122,7 @@ def describe_step(step: Step) -> str:
 
 
 def _describe_state(world: World, s: State) -> list[str]:
+    """Return trace lines for a state's runs, attempts, ledger rows and jobs."""
     view = world.view(s)
     lines = [f"    run {n}: {run.state.value}" for n, run in enumerate(view.runs.values(), 1)]
     for at, attempt in world.attempts(s):

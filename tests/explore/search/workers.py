@@ -1,8 +1,7 @@
 """Worker and engine steps: one durable write, call or message each, with a possible crash between any two.
 
-The ledger's table says what may become of a row and `fencepost.worker.admission.reports` what is said of it; here stands
-only the order of calls in `fencepost.worker.invocation`, `fencepost.worker.worker` and
-`fencepost.worker.admission.reporter`.
+Ledger transitions and reports come from the product. This module models only the order of calls in
+`fencepost.worker.invocation`, `fencepost.worker.worker` and `fencepost.worker.admission.reporter`.
 """
 
 from collections.abc import Iterator
@@ -49,6 +48,7 @@ def steps(world: World, s: State) -> Iterator[Step]:
 
 
 def _reserved(world: World, claim: Claim, incarnation: str) -> Reserve:
+    """Build the ledger command that reserves a claim for an incarnation."""
     return Reserve(claim.binding, f"x-{incarnation}", host=world.ledgers.host(incarnation))
 
 
@@ -87,6 +87,7 @@ def _stops(world: World, s: State) -> Iterator[Step]:
 
 
 def _stopped(world: World, task: Task, incarnation: str, ledger: str, at: int) -> Task | None:
+    """Return the task after its worker handles a stop request, or None while the launch lock is held."""
     row: LedgerRow | None = world.ledgers.row(task)
     if row is None or row.binding.ledger != ledger:
         message_id = world.ledgers.missing_row_report(*world.key(at), incarnation, ledger)
@@ -116,6 +117,7 @@ def _with_permit(world: World, s: State, at: int) -> Iterator[Move]:
 
 
 def _consumed(world: World, task: Task, incarnation: str, *, waited_s: float) -> Task:
+    """Return the task after consuming its permit, or after fencing it if the ledger refuses."""
     changed, decision = world.ledgers.step(task, Consume(incarnation, 1, waited_s, LIMIT_S))
     if not refused(decision):
         return changed._replace(phase="launching")
@@ -146,6 +148,7 @@ def _launches(world: World, task: Task) -> Iterator[Move]:
 
 
 def _watches(world: World, s: State, task: Task) -> Iterator[Move]:
+    """Yield the moves of a worker observing a job: record its outcome, lose it, or try a fence while draining."""
     ledgers = world.ledgers
     row: LedgerRow = ledgers.row(task)
     if s.lives[host_of(s, row.binding.worker, row.binding.ledger)].closing:
@@ -177,6 +180,7 @@ def _rechecks(world: World, s: State, task: Task) -> Iterator[Move]:
 
 
 def _engine(task: Task, ends: str) -> Iterator[Move]:
+    """Yield the engine's own moves: accept, refuse or lose a request, or finish a job as `ends` or a stop allows."""
     if task.engine == "i":
         yield "the engine accepts", ONWARD, task._replace(engine="a")
         if "R" in ends:
@@ -229,6 +233,7 @@ def _note_permit_request(s: State, after: State, at: int) -> State:
 
 
 def _receive_answer(world: World, task: Task, message_id: int, result: OpResult) -> Task:
+    """Return the task after its worker receives an answer. A final permit denial fences the row."""
     ledgers = world.ledgers
     answer = ledgers.answer(message_id, result)
     if not isinstance(ledgers.messages[message_id], PermitRequest):

@@ -113,6 +113,7 @@ class World:
         return after, change, wrong
 
     def _permitted(self, s: State, after: State, op: AdmitOp, change: Change) -> tuple[State, str]:
+        """Add a granted permit to the state `after`; return the new state and any violation."""
         at = self.task_indexes[op.binding.run_id, op.binding.attempt]
         task, who = after.tasks[at], (op.binding.incarnation, op.reservation)
         if who in task.permits:
@@ -124,6 +125,7 @@ class World:
 
 
 def _grant_violation(s: State, incarnation: str, what: str) -> str:
+    """Return a violation if a claim or permit is issued during a freeze or to an attested incarnation, else ""."""
     if s.frozen:
         return f"{what} while frozen"
     if any(each.incarnation == incarnation and each.attested for each in s.lives):
@@ -139,7 +141,7 @@ def new_incarnation(worker: str, ledger: str, number: int, lives: tuple[Incarnat
 
 
 def host_of(s: State, worker: str, ledger: str) -> int:
-    """Return the living process that has this ledger open, or `NOBODY`."""
+    """Return the index of the live incarnation that has this ledger open, or `NOBODY`."""
     for i, each in enumerate(s.lives):
         if each.alive and (each.worker, each.ledger) == (worker, ledger):
             return i

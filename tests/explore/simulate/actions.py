@@ -1,4 +1,4 @@
-"""Carries the actions of a plan out."""
+"""Executes the actions of a fault plan."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class ActionRunner:
-    """The hand of the plan."""
+    """Dispatches actions to the fault injector and the simulated operators."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
@@ -70,14 +70,14 @@ class ActionRunner:
         }
 
     def perform(self, action: Action) -> None:
-        """Carry one action out."""
+        """Log and start an action. Client actions continue in the background."""
         self._world.note(f"action {action.kind} {' '.join(map(str, action.args))}")
         coroutine = self._handlers[action.kind](*action.args)
         if isinstance(coroutine, Coroutine):
             self.spawn_client(coroutine)
 
     def _neighbour(self, what: str, *args: Any) -> Coroutine[Any, Any, None]:
-        """Let the people of the other tenant do something."""
+        """Return the coroutine for an action of the second tenant's operators."""
         handlers: dict[str, Callable[..., Coroutine[Any, Any, None]]] = {
             "apply": self.neighbours.apply,
             "trigger": self.neighbours.trigger,
@@ -90,7 +90,7 @@ class ActionRunner:
         return handlers[what](*args)
 
     def spawn_client(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        """Let somebody at the desk do something."""
+        """Run a coroutine on the operators' host, add its task to `client_tasks` and return it."""
         task = self._world.loop.spawn(self._desk, coroutine)
         self.client_tasks.append(task)
         return task

@@ -1,4 +1,4 @@
-"""Who is heard at which work, and what people state against it: nobody's word counts against what an owner was told."""
+"""Checks that no attestation is accepted against a worker's report of a live job, unless it overrides it explicitly."""
 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
@@ -15,26 +15,26 @@ Row = dict[str, Any]
 
 
 class AttestationChecker:
-    """Judges every statement that is taken, by what workers had said before it was made.
+    """Checks each accepted attestation or rerun against earlier worker reports.
 
     Attributes:
-        vouched: attempts that a human answers for, and on what ground.
-        retired: lives of workers that a human declared lost, as worker and incarnation.
+        vouched: attested attempts, each `OVERRIDDEN` or `UNCONTRADICTED`.
+        retired: the (worker, incarnation) pairs attested as lost.
     """
 
     def __init__(self, world: "World") -> None:
         self._world = world
-        self._polled_s: dict[Key, float] = {}  # when an owner last had a poll with living work that is not reported yet
-        self._cleared_s: dict[Key, float] = {}  # when what was heard of it last lost its weight
+        self._polled_s: dict[Key, float] = {}  # when a poll last showed an owner that the job was alive
+        self._cleared_s: dict[Key, float] = {}  # when that evidence was last retracted or overridden
         self._reported: set[Key] = set()
-        self._alive: set[Key] = set()  # the last report of its worker says so
+        self._alive: set[Key] = set()  # according to the worker's last report
         self.vouched: dict[Key, str] = {}
         self.retired: set[tuple[str, str]] = set()
 
-    # ---- what workers say
+    # ---- worker reports
 
     def polled(self, poll: Row, at_s: float) -> None:
-        """An owner has taken a poll in, which reached it at an instant."""
+        """Record the live jobs in a poll that reached the owner at `at_s`."""
         for held in poll["held"]:
             key = (held["run_id"], held["attempt"])
             telling = held["observable"] or key not in self._reported  # else its worker only missed the answer
@@ -42,7 +42,7 @@ class AttestationChecker:
                 self._polled_s[key] = max(at_s, self._polled_s.get(key, 0.0))
 
     def reported(self, item: Row) -> None:
-        """A report of the worker that has the attempt was answered for good."""
+        """Update a job's reported liveness from an acknowledged report."""
         key = (item["run_id"], item["attempt"])
         if item.get("alive"):
             self._alive.add(key)
@@ -51,10 +51,10 @@ class AttestationChecker:
         if item["kind"] != "accept" and not item.get("alive"):
             self._clear_liveness(key)
 
-    # ---- what people say
+    # ---- attestations
 
     def check_operation(self, op: Row, result: Row) -> None:
-        """An operation was applied: if it states that something is quiet, was that for nobody to contradict?"""
+        """For a newly accepted attestation or rerun, check invariant 12 and mark its attempts as attested."""
         if (
             op["type"] not in {"attest", "attest_incarnation", "rerun"}
             or result["kind"] != "done"
@@ -80,16 +80,17 @@ class AttestationChecker:
             self._clear_liveness(key)
 
     def _clear_liveness(self, key: Key) -> None:
-        """Whatever was heard before counts no more: its worker took it back, or a human overruled it."""
+        """Discard the evidence that a job is alive, after a retraction or an attestation."""
         self._alive.discard(key)
         self._polled_s.pop(key, None)
         self._cleared_s[key] = self._world.loop.now_s
 
     def _is_reported_alive(self, key: Key, asked_s: float) -> bool:
-        """Whether somebody who asks now could be told that the work lives: its worker spoke before, and not long ago."""
+        """Return whether a report, or a recent poll before `asked_s`, shows the job as alive."""
         lately_s = self._world.loop.now_s - self._world.timing.owner.contact_s
         return key in self._alive or lately_s < self._polled_s.get(key, 0.0) < asked_s
 
     def _work_state(self, key: Key) -> promises.Work:
+        """Return "alive" if the job is really running, otherwise "none"."""
         work = self._world.work_of(key)
         return "alive" if work is not None and work.alive else "none"

@@ -1,4 +1,4 @@
-"""Backups that are taken while everything goes wrong: each must hold the tables of its voter as they were then."""
+"""Checks that a backup taken during faults equals its voter's tables at that time."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -22,20 +22,20 @@ Rows = dict[str, list[tuple[object, ...]]]
 
 @dataclass(frozen=True)
 class Backup:
-    """One that somebody has; `content` is the file."""
+    """A backup's origin and file content."""
 
     origin: image.Origin
     content: bytes
 
 
 def rows_of(db: sqlite3.Connection) -> Rows:
-    """Return what the state machine has in its tables."""
+    """Return the rows of each state machine table."""
     named = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'cluster%' ORDER BY name"
     return {name: db.execute(f"SELECT * FROM {name}").fetchall() for (name,) in db.execute(named).fetchall()}
 
 
 class Backups:
-    """What people have taken so far, oldest first."""
+    """Takes and checks backups; `taken` lists them oldest first."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
@@ -44,7 +44,7 @@ class Backups:
         self._open: list[BinaryIO] = []
 
     def on_copy_started(self, voter: str, checkpoint: CheckpointStore, job: "Future[OpenCopy]") -> None:
-        """Remember what a voter has in its tables at the moment in which it begins to copy them."""
+        """Snapshot a voter's tables as it starts a copy, and check that they hold all its applied entries."""
         with closing(open_reader(checkpoint.path)) as db:
             (index,) = db.execute("SELECT applied_index FROM cluster_applied").fetchone()
             self._tables[voter, index] = rows_of(db)
@@ -53,16 +53,17 @@ class Backups:
         job.add_done_callback(self._track_file)
 
     def _track_file(self, job: "Future[OpenCopy]") -> None:
+        """Remember a successful copy's open file, for `close`."""
         if not job.cancelled() and job.exception() is None:
             self._open.append(job.result().file)
 
     def close(self) -> None:
-        """Close what the dead had open."""
+        """Close all copies, including those that killed voters left open."""
         for file in self._open:
             file.close()
 
     def save_and_check(self, reply: Reply) -> image.Origin:
-        """Make a backup of the copy that a voter has sent, as `fencepost backup` does, and hold it against the voter's tables."""
+        """Convert a voter's copy to a backup, compare it with the snapshot, keep it for restores and return its origin."""
         assert reply.file is not None
         with reply.file as copy, closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
             db.deserialize(copy.read())
@@ -80,6 +81,7 @@ class Backups:
 
 
 def _load_tables(backup: Backup) -> Iterator[tuple[str, list[tuple[object, ...]]]]:
+    """Load a backup into memory and yield each table's name and rows."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
         image.load(BytesIO(backup.content), db)
         yield from rows_of(db).items()

@@ -1,4 +1,4 @@
-"""Why something ended, stopped or stands still: somebody has asked for it, or it ends by itself and nobody may wonder."""
+"""Checks that every stop, cancellation, pause and rerun was requested (invariant 13)."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -12,10 +12,10 @@ Row = dict[str, Any]
 
 
 class CauseChecker:
-    """Looks for who asked, among all that people ever asked for.
+    """Matches state changes to recorded requests, and reports those without a cause.
 
     Attributes:
-        reruns: runs that were opened again after their end.
+        reruns: IDs of runs that were reopened after finishing.
     """
 
     def __init__(self, world: "World") -> None:
@@ -23,39 +23,41 @@ class CauseChecker:
         self.reruns: set[str] = set()
 
     def stopped(self, key: Key) -> None:
-        """An engine was told to end work."""
+        """Check that a job that an engine is told to stop was cancelled or displaced."""
         self._check_cancelled(f"work {key}", key[0])
 
     def on_run_written(self, before: Row | None, row: Row) -> None:
-        """A run's row was written."""
+        """Check the cause if this write cancels the run."""
         if row["cancelled"] and not (before and before["cancelled"]):
             self._check_cancelled(f"run {row['run_id']}", row["run_id"])
 
     def reopened(self, run_id: str) -> None:
-        """A run that had ended is no longer over."""
+        """Record that a finished run was reopened, and check that a rerun or redelivery was requested."""
         self.reruns.add(run_id)
         again = {"/v1/rerun", "/v1/redeliver"}
         asked = (each.path in again and each.body["run_id"] == run_id for each in self._changes())
         self._world.checker.report_all(f"the end of run {run_id}", promises.check_stop_cause(asked))
 
     def on_schedule_written(self, before: Row, row: Row) -> None:
-        """A schedule's row was written."""
+        """If this write disables the schedule, check that disabling or deletion was requested."""
         if before["enabled"] and not row["enabled"]:
             named = {"namespace": row["namespace"], "name": row["name"]}
             asked = (each.path in {"/v1/disable", "/v1/delete"} and each.body == named for each in self._changes())
             self._world.checker.report_all(f"schedule {named}", promises.check_stop_cause(asked))
 
     def frozen(self) -> None:
-        """Everything stands still from now on."""
+        """Check that a freeze was requested."""
         self._world.checker.report_all(
             "everything", promises.check_stop_cause(each.path == "/v1/freeze" for each in self._changes())
         )
 
     def _check_cancelled(self, what: str, run_id: str) -> None:
+        """Report a violation unless the run's cancellation was requested or its schedule ever used `cancel_previous`."""
         rows = self._world.checker.rows
         asked = any(each.path == "/v1/cancel" and each.body["run_id"] == run_id for each in self._changes())
         displaced = "cancel_previous" in rows.overlaps.policies[rows.runs[run_id]["schedule_id"]]
         self._world.checker.report_all(what, promises.check_stop_cause((asked, displaced)))
 
     def _changes(self) -> Any:
+        """Return every mutation requested so far."""
         return self._world.checker.answers.changes

@@ -1,7 +1,6 @@
-"""What must hold, judged by a history of its own: what engines saw, what was answered, what each voter applied.
+"""Checks the invariants against an independent history of submissions, responses and applied commands.
 
-It reads the rows that voters replicate as an observation, like anybody with a SQLite shell, and asks nothing of the
-code under test what it makes of them.
+It reads replicated rows with plain SQL, and does not rely on the product's interpretation of them.
 """
 
 import re
@@ -33,21 +32,21 @@ if TYPE_CHECKING:
     from tests.explore.simulate.voter import Voter
     from tests.explore.simulate.world import World
 
-RUN_ID_LENGTH = 36  # letters of a run's id
+RUN_ID_LENGTH = 36  # characters
 _RUN_IDS = re.compile(r"[0-9a-f-]{36}")
 MAY_BE_SUBMITTED = frozenset({"Admitted", "Cancelling", "Unknown"})
 
 
 class Checker:
-    """Finds violations."""
+    """Receives the simulation's events, passes them to the specialized checkers and collects `violations`."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
         self.violations: list[str] = []
         self.digests: dict[int, bytes] = {}
-        self.newest_index = 0  # index applied by anybody
+        self.newest_index = 0  # the highest index that any voter has applied
         self.commands: list[bytes] = []
-        self.tables: bytes | None = None  # with which the present generation began
+        self.tables: bytes | None = None  # the database at the start of the current generation
         self.rows = Rows(world)
         self.answers = ResponseChecker(world)
         self.crashes = CrashTableChecker(world)
@@ -57,28 +56,28 @@ class Checker:
         self.statements = AttestationChecker(world)
         self.submissions: dict[Key, list[str]] = defaultdict(list)  # hosts whose engine was asked
         self.granted: dict[Key, set[tuple[Any, ...]]] = defaultdict(set)
-        self.pruned: set[str] = set()  # runs that voters had forgotten when a restore brought some of them back
+        self.pruned: set[str] = set()  # runs pruned before a restore, which may have brought them back
         self.stale = 0
         self.version = 1  # of the latest command
-        self.beside: Counter[str] = Counter()  # what began beside work that counts no more, and why that does not
+        self.beside: Counter[str] = Counter()  # launches that overlapped attested or released jobs, by reason
 
     def report(self, message: str) -> None:
-        """Note a violation."""
+        """Add a violation to `violations` and the transcript, without raising."""
         self._world.note(f"VIOLATION {message}")
         self.violations.append(message)
 
     def expect(self, condition: object, message: str) -> None:
-        """Note a violation unless something holds."""
+        """Report `message` as a violation unless `condition` is true."""
         if not condition:
             self.report(message)
 
     def report_all(self, subject: object, violations: Iterable[str]) -> None:
-        """Note what a judge of `tests/promises.py` found."""
+        """Report each violation, prefixed with `subject`."""
         for violation in violations:
             self.report(f"{subject}: {violation}")
 
     def observed_attempt(self, row: Row) -> promises.Attempt:
-        """Return an attempt's row with what engines and callers saw of it."""
+        """Combine an attempt's row with its observed permits, submissions and job state."""
         key = (row["run_id"], row["n"])
         work, submissions = self._world.work_of(key), len(self.submissions.get(key, ()))
         if work is None:
@@ -92,12 +91,12 @@ class Checker:
         return promises.Attempt(*claimed, permits, submissions, how, key in self.statements.vouched)
 
     def restored(self, db: sqlite3.Connection, rows: Rows, vouched: dict[Key, str]) -> None:
-        """A backup is the next generation: what came after it is on no record any more.
+        """Rewind the checkers to a restored backup, keeping the history of permits and submissions.
 
         Args:
             db: the tables, before any voter has them.
             rows: as they were when the backup was taken.
-            vouched: likewise.
+            vouched: the attested attempts at that time.
         """
         self.pruned |= self.rows.forgotten
         newest_token, self.rows = self.rows.newest_token, rows
@@ -114,7 +113,7 @@ class Checker:
     # ---- engines
 
     def submitted(self, host: str, claim: Claim, token: int) -> None:
-        """An engine was asked to run an attempt."""
+        """Record a submission to an engine, and check its scope, permit, command and uniqueness."""
         key = (claim.binding.run_id, claim.binding.attempt)
         self._world.note("submit", host=host, run=key)
         self.report_all(
@@ -122,9 +121,7 @@ class Checker:
             promises.check_scope(self._world.scope_of(claim.binding.worker), [claim.binding.namespace]),
         )
         self.submissions[key].append(host)
-        if self._is_earlier_generation(
-            claim
-        ):  # what its permit was given for is done once, and nobody else knows of it perhaps
+        if self._is_earlier_generation(claim):  # its row may be lost, so check only that it launches once
             once = len(self.submissions[key]) == len(self.granted[key]) == 1
             self.expect(once, f"{key} is submitted to {self.submissions[key]} with {self.granted[key]}")
             return
@@ -137,7 +134,7 @@ class Checker:
         self.crashes.submitted(key)
 
     def started(self, key: Key) -> None:
-        """Work of an attempt began."""
+        """Check that the attempt's state and its schedule's overlap limit allow a job that has just started."""
         if self.is_forgotten(key):
             return
         self._check_may_start(key, self.rows.attempts.get(key, {}))
@@ -163,17 +160,18 @@ class Checker:
         )
 
     def is_forgotten(self, key: Key) -> bool:
-        """Return whether nobody knows of an attempt since a restore, or only that there may have been one."""
+        """Return whether a restore lost an attempt or left only a placeholder for it."""
         return key not in self.rows.attempts or self.rows.attempts[key]["reason"] == "restored"
 
     def _check_may_start(self, key: Key, row: Row) -> None:
+        """Report a violation unless the attempt's state allows a launch."""
         state = row.get("state")
         self.expect(state in MAY_BE_SUBMITTED, f"{key} starts, its attempt is {state} ({row.get('reason')})")
 
     # ---- answers
 
     def admission_answered(self, voter: "Voter", principal: Principal, call: Call, reply: Reply) -> None:
-        """A voter has answered a worker."""
+        """Record a successful response to a worker, and check its permits, fences and acknowledgements against the rows."""
         if reply.status != 200:
             return
         if call.path == "/v1/poll":
@@ -204,7 +202,7 @@ class Checker:
     # ---- what voters apply
 
     def applied(self, voter: "Voter", entry: Entry, result: object) -> None:
-        """A voter applied an entry: all have the same digest there, and the first one shows the rows."""
+        """Compare a voter's digest at an applied entry. If it is the first to apply it, record and check the command."""
         self.report_all(
             "voters", promises.check_digests(self.digests, voter.name, entry.index, voter.checkpoint.digest)
         )
@@ -216,7 +214,7 @@ class Checker:
             self._check_command(voter, msgspec.msgpack.decode(entry.command[1:]), msgspec.to_builtins(result))
 
     def _check_command(self, voter: "Voter", command: dict[str, Any], result: dict[str, Any]) -> None:
-        """Epoch and revision are those expected, or nothing is applied."""
+        """Check a command's compare-and-set verdict, and pass its changed rows and results to the other checkers."""
         head, self.version = self.rows.head, command["version"]
         fits = (command["expect_epoch"], command["expect_revision"]) == (head["epoch"], head["revision"])
         self.expect(fits == (result["verdict"] == "applied"), f"{result['verdict']}: {command} on {head}")
@@ -224,7 +222,7 @@ class Checker:
         self.crashes.command(command, result, before)
         results = result.get("results", ())
         changed = [name for each in results for name in each.get("changed", ())]
-        self.rows.observe_command(voter.checkpoint._db._db, changed)  # not by the way on which it may die
+        self.rows.observe_command(voter.checkpoint._db._db, changed)  # bypass crash injection
         prunes = [op["type"] == "prune" for op in command["ops"]]
         if fits and any(prunes):
             others = (each for each, is_prune in zip(result["results"], prunes, strict=True) if not is_prune)
@@ -242,25 +240,26 @@ class Checker:
         self.stale += not fits
 
     def _check_scope(self, op: Row, result: Row) -> None:
-        """Whoever asked for an operation changed only what is theirs."""
+        """Check that an operation changed only rows in its caller's namespaces."""
         if "operation" in op:
             who = op["operation"]["principal"]
             touched = [self._namespace(name) for name in result.get("changed", ()) if name[:9] != "operation"]
             self.report_all(f"{op['type']} of {who}", promises.check_scope(self._world.scope_of(who), touched))
 
     def check_visibility(self, who: str, text: str) -> None:
-        """Somebody was shown a text: every run that it names is theirs to see."""
+        """Check that every run ID in a response is within the caller's namespaces."""
         named = [self.rows.runs[each]["namespace"] for each in set(_RUN_IDS.findall(text)) & self.rows.runs.keys()]
         self.report_all(f"shown to {who}", promises.check_scope(self._world.scope_of(who), named))
 
     def _namespace(self, name: str) -> str | None:
+        """Return the namespace of a changed row, named KIND:KEY, or None if it has none."""
         kind, _, key = name.partition(":")
         if kind in {"schedule", "skip"}:
             return self.rows.schedules[key.partition(".")[0]]["namespace"]
         return self.rows.runs[key[:RUN_ID_LENGTH]]["namespace"] if kind in {"run", "attempt"} else None
 
     def attempt_moved(self, key: Key, before: Row | None, row: Row) -> None:
-        """An attempt is in another state: is that what engines saw?"""
+        """Check an attempt's new state against its job and the crash table, and fire matching state triggers."""
         state, reason = row["state"], row["reason"]
         work = self._world.work_of(key)
         if state == "Failed" and reason == "exit":
@@ -272,7 +271,7 @@ class Checker:
         self._world.attempt_moved(state, row["worker"])
 
     def run_moved(self, run_id: str, before: Row | None, row: Row) -> None:
-        """A run is in another state."""
+        """Check a run's new state against its attempts and their jobs."""
         attempts = [self.observed_attempt(each) for each in self.rows.attempts_of(run_id)]
         run = promises.Run(
             row["state"],
@@ -292,10 +291,10 @@ class Checker:
     # ---- the end
 
     def check_final_state(self) -> None:
-        """Everything is at rest: every voter holds the same, all of it, and what was promised."""
+        """Once settled, check every voter's tables, the ledgers, the deliveries and linearizability."""
         for name, voter in self._world.live_voters.items():
             self.expect(voter.checkpoint.applied_index == self.newest_index, f"{name} has not applied everything")
-            if voter.checkpoint.entries_in_trial:  # it was not at rest, which is reported already
+            if voter.checkpoint.entries_in_trial:  # not settled, which has already been reported
                 continue
             voter.node._replica.read(lambda db, name=name: self._check_tables(name, db))
         for process in self._world.live_workers.values():
@@ -307,6 +306,7 @@ class Checker:
         self.report_all("clients", self.linear.violations())
 
     def _check_tables(self, name: str, db: Any) -> None:
+        """Check one voter's occurrences, operations, attempts and run counts against the history."""
         for fault in (*self.rows.occurrences.check(db), *self.rows.dependencies.check(db)):
             self.report(f"{name}: {fault}")
         self.answers.check(name, db)

@@ -1,8 +1,8 @@
-"""What clients asked and were told, as operations on objects, for the Wing and Gong checker.
+"""Client histories and sequential models for the Wing and Gong linearizability checker.
 
-Two kinds of object. An attempt's permit: workers ask for it and for its fence; the owner may fence it at any time
-unasked. A run: commands change it, one after the other; cancels, triggers and linearizable reads of it must be
-explained by one of its states between their call and their answer.
+There are two models. Workers request an attempt's permit or its fence, and the owner may fence it at any time. Commands
+change a run in order, and each cancel, trigger or linearizable read must match one of its states between call and
+response.
 """
 
 from collections.abc import Hashable
@@ -20,25 +20,25 @@ Key = tuple[str, int]
 
 @dataclass(frozen=True, slots=True)
 class RequestPermit:
-    """Ask for the permit under a reservation."""
+    """A request for the permit under a reservation."""
 
     reservation: str
 
 
 @dataclass(frozen=True, slots=True)
 class Fence:
-    """Ask that there never be one."""
+    """A request that no permit ever be granted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """Somebody was told that the permit, or the fence, exists."""
+    """An observation that the "permit" or the "fence" exists."""
 
     what: str
 
 
 class PermitModel:
-    """The one permit of an attempt, or its fence."""
+    """The sequential model of an attempt: the first permit request or fence wins."""
 
     initial = None
 
@@ -76,7 +76,7 @@ class Advance:
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """Somebody was told something of the run; what is None was not said."""
+    """A client's observation of a run. Fields that are None were not observed."""
 
     state: str | None = None
     cancelled: bool | None = None
@@ -84,7 +84,7 @@ class Observation:
 
 
 class RunModel:
-    """A run from its making to its end."""
+    """The sequential model of a run: every change and observation must match the current snapshot."""
 
     initial = None
 
@@ -102,7 +102,7 @@ class RunModel:
 
 @dataclass
 class Pending:
-    """A call that is under way; without an answer its outcome is unknown."""
+    """A recorded call, whose outcome is unknown until it is answered."""
 
     key: Hashable
     call: Hashable
@@ -110,11 +110,11 @@ class Pending:
     outcome: Done | NotDone | Unknown = field(default_factory=Unknown)
 
     def done(self, call: Hashable, result: Hashable, at: float) -> None:
-        """Note its answer, and what it makes of the call: one that changed nothing has only seen something."""
+        """Record the result and replace the call, so that a refused request can count as an observation."""
         self.call, self.outcome = call, Done(result, at)
 
     def mark_not_done(self) -> None:
-        """Note that it left no trace."""
+        """Record that the call had no effect."""
         self.outcome = NotDone()
 
 
@@ -132,7 +132,7 @@ class ClientHistory:
     # ---- attempts
 
     def record_requests(self, path: str, items: list[dict[str, Any]]) -> list[Pending]:
-        """A worker sends requests for permits or fences."""
+        """Record a batch of permit or fence requests, and return their pending calls."""
         now_s = self._world.loop.now_s
         sent = [
             Pending(
@@ -146,7 +146,7 @@ class ClientHistory:
         return sent
 
     def record_answers(self, sent: list[Pending], answers: list[dict[str, Any]]) -> None:
-        """They were answered."""
+        """Complete the pending calls with the owner's answers."""
         now_s = self._world.loop.now_s
         for pending, answer in zip(sent, answers, strict=True):
             match answer["kind"], answer.get("reason"):
@@ -163,7 +163,7 @@ class ClientHistory:
                     pending.mark_not_done()
 
     def _is_permit_uncertain(self, key: Hashable) -> bool:
-        """Whether a restore left it open if there ever was a permit: then such an answer tells of none."""
+        """Return whether a restore left it unknown if the attempt had a permit, so that a refusal proves nothing."""
         row = self._world.checker.rows.attempts.get(key)
         if row is None:
             return True  # the answer came from a voter that is lost by now
@@ -172,7 +172,7 @@ class ClientHistory:
     # ---- runs
 
     def record_changes(self, run_ids: set[str]) -> None:
-        """A command was applied that changed runs."""
+        """Record an `Advance` for each of these runs that the latest command changed."""
         rows, now_s = self._world.checker.rows, self._world.loop.now_s
         for run_id in sorted(run_ids & rows.runs.keys()):
             run = rows.runs[run_id]
@@ -186,7 +186,7 @@ class ClientHistory:
         self._applied_s = now_s
 
     def record_observation(self, run_id: str, called_s: float, observation: Observation) -> None:
-        """Somebody was told something of a run."""
+        """Record an observation of a run by a call that started at `called_s` and returns now."""
         self._observations.append(
             Pending(run_id, observation, called_s, Done(result=True, answered=self._world.loop.now_s))
         )
@@ -194,7 +194,7 @@ class ClientHistory:
     # ---- the end
 
     def violations(self) -> list[str]:
-        """Return what no order of operations explains."""
+        """Return the linearizability violations of the permit and run histories."""
         asked = [_operation(each) for each in self._permits]
         unasked = [Operation(key, Fence(), 0.0, Unknown()) for key in {each.key for each in asked}]
         named = {str(each.key) for each in self._observations}
@@ -205,7 +205,7 @@ class ClientHistory:
         )
 
     def count(self) -> int:
-        """Return how many operations of clients there are."""
+        """Return the number of recorded client operations."""
         return len(self._permits) + len(self._observations)
 
 

@@ -1,4 +1,4 @@
-"""Which pairs of the two transition tables a simulation met, seen at the pure functions that decide them."""
+"""Measures which attempt and run transitions a simulation exercises."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -15,7 +15,7 @@ class Coverage:
     """Counts pairs of (state, command).
 
     Attributes:
-        on: whether what is decided now counts: a command is applied for the first time.
+        on: whether to count; set while a command is applied for the first time.
     """
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class Coverage:
 
     @contextmanager
     def recorded(self) -> Iterator[None]:
-        """Look at every step of both tables meanwhile."""
+        """Patch both `step` functions to count transitions for the duration of the block."""
         with (
             patch.object(attempt, "step", self._counting(attempt.step, self.attempts, _attempt_state)),
             patch.object(run, "step", self._counting(run.step, self.runs, _run_state)),
@@ -35,6 +35,8 @@ class Coverage:
     def _counting(
         self, step: Callable[..., Any], pairs: Counter[Pair], state: Callable[[Any], str]
     ) -> Callable[..., Any]:
+        """Wrap `step` to count each (state, command) in `pairs` while `on` is set."""
+
         def counted_step(record: Any, command: Any, *args: Any, **options: Any) -> Any:
             if self.on:
                 pairs[state(record), type(command).__name__] += 1
@@ -52,7 +54,7 @@ def _run_state(record: Any) -> str:
 
 
 def tables() -> tuple[set[Pair], set[Pair]]:
-    """Return the pairs that the two tables have rows for."""
+    """Return the (state, command) pairs of the attempt and run transition tables."""
     attempts = {("-" if state is None else state.value, command.__name__) for state, command in attempt.MOVES}
     return attempts, {(state.value, command.__name__) for state, command in run.MOVES}
 

@@ -1,4 +1,4 @@
-"""Which crashes a scenario met, and whether each left what the table says (docs/reference/run-states.md, Crash outcomes)."""
+"""Counts and checks the cases of the crash table (docs/reference/run-states.md, Crash outcomes)."""
 
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
@@ -41,59 +41,60 @@ HAND_OVER_S: Final = 2.5
 
 
 class CrashTableChecker:
-    """Notices each row as it happens, and what it led to."""
+    """Recognizes crash table rows from events, counts them in `hits` and checks their outcomes."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
         self.hits: Counter[str] = Counter()
         self._acquired_ms = 0
-        self._carried: dict[int, tuple[Reply, str, list[Key]]] = {}  # what a reply says, by its identity
+        self._carried: dict[int, tuple[Reply, str, list[Key]]] = {}  # each reply's content, by id()
         self._lost_claims: set[Key] = set()
         self._lost_grants: set[Key] = set()
         self._lost_finishes: set[Key] = set()
         self._asked: set[Key] = set()
         self._never_asked: set[str] = set()
-        self.at_death: dict[Key, str] = {}  # how far a row had come when its worker's process died
+        self.at_death: dict[Key, str] = {}  # each attempt's ledger state when its worker died
         self.dead: set[str] = set()  # incarnations
         self.wiped: set[str] = set()  # ledgers
         self._stopping: dict[str, float] = {}
 
     def _hit(self, row: str) -> None:
+        """Count a crash table row and log it in the transcript."""
         self.hits[row] += 1
         self._world.note(f"crash row: {row}")
 
     # ---- processes
 
     def worker_died(self, process: "WorkerProcess", rows: dict[Key, str]) -> None:
-        """A worker's process is gone; `rows` is what its ledger holds open."""
+        """Record a dead incarnation and the states of its open ledger rows."""
         self.dead.add(process.worker.incarnation)
         self.at_death.update(rows)
 
     def stopping(self, voter: "Voter", *, healthy: bool) -> None:
-        """A runner was asked to stop; whether enough others are there to take over."""
+        """Start timing a handover if the owner is stopping and is `healthy`: the other voters form a quorum."""
         if voter.runner.is_owner and healthy:
             self._stopping[voter.name] = self._world.loop.now_s
 
     def stopped(self, *, healthy: bool) -> None:
-        """A runner that was asked to stop has ended."""
+        """Count `NO_SUCCESSOR` if a runner stopped without a quorum of other voters."""
         if not healthy:
             self._hit(NO_SUCCESSOR)
 
     def restored(self) -> None:
-        """All voters are new ones, out of a backup: nothing is owed any more."""
+        """Discard pending expectations after a restore."""
         self._never_asked.clear()
         self._stopping.clear()
 
-    # ---- what is said
+    # ---- messages
 
     def polled(self, form: dict[str, Any], reply: Reply) -> None:
-        """A poll is answered."""
+        """Remember the claims in a poll reply, in case it is lost."""
         keys = [(claim["binding"]["run_id"], claim["binding"]["attempt"]) for claim in form["claims"]]
         if keys:
             self._carried[id(reply)] = (reply, "claims", keys)
 
     def on_permit_answered(self, key: Key, reservation: str, answer: dict[str, Any], reply: Reply) -> None:
-        """A permit was asked for and is answered."""
+        """Record a permit request, count recovery from a lost claim, and remember a grant in case it is lost."""
         del reservation
         self._asked.add(key)
         if key in self._lost_claims:
@@ -103,7 +104,7 @@ class CrashTableChecker:
             self._carried[id(reply)] = (reply, "grants", [key])
 
     def reported(self, item: dict[str, Any], answer: dict[str, Any], reply: Reply) -> None:
-        """A report is answered."""
+        """Remember the acknowledgement of a final report, and count recovery from a lost one."""
         key = (item["run_id"], item["attempt"])
         if item["kind"] in {"finish", "confirm_stopped"} and answer["kind"] in {"recorded", "evidence"}:
             if key in self._lost_finishes:
@@ -112,11 +113,11 @@ class CrashTableChecker:
             self._carried[id(reply)] = (reply, "finishes", [key])
 
     def matters(self, reply: Reply) -> bool:
-        """Whether a reply says something that has to be said again if it is lost."""
+        """Return whether a reply carries a claim, a permit or the acknowledgement of a final report."""
         return id(reply) in self._carried
 
     def reply_lost(self, reply: Reply) -> None:
-        """A reply did not arrive."""
+        """Mark the claims, permits or acknowledgements in a reply as lost."""
         _, what, keys = self._carried.pop(id(reply), (None, "", []))
         lost = {"claims": self._lost_claims, "grants": self._lost_grants, "finishes": self._lost_finishes}
         for key in keys:
@@ -124,25 +125,25 @@ class CrashTableChecker:
                 lost[what].add(key)
 
     def refused_incarnation(self) -> None:
-        """A second process under one name was turned away."""
+        """Count the rejection of a second process with the same worker name."""
         self._hit(TWO_HOSTS)
 
     def uncertain(self) -> None:
-        """Somebody was told that the outcome is unknown."""
+        """Count a response with an unknown outcome."""
         self._hit(QUORUM_LOST)
 
     def submitted(self, key: Key) -> None:
-        """An engine was asked."""
+        """Count a submission that follows a lost permit reply or an owner change."""
         if key in self._lost_grants:
             self._lost_grants.discard(key)
             self._hit(PERMIT_LOST)
         if self._world.checker.rows.head["epoch"] > self._world.checker.rows.attempts.get(key, {"epoch": 0})["epoch"]:
             self._hit(OWNER_CHANGED)
 
-    # ---- what is applied
+    # ---- applied commands
 
     def command(self, command: dict[str, Any], result: dict[str, Any], head: Row) -> None:
-        """A command was applied, or was not."""
+        """Count the failover cases that an applied command shows. `head` is the head row before it."""
         if result["verdict"] != "applied":
             return
         for op in command["ops"]:
@@ -160,7 +161,7 @@ class CrashTableChecker:
                     self._hit(DUE)
 
     def attempt_moved(self, key: Key, before: Row | None, row: Row) -> None:
-        """An attempt is in another state."""
+        """Count the case that an attempt's new state shows, and check that state if its worker died."""
         state, permitted = row["state"], row["token"] is not None
         if state == "NotLaunched" and key not in self._asked and row["incarnation"] in self.dead:
             self._never_asked.add(key[0])
@@ -171,11 +172,11 @@ class CrashTableChecker:
             self._hit(FORFEITED)
         phase = self.at_death.get(key)
         if phase is None or not permitted or before is None or row["timeout_ms"] is not None:
-            return  # a delivery's try ends with its worker, and is made again
+            return  # a delivery attempt dies with its worker and is retried
         work = self._world.work_of(key)
         addressable = work is not None and work.behaviour.addressable
         if phase == "reserved" or (phase == "consumed" and not addressable):
-            # Its request was under way, or its host was started again.
+            # Its permit request was in flight, or its host rebooted.
             fits = state in PERMITTED_AND_LOST or state == "Admitted" or row["reason"] == "proved_quiet"
             self._world.checker.expect(fits, f"{key} was {phase} when its worker died, and is {state} {row['reason']}")
         if phase in {"consumed", "accepted"} and state in {"Succeeded", "Failed"}:
@@ -185,6 +186,7 @@ class CrashTableChecker:
             self._count_unknown(key, phase, row)
 
     def _count_unknown(self, key: Key, phase: str, row: Row) -> None:
+        """Count the case that made an attempt Unknown, given its ledger state when the worker died."""
         work = self._world.work_of(key)
         if row["ledger"] in self.wiped:
             self._hit(DISK_LOST)
@@ -196,12 +198,12 @@ class CrashTableChecker:
             self._hit(ENGINE_DIED if not work.alive and work.exit_code is None else RAN_ON)
 
     def run_moved(self, run_id: str, before: Row | None, row: Row) -> None:
-        """A run is in another state."""
+        """Do nothing: no crash table row depends on a run's transition."""
 
     def check_final_state(self) -> None:
-        """Nothing that a row promises is still owed."""
+        """Check that no run is stuck after its worker died between claim and permit request."""
         for run_id in self._never_asked:
             state = self._world.checker.rows.runs[run_id]["state"]
             ended = state in {"Cancelled", "Skipped", "Failed", "Quiesced", "Pending"}
-            ended = ended or run_id in self._world.checker.causes.reruns  # it stands as its last launch had left it
+            ended = ended or run_id in self._world.checker.causes.reruns  # a rerun keeps the result of its last launch
             self._world.checker.expect(ended, f"{run_id} is {state} without a next attempt after one never launched")

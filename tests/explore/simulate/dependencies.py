@@ -1,4 +1,4 @@
-"""What runs after another schedule, by a history of our own: which successes it had to follow, and what it has on record."""
+"""Checks dependent (`after`) schedules against an independent history of upstream successes."""
 
 import sqlite3
 from collections import defaultdict
@@ -11,28 +11,28 @@ Row = dict[str, Any]
 
 
 class DependencyChecker:
-    """Instants that schedules with `after` owe, by schedule."""
+    """Tracks the occurrences that each dependent schedule must account for."""
 
     def __init__(self) -> None:
         self._since: dict[str, int] = {}
-        self._edited: dict[str, int] = {}  # by the command under way, whose edits come after its reports
+        self._edited: dict[str, int] = {}  # by the current command, whose edits follow its reports
         self._succeeded: dict[str, set[int]] = defaultdict(set)
 
     def defined(self, before: Row | None, row: Row, now_ms: int) -> None:
-        """A schedule's row was written: it follows from when it was created, told to follow, taken out of shadow, or enabled."""
+        """Move a dependency's start to `now_ms` if this write creates, toggles, retargets or unshadows the schedule."""
         kept = before is not None and all(before[key] == row[key] for key in ("enabled", "deleted_ms"))
         if before is None or not kept or _resets_dependency(before["spec"], row["spec"]):
             self._edited[row["schedule_id"]] = now_ms
 
     def record_success(self, run: Row, schedules: Mapping[str, Row]) -> None:
-        """A run succeeded; the schedules are those before the command."""
+        """Record a successful run as due for each of its active dependants among `schedules`."""
         for schedule_id, row in schedules.items():
             is_there = row["enabled"] and not row["deleted_ms"] and row["namespace"] == run["namespace"]
             if is_there and upstream_of(row) == run["schedule"] and run["scheduled_for_ms"] > self._since[schedule_id]:
                 self._succeeded[schedule_id].add(run["scheduled_for_ms"])
 
     def check_new_runs(self, runs: Iterable[Row]) -> Iterator[str]:
-        """End a command: yield which runs that it made came before the success that they follow."""
+        """Apply the command's pending edits, and yield a violation for each new run without an upstream success."""
         self._since.update(self._edited)
         self._edited.clear()
         for run in runs:
@@ -40,7 +40,7 @@ class DependencyChecker:
             yield from promises.check_dependant(at_ms & self._succeeded[run["schedule_id"]], list(at_ms), [])
 
     def check(self, db: sqlite3.Connection) -> list[str]:
-        """Return what a checkpoint has too much or too little of; what was forgotten may have been there."""
+        """Return violations for missing or surplus dependent occurrences, ignoring pruned history."""
         found = []
         for schedule_id, succeeded in self._succeeded.items():
             row = db.execute("SELECT pruned_before_ms FROM schedules WHERE schedule_id = ?", (schedule_id,)).fetchone()
@@ -58,11 +58,11 @@ class DependencyChecker:
 
 
 def _resets_dependency(before: Row, spec: Row) -> bool:
-    """Return whether an edit says what a schedule runs after, or ends its shadow."""
+    """Return whether an edit changes the trigger or leaves shadow mode."""
     return bool(before["trigger"] != spec["trigger"] or (before.get("shadow") and not spec.get("shadow")))
 
 
 def upstream_of(schedule: Row) -> str | None:
-    """Return the name of the schedule that one runs after; None for one with a calendar."""
+    """Return the name of a schedule's upstream schedule, or None if it has none."""
     trigger = schedule["spec"]["trigger"]
     return trigger["schedule"] if trigger["type"] == "after" else None

@@ -1,7 +1,6 @@
-"""What runs work on a simulated host: it outlives the worker's process, and remembers what it was asked.
+"""A simulated engine whose jobs can outlive the worker process.
 
-How each piece of work behaves is drawn from the seed, its schedule, occurrence and attempt, so that it behaves the
-same when other parts of a plan are left out.
+Each job's behaviour is drawn from the seed, schedule, occurrence and attempt, so shrinking a plan does not change it.
 """
 
 import asyncio
@@ -31,27 +30,27 @@ if TYPE_CHECKING:
 Key = tuple[str, int]
 FOR_EVER_S = 1e6
 OK = 200
-NEVER_ENDS = 0.06  # of the work that is not plain
-STOP_DEADLINE_S = 1.5  # after so long a stop that nothing obeys cannot be confirmed
+NEVER_ENDS = 0.06  # share of misbehaving jobs
+STOP_DEADLINE_S = 1.5  # a job still running this long after a stop has an unknown outcome
 
 
 @dataclass(frozen=True)
 class Behaviour:
-    """How one piece of work behaves."""
+    """How a job responds to submission, stop requests and the death of its worker."""
 
     accepts: str = "yes"  # or "refuses", "loses the answer", "loses the request"
     submit_s: float = 0.01
     lasts_s: float = 0.4
     exit_code: int = 0
-    stop_delay_s: float | None = 0.05  # how long it takes to end once stopped; None: it ends when it would anyway
+    stop_delay_s: float | None = 0.05  # None: the job ignores stop requests
     stop_exit_code: int = -15
     dies_with_worker: bool = False
-    addressable: bool = False  # a later life of the worker finds it again, as it does a command by its keeper
+    addressable: bool = False  # a restarted worker can reattach to it
     reception: Reception | None = None  # of a delivery
 
 
 def draw_behaviour(random: Random, *, wild: float) -> Behaviour:
-    """Draw one; the larger `wild`, the less of it is plain."""
+    """Draw a job's behaviour. With probability `wild`, it may be refused, fail, hang or ignore stops."""
     if random.random() >= wild:
         plain = Behaviour(lasts_s=0.1 + 0.6 * random.random(), submit_s=0.02 * random.random())
         return replace(plain, addressable=random.random() < 0.3)
@@ -71,7 +70,7 @@ def draw_behaviour(random: Random, *, wild: float) -> Behaviour:
 
 @dataclass
 class Work:
-    """One piece of work on a host, from its submission to its end."""
+    """The actual state of one job on a host."""
 
     key: Key
     task: SlotDemand
@@ -83,11 +82,11 @@ class Work:
     started_ms: int
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     alive: bool = True
-    exit_code: int | None = None  # None: it was cut off with its host
+    exit_code: int | None = None  # None while running, or if killed with its host or worker
     ended_ms: int = 0
     stopped: bool = False
     watched: bool = True
-    given_up: bool = False  # its worker looks on no more, and has its place free again
+    given_up: bool = False  # its worker has stopped observing it and freed its slot
 
     @property
     def execution_id(self) -> str:
@@ -95,7 +94,7 @@ class Work:
 
 
 class Machine:
-    """A host's engine: all work that was ever submitted to it."""
+    """A worker host, with every job that ever started on it."""
 
     def __init__(self, world: "World", name: str) -> None:
         self._world, self.name = world, name
@@ -104,18 +103,18 @@ class Machine:
         self.cgroups: dict[str, Incarnation] = {}
 
     def create_cgroup(self, life: Incarnation) -> str:
-        """Return the name of a cgroup that a life has to itself."""
+        """Register a new cgroup for a worker incarnation and return its name."""
         name = f"{self.name}/{len(self.cgroups)}"
         self.cgroups[name] = life
         return name
 
     def is_empty(self, cgroup: str) -> bool:
-        """Return whether a life and all that it started are dead."""
+        """Return whether a cgroup's worker incarnation and all its jobs are dead."""
         life = self.cgroups[cgroup]
         return not life.alive and not any(work.alive and work.life is life for work in self.works.values())
 
     def start(self, claim: Claim, behaviour: Behaviour, life: Incarnation) -> Work:
-        """Start work; from here on it lives until it ends by itself, is stopped, or its host goes down."""
+        """Start a job, check the slot and overlap limits, and schedule its exit."""
         world, key = self._world, (claim.binding.run_id, claim.binding.attempt)
         now_ms = world.clocks[self.name].wall_ms()
         task = SlotDemand(isinstance(claim.target, WebhookTarget), claim.binding.authority)
@@ -129,7 +128,7 @@ class Machine:
         return work
 
     def end(self, work: Work, exit_code: int | None) -> None:
-        """Work ends, unless it has ended before."""
+        """Record a job's exit and wake its observers, unless it has already exited."""
         if work.alive:
             work.alive, work.exit_code = False, exit_code
             work.ended_ms = self._world.clocks[self.name].wall_ms()
@@ -137,7 +136,7 @@ class Machine:
             self._world.note("work ends", host=self.name, run=work.key, exit=exit_code)
 
     def stop(self, work: Work) -> None:
-        """Ask work to stop."""
+        """On the first stop request, check its cause and schedule the job's exit, unless the job ignores stops."""
         if not work.stopped:
             work.stopped = True
             self._world.checker.causes.stopped(work.key)
@@ -145,7 +144,7 @@ class Machine:
                 self._world.loop.after(work.behaviour.stop_delay_s, None, self.end, work, work.behaviour.stop_exit_code)
 
     def worker_died(self, life: Incarnation, *, power: bool) -> None:
-        """A worker's process has ended, or its host with all that ran on it."""
+        """Mark a dead worker's jobs unwatched and kill those that die with it. With `power`, kill all and reboot."""
         self.boots += power
         for work in self.works.values():
             if work.life is life:
@@ -155,7 +154,7 @@ class Machine:
 
 
 class SimulatedWork:
-    """The worker's view of its work."""
+    """The worker's handle for a job."""
 
     def __init__(self, machine: Machine, work: Work) -> None:
         self._machine, self._work = machine, work
@@ -170,6 +169,7 @@ class SimulatedWork:
         pass
 
     async def observe(self) -> Outcome:
+        """Wait for the outcome. Raise `OutcomeUnknown` if the job vanished or outlasts the stop deadline."""
         work = self._work
         waits = [asyncio.ensure_future(each.wait()) for each in (work.ended, self._lost)]
         await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
@@ -198,12 +198,13 @@ def _outcome(work: Work, code: int) -> Outcome:
 
 
 class SimulatedEngine:
-    """One process life's way to its host's engine."""
+    """One worker incarnation's engine, backed by its `Machine`."""
 
     def __init__(self, world: "World", machine: Machine, life: Incarnation) -> None:
         self._world, self._machine, self._life = world, machine, life
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> SimulatedWork:
+        """Spend the permit, notify the checker, and start, refuse or lose the job according to its behaviour."""
         key = (claim.binding.run_id, claim.binding.attempt)
         token = capability.spend(*key)
         self._world.checker.submitted(self._machine.name, claim, token)
@@ -229,7 +230,7 @@ class SimulatedEngine:
         return SimulatedWork(self._machine, work)
 
     def _send(self, claim: Claim) -> SimulatedWork:
-        """Send a delivery; it ends with this process, and the receiver gets it on the way."""
+        """Start a webhook delivery that dies with this worker. Unless lost, the request arrives halfway through."""
         world, reception = self._world, self._world.receivers.reception(claim)
         exit_code = 0 if reception.status == OK else 1
         behaviour = Behaviour(

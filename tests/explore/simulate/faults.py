@@ -1,4 +1,4 @@
-"""What goes wrong when a plan says so, and how each fault ends."""
+"""Injects a plan's faults and schedules their recovery."""
 
 import shutil
 import sqlite3
@@ -15,22 +15,23 @@ if TYPE_CHECKING:
     from tests.explore.simulate.loop import Incarnation
     from tests.explore.simulate.world import World
 
-CORRUPT_COMMAND = "worm"  # what becomes of the word that every command begins with
+CORRUPT_COMMAND = "worm"  # replaces "work", the program of the generated commands
 
 
 class Faults:
-    """The hand of the plan on hosts, network, disks and clocks."""
+    """Injects process, network, disk and clock faults. `who` is a host name or "owner"; `down_s` is the restart delay."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
-        self.healed = False  # everything is healed, and nothing may go wrong any more
+        self.healed = False  # once set, pending fault callbacks are skipped
         self._clock_steps: list[tuple[list[str], float]] = []
 
     def _later(self, duration_s: float, callback: Callable[..., object], *args: object) -> None:
+        """Schedule a callback, which is skipped if the faults have been healed by then."""
         self._world.loop.after(duration_s, None, lambda: None if self.healed else callback(*args))
 
     def end(self) -> None:
-        """Let nothing go wrong any more."""
+        """Disable pending fault callbacks and undo temporary clock steps."""
         self.healed = True
         while self._clock_steps:
             self._undo_clock_step()
@@ -38,7 +39,7 @@ class Faults:
     # ---- processes
 
     def resolve_host(self, name: str) -> str | None:
-        """Return a running host by name; `owner` is the voter that drives, or else any."""
+        """Return `name` if its process is running, else None. "owner" resolves to the owner, or else any live voter."""
         world = self._world
         if name != "owner":
             return name if name in world.live_voters or name in world.live_workers else None
@@ -46,11 +47,12 @@ class Faults:
         return owners[0] if owners else next(iter(world.live_voters), None)
 
     def _life(self, name: str) -> "Incarnation | None":
+        """Return the incarnation that is running on a host, if any."""
         process = self._world.live_voters.get(name) or self._world.live_workers.get(name)
         return None if process is None else process.life
 
     def kill(self, who: str, how: str, count: int, down_s: float) -> None:
-        """Kill now, or so many steps later, or at so manieth place between two acts of its disk."""
+        """Kill and later restart a process. `how` is "now", or after `count` loop "steps" or crash points ("places")."""
         world, name = self._world, self.resolve_host(who)
         if name is None:
             return
@@ -64,9 +66,9 @@ class Faults:
         self.restart_after_exit(name, down_s)
 
     def corrupt_tables(self, who: str, down_s: float) -> None:
-        """Kill a voter, and change a letter of every command in its tables before it starts again.
+        """Kill a voter, corrupt the stored commands in its checkpoint, and restart it.
 
-        One voter in a scenario: against a majority that is wrong no other could help.
+        Use on one voter per scenario: a corrupt majority cannot be repaired.
         """
         name = self.resolve_host(who)
         if name in self._world.live_voters:
@@ -76,10 +78,11 @@ class Faults:
             self.restart_after_exit(name, down_s)
 
     def restart_after_exit(self, name: str, down_s: float) -> None:
-        """Start a process so long after it has died, however long that takes."""
+        """Restart a process `down_s` after it exits, whenever that is."""
         world = self._world
 
         def poll() -> None:
+            """Schedule the restart if the process has exited, or else check again later."""
             if name in world.live_voters or name in world.live_workers:
                 self._later(0.2, poll)
             else:
@@ -88,14 +91,14 @@ class Faults:
         self._later(0.05, poll)
 
     def stop_voter(self, who: str, down_s: float) -> None:
-        """Ask a runner to stop."""
+        """Stop a runner gracefully and restart it later."""
         name = self.resolve_host(who)
         if name is not None:
             self._world.live_voters[name].stop()
             self.restart_after_exit(name, down_s)
 
     def stop_alone(self, down_s: float) -> None:
-        """Ask the owner to stop while so many others are down that nobody can follow it."""
+        """Kill enough voters to leave no successor, stop the owner gracefully, and restart them all later."""
         world, owner = self._world, self.resolve_host("owner")
         if owner is not None:
             for name in [each for each in world.live_voters if each != owner][: len(world.voters) // 2 + 1]:
@@ -104,21 +107,21 @@ class Faults:
             self.stop_voter(owner, down_s)
 
     def drain_worker(self, host: str, down_s: float) -> None:
-        """Ask a worker to stop."""
+        """Drain a worker and restart it later."""
         process = self._world.live_workers.get(host)
         if process is not None:
             self._world.loop.after(0.0, process.life, process.stop)
             self.restart_after_exit(host, down_s)
 
     def kill_all(self, power: bool, down_s: float) -> None:
-        """End everything at once."""
+        """Kill all processes, by power loss if requested and the plan allows it, and restart each within `down_s`."""
         world = self._world
         for name in [*world.live_voters, *world.live_workers]:
             world.kill(name, power=power and world.plan.power)
             self.restart_after_exit(name, down_s * world.random.random())
 
     def outage(self, duration_s: float) -> None:
-        """Everything is down for long, also what would have been started again meanwhile."""
+        """Kill all voters and workers, block restarts for `duration_s`, and extend the fault phase to match."""
         world = self._world
         world.outage_until_s = max(world.outage_until_s, world.loop.now_s + duration_s)
         for name in (*world.voters, *world.workers):
@@ -127,7 +130,7 @@ class Faults:
         world.pause_s = max(world.pause_s, duration_s)
 
     def wipe(self, host: str, down_s: float) -> None:
-        """A worker's host is lost with its disk, and put up anew."""
+        """Power off a worker's host, and restart it later with an empty disk."""
         world, process = self._world, self._world.live_workers.get(host)
         if process is None:
             return
@@ -136,18 +139,19 @@ class Faults:
         self._later(down_s, self._reinstall, host)
 
     def _reinstall(self, host: str) -> None:
+        """Delete a worker's data and start it, unless it is already running."""
         if host not in self._world.live_workers:
             shutil.rmtree(self._world.folder_of(host))
             self._world.start(host)
 
     def clone(self, host: str, duration_s: float) -> None:
-        """Somebody starts a second worker under one name, on another host, and ends it later."""
+        """Run a second worker with the same name on another host for `duration_s`."""
         world, clone = self._world, f"{host}b"
         world.start(clone)
         self._later(duration_s, world.kill, clone)
 
     def on_attempt_state(self, state: str, worker: str, delay_s: float, what: str, down_s: float) -> None:
-        """Do something to a process as soon as an attempt comes into a state."""
+        """Arm the fault `what` to strike once, `delay_s` after an attempt enters `state`."""
         acts: dict[str, Callable[[], object]] = {
             "kill worker": lambda: self.kill(worker, "now", 0, down_s),
             "drain worker": lambda: self.drain_worker(worker, down_s),
@@ -163,7 +167,10 @@ class Faults:
     # ---- network
 
     def partition(self, who: str, direction: str, width: str, duration_s: float, salt: int) -> None:
-        """Cut a host off from others, in one direction or both."""
+        """Temporarily block a host's traffic in the direction "in", "out" or "both".
+
+        `width` selects the peers: "all" hosts, all "voters", or "some" or "one" of them, drawn from `salt`.
+        """
         world, name = self._world, who if who == "desk" else self.resolve_host(who)
         if name is None:
             return
@@ -178,16 +185,16 @@ class Faults:
                     self._later(duration_s, world.network.unblock, *pair)
 
     def set_loss_rate(self, share: float, duration_s: float) -> None:
-        """Let some of the calls lose their request or their reply."""
+        """Temporarily drop this share of HTTP requests and replies."""
         self._world.network.loss = share
         self._later(duration_s, setattr, self._world.network, "loss", 0.0)
 
     def drop_replies(self, path: str, count: int) -> None:
-        """Let the next replies to workers on a path be lost, of those that say something new."""
+        """Drop the next `count` replies on `path` that carry a claim, a permit or a final acknowledgement."""
         self._world.network.losing[path] = count
 
     def add_latency(self, who: str, peer: str, delay_s: float, duration_s: float) -> None:
-        """Let messages between two hosts take long."""
+        """Temporarily delay messages between two hosts by up to `delay_s`."""
         network, pair = self._world.network, (self.resolve_host(who), self.resolve_host(peer))
         if None not in pair:
             for each in (pair, pair[::-1]):
@@ -195,7 +202,7 @@ class Faults:
                 self._later(duration_s, network.slow.pop, each, None)
 
     def cut(self, who: str, salt: int) -> None:
-        """Break a link between two voters; they dial anew."""
+        """Close a voter's link to a peer drawn from `salt`. They reconnect by themselves."""
         name = self.resolve_host(who)
         others = [each for each in self._world.voters if each != name]
         if name is not None:
@@ -204,7 +211,7 @@ class Faults:
     # ---- hosts
 
     def stall(self, who: str, duration_s: float) -> None:
-        """Pause a process."""
+        """Pause a process for `duration_s` while its clocks keep running."""
         name = self.resolve_host(who)
         life = None if name is None else self._life(name)
         if life is not None:
@@ -212,7 +219,7 @@ class Faults:
             self._world.loop.stall(life, duration_s)
 
     def step_clock(self, who: str, step_s: float, duration_s: float | None = None) -> None:
-        """Set a host's wall clock, or everybody's, off by so much; for a while, if a length is given."""
+        """Step the wall clock of one host or "all", permanently unless a duration is given."""
         clocks = self._world.clocks
         named = list(clocks) if who == "all" else [name for name in (self.resolve_host(who),) if name is not None]
         for name in named:
@@ -222,20 +229,20 @@ class Faults:
             self._later(duration_s, self._undo_clock_step)
 
     def _undo_clock_step(self) -> None:
-        """Set right what leapt first; once all is healed, whatever did."""
+        """Undo the oldest temporary clock step."""
         named, step_s = self._clock_steps.pop(0)
         for name in named:
             self._world.clocks[name].skew_s -= step_s
 
     def fill_disk(self, who: str, duration_s: float) -> None:
-        """A voter's disk is full for a while."""
+        """Leave a voter with no free disk space for `duration_s`."""
         name, free = self.resolve_host(who), self._world.free
         if name is not None:
             free[name] = 0
             self._later(duration_s, free.__setitem__, name, unlimited_space())
 
     def fail_disk(self, who: str, operations: int, down_s: float) -> None:
-        """A disk fails after so many acts: its process must end."""
+        """Make a host's disk fail after that many operations, and restart its process once it exits."""
         name = self.resolve_host(who)
         process = None if name is None else self._world.live_voters.get(name) or self._world.live_workers.get(name)
         if process is not None:

@@ -1,7 +1,6 @@
-"""Backups at any moment, and all voters lost for ever: one of the backups becomes the next generation.
+"""Simulates the permanent loss of all voters, and a restore from backup.
 
-Whoever judges knows of the new generation what the backup knew, and remembers beside that what no restore takes back: which
-permits were given, what engines were asked to run, which changes were asked for, and what receivers got.
+The checkers rewind to the backup, but keep what a restore cannot undo: permits, submissions, requests and deliveries.
 """
 
 import copy
@@ -24,18 +23,18 @@ if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
 REPEATED = 4
-"""Changes that people ask for once more after a restore, with the same key."""
+"""The number of mutations that are retried with their original keys after a restore."""
 
 
 class CheckerSnapshot(NamedTuple):
-    """What the judges knew when a backup was taken: the newest rows, and for whose quiet a human answered."""
+    """The checker's rows and attested attempts at the time of a backup."""
 
     rows: Rows
     vouched: dict[tuple[str, int], str]
 
 
 class Generations:
-    """The hand that restores backups."""
+    """Keeps restorable backups and restores them as new generations."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
@@ -50,20 +49,20 @@ class Generations:
         return self._generation > 1
 
     def snapshot_checker(self, voter: str, index: int) -> None:
-        """A voter begins to copy its tables: if nobody has applied more, the judges know just what is in them."""
+        """Snapshot the checker's state for a voter's copy, if `index` is the newest applied entry."""
         checker = self._world.checker
         if index == checker.newest_index:
             rows = copy.deepcopy(checker.rows, {id(self._world): self._world})
             self._snapshots[voter, index] = CheckerSnapshot(rows, dict(checker.statements.vouched))
 
     def keep(self, backup: "Backup") -> None:
-        """Somebody has made a backup of a copy."""
+        """Keep a backup for restores if there is a matching checker snapshot."""
         known = self._snapshots.get((backup.origin.voter, backup.origin.applied_index))
         if known is not None:
             self._kept.append((backup.content, known))
 
     def _back_up(self) -> None:
-        """Take one at once, from a voter that has applied all that anybody has; at some moments there is none."""
+        """Take and keep a backup from an up-to-date voter, if there is one."""
         for name, voter in self._world.live_voters.items():
             store = voter.checkpoint
             if store is None or store.applied_index != self._world.checker.newest_index or store.entries_in_trial:
@@ -78,7 +77,7 @@ class Generations:
             return
 
     def restore(self) -> list[str]:
-        """Lose all voters, and make new ones out of a backup; return keys of changes that people ask for once more."""
+        """Kill all voters and restore a random backup onto new disks, if one exists. Return idempotency keys to retry."""
         world = self._world
         if not self._kept:
             self._back_up()
@@ -90,7 +89,7 @@ class Generations:
         self._generation += 1
         minted_ms = [uuid7_ms(each.key) or 0 for each in world.checker.answers.changes]
         shown_ms = (clock.wall_ms() for clock in world.clocks.values())
-        # Whoever restores has set the clock right: nothing has happened after what it says.
+        # The restoring host's clock is assumed to be later than every earlier event.
         now_ms = max(world.checker.rows.head["now_ms"], *shown_ms, *minted_ms) + 1
         world.note("restore", generation=self._generation, revision=known.rows.head["revision"])
         with closing(sqlite3.connect(world.home / f"tables-{self._generation}.db", isolation_level=None)) as db:
@@ -100,7 +99,7 @@ class Generations:
                 declared = Restore(self._generation, now_ms, "olga", "all voters are gone", origin.cluster_version)
                 world.coverage.on = True
                 restore(db, declared)
-            except Exception as fault:  # noqa: BLE001 - whatever it is, nobody else would hear of it
+            except Exception as fault:  # noqa: BLE001 - any failure is a violation
                 world.checker.report(f"a backup cannot be restored: {fault!r}")
                 return []
             finally:

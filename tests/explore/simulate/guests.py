@@ -1,4 +1,4 @@
-"""People who come and go: each holds a credential that the voters share, until somebody takes it away."""
+"""Exercises the life cycle of replicated credentials: invitation, join, rotation and revocation."""
 
 import asyncio
 from hashlib import sha256
@@ -19,14 +19,14 @@ RETRYABLE = frozenset({503, 429})
 
 
 class Guests:
-    """Those who let them in, and the guests themselves."""
+    """Simulates temporary operators and the administration of their credentials."""
 
     def __init__(self, world: "World", operators: "Operators") -> None:
         self._world, self._operators = world, operators
         self._random = Random(f"{world.plan.seed} guests at work")
 
     async def visit(self, number: int, rotates: bool, stay_s: float) -> None:
-        """Let a guest in, and out again; what is asked after that is not done."""
+        """Add, use, optionally rotate, and revoke a credential; then check that its tokens are refused."""
         world, name = self._world, f"guest{number}"
         world.principals[name] = Principal(name, "operator")
         invited = {"name": name, "role": "operator", "invitation": _digest(f"invitation of {name}")}
@@ -49,7 +49,7 @@ class Guests:
                 world.checker.expect(refused, f"{name} was revoked and is answered {reply}")
 
     async def _join(self, name: str, invitation: str, value: str) -> bool:
-        """Take an invitation up, and let another host try the same."""
+        """Redeem an invitation for the token `value`, check that it cannot be reused, and return whether it worked."""
         world = self._world
         world.tokens[name] = invitation.replace(" ", "-").encode()
         reply = await self._operators.change("/v1/join", {"digest": _digest(value), "host": name}, name)
@@ -61,6 +61,7 @@ class Guests:
         return joined
 
     async def _trigger_as(self, name: str) -> Reply | None:
+        """Trigger a random schedule with the named guest's token."""
         body = {"namespace": HOME, "name": self._random.choice("ab")}
         return await self._operators.change("/v1/trigger", body, name)
 
@@ -70,4 +71,5 @@ def _is_done(reply: Reply | None) -> bool:
 
 
 def _digest(text: str) -> str:
+    """Return the SHA-256 of the token formed by replacing the spaces in `text` with hyphens."""
     return sha256(text.replace(" ", "-").encode()).hexdigest()

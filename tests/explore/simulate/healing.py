@@ -1,4 +1,4 @@
-"""After the faults: everything is put right, and then everything must come to rest within bounded time."""
+"""The recovery phase: clears all faults and checks that the cluster settles within a bounded time."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -20,19 +20,19 @@ if TYPE_CHECKING:
 OWNER_S = 20.0
 CLIENTS_S = 60.0
 STOPS = 10
-LASTING_S = 12.0  # most work ends by itself before that
+LASTING_S = 12.0  # most jobs exit by themselves within this time
 SETTLE_S = 150.0
 PROGRESS_S = 20.0
 
 
 class Healing:
-    """Puts right, and waits."""
+    """Checks liveness after the fault phase."""
 
     def __init__(self, world: "World", acting: ActionRunner) -> None:
         self._world, self._acting = world, acting
 
     async def run(self) -> None:
-        """End all faults; then everything that is due must be launched, answered and ended, or say why not."""
+        """Clear the faults; require an owner, a settled cluster and a fresh run; then run the final checks."""
         world = self._world
         self._clear_faults()
         if not await self._until(self._has_owner, OWNER_S, "owner after healing"):
@@ -50,28 +50,29 @@ class Healing:
             return
         await self._acting.spawn_client(self._acting.operators.trigger_fresh_run())
         if await self._until(self._made_progress, PROGRESS_S, "fresh run after healing"):
-            # News of what comes to light only now may wait for 30 s: a rule tells so often at most.
+            # A late event's notification may be rate-limited for 30 s.
             await self._settle("rest at the end")
             await self._acting.spawn_client(world.checker.views.compare(self._acting.operators.read))
             await self._settle("rest after questions")
             world.checker.check_final_state()
 
     async def _settle(self, what: str) -> bool:
-        """Wait until nothing is left to do, while people stop what lasts.
+        """Cancel long jobs and return whether the cluster settles; if not, report a violation that names `what`.
 
-        Each rest needs them: a worker may find the end of lost work at any time, and that lets a waiting run begin.
+        Every call must cancel: a worker may discover a lost job's exit at any time, which lets a queued run start.
         """
         await self._cancel_long_jobs()
         return await self._until(self._is_settled, SETTLE_S, what)
 
     async def _cancel_long_jobs(self) -> None:
-        """Let people stop work that does not end by itself, until all is at rest or they give up."""
+        """Cancel active runs every `LASTING_S` until the cluster settles, at most `STOPS` times."""
         for _ in range(STOPS):
             if await self._until(self._is_settled, LASTING_S, None):
                 return
             await self._acting.spawn_client(self._acting.operators.cancel_active_runs())
 
     def _clear_faults(self) -> None:
+        """Repair the network, disks, clocks and receivers, kill cloned workers, and disarm pending faults."""
         world = self._world
         world.note("healed")
         self._acting.faults.end()
@@ -91,11 +92,14 @@ class Healing:
             self._world.start(name)
 
     async def _until(self, condition: Callable[[], bool], within_s: float, what: str | None) -> bool:
-        """Wait for something; where it has a name, it is a finding that it does not come."""
+        """Return whether the condition holds in time, restarting stopped processes while waiting.
+
+        Any violation aborts the wait. A timeout is itself reported as one if `what` names the condition.
+        """
         world = self._world
         end_s = world.loop.now_s + within_s
         while world.loop.now_s < end_s and not world.checker.violations:
-            self._start_all()  # one that was asked to stop ends now
+            self._start_all()  # a graceful stop may have just completed
             if condition():
                 return True
             await asyncio.sleep(0.1)
@@ -108,13 +112,14 @@ class Healing:
         return any(voter.runner.is_owner for voter in self._world.live_voters.values())
 
     def _is_settled(self) -> bool:
+        """Make followers apply their backlog, and return whether no work is outstanding."""
         for voter in self._world.live_voters.values():
-            voter.node._replica.catch_up()  # a follower that nobody reads takes its time
+            voter.node._replica.catch_up()  # followers apply lazily unless read
             voter.node._wake.set()
         return not self._outstanding()
 
     def _outstanding(self) -> list[str]:
-        """Return what has still to happen."""
+        """Describe each run, job, ledger row and voter that has yet to settle."""
         world, rows = self._world, self._world.checker.rows
         found = [
             f"run {run_id} is {row['state']} {row['reason']}, attempts {rows.attempts_of(run_id)}"
@@ -129,7 +134,7 @@ class Healing:
         return found + [each for name in world.voters if (each := self._lag(name)) is not None]
 
     def _lag(self, name: str) -> str | None:
-        """Return what a voter has still to do; None if it has applied all that anybody has."""
+        """Describe how a voter is behind, or return None if it is up to date."""
         voter, newest = self._world.live_voters.get(name), self._world.checker.newest_index
         if voter is None:
             return f"{name} is down"
@@ -140,11 +145,11 @@ class Healing:
         return f"{name} has applied {applied} of {newest} entries, {tried} more on trial; {trouble}"
 
     def _is_outstanding(self, row: LedgerRow) -> bool:
-        """Whether an answer, or the end of its work, is to come; work that nobody ended may last, and so its row."""
+        """Return whether a ledger row has pending reports or a job that must still finish."""
         return bool(pending_reports(row)) or not self._may_keep_running((row.binding.run_id, row.binding.attempt))
 
     def _may_stay_unfinished(self, row: Row) -> bool:
-        """Whether a run that has not ended may wait for ever: for people, or behind one that does."""
+        """Return whether a run may wait indefinitely: for manual recovery, or for a slot held by a run that does."""
         rows = self._world.checker.rows
         if row["state"] == "Unknown":
             return True
@@ -165,12 +170,12 @@ class Healing:
         )
 
     def _may_keep_running(self, key: Key) -> bool:
-        """Whether work that nothing ends may go on: if nobody says that it has ended, or only a human does.
+        """Return whether a job may run indefinitely: its attempt is Unknown, unresolved, attested or lost in a restore.
 
-        What was cancelled is stopped all the same, if anybody sees it and it obeys.
+        An attested job of a cancelled run must still stop if a worker can reach it and it obeys stop requests.
         """
         if key not in self._world.checker.rows.attempts:
-            return True  # a restore has forgotten it
+            return True  # lost in a restore
         row, work = self._world.checker.rows.attempts[key], self._world.work_of(key)
         if row["state"] != "Quiesced" or work is None:
             return row["state"] == "Unknown" or bool(row["unresolved"])
@@ -178,6 +183,7 @@ class Healing:
         return not (stops and self._world.checker.rows.runs[key[0]]["cancelled"])
 
     def _pool_is_full(self, pool: str, namespace: str) -> bool:
+        """Return whether attempts that await manual recovery leave a namespace no slot in the pool."""
         rows = self._world.checker.rows
         held = [row for row in rows.attempts.values() if row["authority"] == pool and not row["released"]]
         waiting = [row for row in held if row["state"] == "Unknown" or row["unresolved"]]
@@ -185,9 +191,9 @@ class Healing:
         return self._has_no_slot(left, namespace, (row["run_id"] for row in waiting))
 
     def _has_no_slot(self, left: int, namespace: str, runs: Iterable[str]) -> bool:
-        """Whether no place is left for a namespace: the last one is kept for another, if it has work among these runs.
+        """Return whether a namespace can use none of the `left` free slots.
 
-        A restore may have forgotten some of them.
+        The last slot is reserved for other namespaces if this one owns any of `runs`, ignoring those lost in a restore.
         """
         rows = self._world.checker.rows.runs
         shared = len({row["namespace"] for row in self._world.checker.rows.schedules.values()}) > 1
@@ -196,7 +202,7 @@ class Healing:
         )
 
     def _workers_are_full(self, wanted: SlotDemand, namespace: str) -> bool:
-        """Whether all room of every worker of a tenant for such work is taken by what nothing ends and may go on."""
+        """Return whether jobs that may run indefinitely hold every worker slot that a namespace could use for `wanted`."""
         world = self._world
         lasting = [work for work in world.running_jobs() if self._may_keep_running(work.key)]
         serving: dict[frozenset[str] | None, list[str]] = {}
@@ -217,7 +223,7 @@ class Healing:
         )
 
     def _made_progress(self) -> bool:
-        """Whether the fresh run has ended well, or waits as it may: for capacity or room that people hold."""
+        """Return whether the fresh run succeeded or is legitimately waiting for a slot."""
         runs = [run for run in self._world.checker.rows.runs.values() if run["schedule"] == FRESH]
         return any(
             run["state"] == "Succeeded" or (run["state"] == "Pending" and self._may_stay_unfinished(run))

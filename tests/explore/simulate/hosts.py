@@ -1,4 +1,4 @@
-"""What a host gives to its processes: clocks, an executor, and places to die at."""
+"""A simulated host's clocks, executor and crash injection."""
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -12,7 +12,7 @@ EPOCH_MS = 1_700_000_000_000  # wall clock at virtual second 0
 
 
 class Killed(BaseException):
-    """The process has ended in the middle of a step; what runs of it still is only unwinding."""
+    """Unwinds the stack of a process that was killed in the middle of a step."""
 
 
 class HostClock:
@@ -30,7 +30,7 @@ class HostClock:
 
 
 class HostExecutor(ManualExecutor):
-    """Does jobs a little later, one at a time, unless its process has ended."""
+    """Runs jobs one at a time after a virtual delay, unless its process has died."""
 
     def __init__(self, loop: Loop, life: Incarnation, delay_s: Callable[[], float]) -> None:
         super().__init__()
@@ -43,16 +43,16 @@ class HostExecutor(ManualExecutor):
 
 
 class CrashInjector:
-    """Counts places where a process may die, and acts of its disk that may fail."""
+    """Counts down to a process crash or a disk error. A countdown of None is disarmed."""
 
     def __init__(self, die: Callable[[], None], alive: Callable[[], bool]) -> None:
         self._die, self._alive = die, alive
-        self.crash_countdown: int | None = None  # how many more it passes
-        self.disk_error_countdown: int | None = None  # how many more acts of its disk succeed
+        self.crash_countdown: int | None = None  # in crash points
+        self.disk_error_countdown: int | None = None  # in disk operations
 
     @contextmanager
     def suspended(self) -> Iterator[None]:
-        """Let nothing fail meanwhile."""
+        """Disarm both countdowns for the duration of the block."""
         saved, (self.crash_countdown, self.disk_error_countdown) = (
             (self.crash_countdown, self.disk_error_countdown),
             (None, None),
@@ -63,7 +63,7 @@ class CrashInjector:
             self.crash_countdown, self.disk_error_countdown = saved
 
     def crash_point(self) -> None:
-        """Die here, if this is the place; raises Killed, and in a process that has ended always."""
+        """Count a crash point and kill the process at zero. Raise `Killed` if it is dead."""
         if not self._alive():
             raise Killed
         if self.crash_countdown is not None:
@@ -74,7 +74,7 @@ class CrashInjector:
                 raise Killed
 
     def disk_operation(self, fault: Exception) -> None:
-        """The same, before an act of the disk, which may fail."""
+        """Pass a crash point and count a disk operation; raise `fault` once the disk error countdown has expired."""
         self.crash_point()
         if self.disk_error_countdown is not None:
             self.disk_error_countdown -= 1

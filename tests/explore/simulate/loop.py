@@ -1,8 +1,7 @@
-"""An asyncio loop on virtual time that knows which process each step belongs to, and can end or pause a process.
+"""A virtual-time asyncio loop that can kill or pause simulated processes.
 
-Every callback carries a context, and a context carries the life of the process that made it. A dead life's callbacks
-are never run: its coroutines stand where they stood, as those of a process after kill -9. A stalled life's callbacks
-wait, in order, while its clocks go on.
+Each callback's context names its process incarnation. A dead incarnation's callbacks never run, as after SIGKILL. A
+stalled one's callbacks wait in order while its clocks keep running.
 """
 
 import asyncio
@@ -14,15 +13,15 @@ from itertools import count
 from typing import Any
 
 INCARNATION: contextvars.ContextVar["Incarnation | None"] = contextvars.ContextVar("life", default=None)
-MAX_STEPS_WITHOUT_TIME = 100_000  # steps without time going by: something spins
+MAX_STEPS_WITHOUT_TIME = 100_000  # more indicates a busy loop
 
 
 class Stuck(Exception):
-    """Every task waits for another one, or something spins: a fault of what is simulated, or of the simulation."""
+    """A deadlock or busy loop, in either the product or the simulator."""
 
 
 class Task(asyncio.Task):
-    """A task whose place in a set does not depend on its address, so that a seed replays exactly."""
+    """A task with a deterministic hash, so that set order is the same on every replay."""
 
     serials = count()
 
@@ -35,11 +34,11 @@ class Task(asyncio.Task):
 
 
 class Incarnation:
-    """One life of one process: whether it still runs, and all tasks that it ever had.
+    """One process from start to death, and its tasks.
 
     Attributes:
-        step_countdown: how many more of its steps it takes before it dies, None for no such end.
-        died: called once, when its fuse has burnt down.
+        step_countdown: loop steps until it is killed, or None.
+        died: called once when the countdown expires.
     """
 
     def __init__(self, name: str) -> None:
@@ -55,7 +54,7 @@ class Incarnation:
         self.context.run(INCARNATION.set, self)
 
     def own(self, task: Task) -> None:
-        """Keep a task: what is collected runs its `finally`, and a dead process runs nothing."""
+        """Keep a task referenced, since garbage collection would run a dead process's `finally` blocks."""
         self.tasks.append(task)
         if len(self.tasks) > self._kept:
             self.tasks = [each for each in self.tasks if not each.done()]
@@ -63,7 +62,7 @@ class Incarnation:
 
 
 class Loop(asyncio.BaseEventLoop):
-    """Runs what is ready; when nothing is, the clock jumps to the next timer."""
+    """Runs ready callbacks, and skips to the next timer when there are none."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -72,7 +71,7 @@ class Loop(asyncio.BaseEventLoop):
         self.steps = 0
         self._at_once = 0
         self.set_task_factory(_create_task)
-        self.set_exception_handler(lambda *_: None)  # whoever runs a process looks how its parts end
+        self.set_exception_handler(lambda *_: None)  # each simulated process checks its own tasks
 
     def time(self) -> float:
         return self.now_s
@@ -82,27 +81,29 @@ class Loop(asyncio.BaseEventLoop):
         return self.create_task(coroutine, context=life.context.copy())
 
     def at(self, when_s: float, life: Incarnation | None, callback: Callable[..., object], *args: object) -> None:
-        """Call back at an instant, as a step of a process, or of the world."""
+        """Schedule a callback at a virtual time, in a process or, if `life` is None, outside any."""
         context = contextvars.Context() if life is None else life.context
         self.call_at(when_s, callback, *args, context=context)
 
     def after(
         self, duration_s: float, life: Incarnation | None, callback: Callable[..., object], *args: object
     ) -> None:
-        """Call back so much later."""
+        """Schedule a callback like `at`, `duration_s` from now."""
         self.at(self.now_s + duration_s, life, callback, *args)
 
     def stall(self, life: Incarnation, duration_s: float) -> None:
-        """Pause a process: it takes no step until then."""
+        """Hold a process's callbacks for at least `duration_s`."""
         life.stalled_until_s = max(life.stalled_until_s, self.now_s + duration_s)
         self.at(life.stalled_until_s, None, self._resume, life)
 
     def _resume(self, life: Incarnation) -> None:
+        """Release a process's held callbacks, unless its stall has been extended."""
         if life.stalled_until_s <= self.now_s:
             self._ready.extend(life.held)
             life.held.clear()
 
     def _run_once(self) -> None:
+        """Run one batch of callbacks, advancing time if none is ready. Raise `Stuck` on a deadlock or busy loop."""
         timers, ready = self._scheduled, self._ready
         if not ready:
             while timers and timers[0]._cancelled:
@@ -126,6 +127,7 @@ class Loop(asyncio.BaseEventLoop):
                 handle._run()
 
     def _may_run(self, handle: asyncio.Handle) -> bool:
+        """Return whether a callback may run. Hold it if its process is stalled, or count the step, which may kill it."""
         life = handle._context.get(INCARNATION)
         if life is None:
             return True
@@ -140,16 +142,17 @@ class Loop(asyncio.BaseEventLoop):
         return life.alive
 
     def _write_to_self(self) -> None:
-        """Nobody sleeps whom an executor would have to wake."""
+        """Do nothing: the loop never blocks, so it needs no wakeup."""
 
     def _process_events(self, event_list: object) -> None:
-        """There are no events but time."""
+        """Do nothing: there is no I/O."""
 
     def _asyncgen_finalizer_hook(self, agen: object) -> None:
-        """An asynchronous generator of a dead process is not closed by anybody."""
+        """Do nothing: a dead process's async generators must not be finalized."""
 
 
 def _create_task(loop: Loop, coroutine: Coroutine[Any, Any, Any], **options: Any) -> Task:
+    """Create a `Task` and register it with its context's incarnation."""
     task = Task(coroutine, loop=loop, **options)
     context = options.get("context")
     life = INCARNATION.get() if context is None else context.get(INCARNATION)
@@ -159,12 +162,12 @@ def _create_task(loop: Loop, coroutine: Coroutine[Any, Any, Any], **options: Any
 
 
 def close_tasks(life: Incarnation) -> None:
-    """Take a dead process's tasks apart once the simulation is over; whatever their `finally` tries, nothing acts."""
+    """Close a dead process's coroutines after the simulation, ignoring their errors."""
     for task in life.tasks:
         task._log_destroy_pending = False
         if not task.done():
             try:
                 task.get_coro().close()
-            except BaseException:  # noqa: BLE001 - what a corpse still wants to do does not matter to anybody
+            except BaseException:  # noqa: BLE001 - cleanup in a dead process is irrelevant
                 continue
     life.tasks.clear()

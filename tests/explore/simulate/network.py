@@ -1,7 +1,7 @@
-"""The network of the simulated hosts: links of voters, and calls over HTTP, as the seed lets them through.
+"""The simulated network: Raft links and HTTP calls, with seeded delays and faults.
 
-What a caller learns is what TCP would tell: a refused connection (never sent), one that cannot be made (never sent),
-or a reply that did not come (perhaps done). Links lose nothing but a suffix, and then end.
+As with TCP, a caller sees a refused or timed-out connection (never sent) or a missing reply (outcome unknown). A link
+loses frames only when it closes.
 """
 
 import asyncio
@@ -15,8 +15,8 @@ from typing import Protocol
 from fencepost.cluster.http.listener import Reply
 from tests.explore.simulate.loop import Incarnation, Loop
 
-DELAY_S = 0.004  # longest way of a message, unless a link is slow
-PING_S = 2.0  # half-open links are given up after this to half of it more
+DELAY_S = 0.004  # maximum latency, unless a link is slow
+PING_S = 2.0  # half-open links are closed after 1 to 1.5 times this
 REDIAL_S = 0.2
 CONNECT_S = 1.0
 
@@ -40,7 +40,7 @@ class Linked(Protocol):
 
 @dataclass
 class Host:
-    """A machine: what runs on it now, if anything, and what that serves."""
+    """A machine, with its current process and request handler, if any."""
 
     name: str
     life: Incarnation | None = None
@@ -71,7 +71,7 @@ class LinkEnd:
         self.open = True
         self.other: LinkEnd
         self.last_s = 0.0  # when the newest frame towards `other` comes in
-        self.buffered: deque[bytes] = deque()  # sent while nothing got through
+        self.buffered: deque[bytes] = deque()  # sent during a partition
 
     def send(self, frame: bytes) -> None:
         if self.life.alive and self.open:
@@ -84,7 +84,7 @@ class LinkEnd:
 
 
 class Network:
-    """All that goes between hosts."""
+    """Carries all traffic between hosts."""
 
     def __init__(self, loop: Loop, random: Random) -> None:
         self._loop, self._random = loop, random
@@ -94,22 +94,22 @@ class Network:
         self.loss = 0.0  # of a call's request or reply
         self._links: dict[frozenset[str], tuple[LinkEnd, LinkEnd]] = {}
         self._sessions = 0
-        self.losing: dict[str, int] = {}  # how many of the next replies that matter are lost, by path
+        self.losing: dict[str, int] = {}  # replies still to drop, by path; only those that `matters` selects
         self.matters: Callable[[Reply], bool] = bool
         self.reply_lost: Callable[[Reply], object] = bool
         self._serving: dict[Incarnation, list[tuple[str, asyncio.Future[Reply]]]] = {}
 
-    # ---- what the seed does to it
+    # ---- faults
 
     def block(self, source: str, target: str) -> None:
-        """Let nothing through from one host to another; links notice after a while."""
+        """Block traffic in one direction. A link between the hosts closes if it is still blocked at its ping timeout."""
         self.blocked.add((source, target))
         ends = self._links.get(frozenset((source, target)))
         if ends:
             self._loop.after(PING_S * (1 + 0.5 * self._random.random()), None, self._cut_if_blocked, ends)
 
     def unblock(self, source: str, target: str) -> None:
-        """Let messages through again; what was sent on links meanwhile comes late, as TCP repeats it."""
+        """Unblock one direction and deliver the buffered frames, as TCP retransmission would."""
         self.blocked.discard((source, target))
         for end in self._links.get(frozenset((source, target)), ()):
             if end.host.name == source:
@@ -117,7 +117,7 @@ class Network:
                     self._deliver_later(end, end.buffered.popleft())
 
     def heal(self) -> None:
-        """Let everything through."""
+        """Remove all partitions, added latency and message loss."""
         for pair in sorted(self.blocked):
             self.unblock(*pair)
         self.slow.clear()
@@ -132,7 +132,7 @@ class Network:
     # ---- links
 
     def keep_linked(self) -> None:
-        """Dial whoever is there and not linked, now and ever again."""
+        """Connect all unlinked pairs of voters, and reschedule this call."""
         names = [name for name, host in self.hosts.items() if host.node is not None]
         for rank, one in enumerate(names):
             for two in names[rank + 1 :]:
@@ -140,6 +140,7 @@ class Network:
         self._loop.after(REDIAL_S * (0.5 + 0.5 * self._random.random()), None, self.keep_linked)
 
     def _dial(self, one: str, two: str) -> None:
+        """Link two voters, unless they are already linked, dead, stalled or partitioned."""
         key, hosts = frozenset((one, two)), (self.hosts[one], self.hosts[two])
         able = all(host.life is not None and host.life.alive and not self._paused(host) for host in hosts)
         if key in self._links or not able or {(one, two), (two, one)} & self.blocked:
@@ -156,7 +157,7 @@ class Network:
         return host.life.stalled_until_s > self._loop.now_s
 
     def cut(self, one: str, two: str) -> None:
-        """End a link: each side may still read a prefix of what is on its way, the rest is lost."""
+        """Close a link and notify its live ends. Frames in flight may still arrive."""
         ends = self._links.pop(frozenset((one, two)), ())
         for end in ends:
             end.open = False
@@ -165,30 +166,33 @@ class Network:
                 self._loop.after(0.001, end.life, end.host.node.disconnected, end)
 
     def sent(self, end: LinkEnd, frame: bytes) -> None:
+        """Schedule a frame's delivery, or buffer it during a partition."""
         if (end.host.name, end.peer) in self.blocked:
             end.buffered.append(frame)
         else:
             self._deliver_later(end, frame)
 
     def _deliver_later(self, end: LinkEnd, frame: bytes) -> None:
-        """Deliver a frame after those before it; the loop keeps no order among callbacks of one instant."""
+        """Schedule a frame strictly after the previous one, since timers with equal times are unordered."""
         earliest_s = math.nextafter(end.last_s, math.inf)
         end.last_s = max(earliest_s, self._loop.now_s + self._delay_s(end.host.name, end.peer))
         self._loop.at(end.last_s, end.other.life, self._deliver, end, frame)
 
     def _deliver(self, end: LinkEnd, frame: bytes) -> None:
+        """Pass a frame to the peer. If the link has closed, drop it half the time."""
         if end.open or self._random.random() < 0.5:
             end.peer_host.node.received(end.other, frame)
         else:
             end.buffered.clear()
 
     def _delay_s(self, source: str, target: str) -> float:
+        """Draw the latency of one message."""
         return self.slow.get((source, target), DELAY_S) * self._random.random()
 
     # ---- death
 
     def died(self, host: Host, life: Incarnation, *, power: bool) -> None:
-        """A process has ended; its kernel resets its connections, unless that is gone too."""
+        """Reset a dead process's connections, or after a `power` loss let them time out."""
         for (one, two), ends in [(tuple(sorted(key)), ends) for key, ends in self._links.items()]:
             if host.name not in {one, two}:
                 continue
@@ -204,11 +208,13 @@ class Network:
                 reply.set_exception(ResponseLost(f"{host.name} reset the connection"))
 
     def _cut_if_current(self, ends: tuple[LinkEnd, LinkEnd]) -> None:
+        """Close a link unless it has already been closed or replaced."""
         one, two = ends[0].host.name, ends[1].host.name
         if self._links.get(frozenset((one, two))) is ends:
             self.cut(one, two)
 
     def _refuse(self, name: str, peer: str) -> None:
+        """Tell the voter `name`, if alive, that `peer` refuses connections, if it is still down."""
         host, other = self.hosts[name], self.hosts[peer]
         if host.life is not None and host.life.alive and (other.life is None or not other.life.alive):
             self._loop.at(self._loop.now_s, host.life, host.node.on_connection_refused, peer)
@@ -216,7 +222,7 @@ class Network:
     # ---- calls
 
     async def call(self, target: str, call: Call, within_s: float) -> Reply:
-        """Send one request and return its reply, as a client of that host.
+        """Send an HTTP request to the host `target` and return its reply.
 
         Raises:
             NoConnection: nothing was sent.
@@ -247,9 +253,11 @@ class Network:
             raise ResponseLost(f"{target} did not answer within {within_s:g} s") from None
 
     def _serve(self, host: Host, life: Incarnation, call: Call, reply: "asyncio.Future[Reply]") -> None:
+        """Start handling a request in the target's process."""
         self._loop.spawn(life, self._answer(host, life, call, reply))
 
     async def _answer(self, host: Host, life: Incarnation, call: Call, reply: "asyncio.Future[Reply]") -> None:
+        """Run the host's handler, then drop its response or schedule its delivery."""
         answer = await host.serve(call)
         entry = (call.source, reply)
         if entry in self._serving.get(life, ()):
@@ -261,23 +269,25 @@ class Network:
             self._loop.after(self._delay_s(host.name, call.source), None, self._deliver_reply, reply, answer)
 
     def _deliver_reply(self, reply: "asyncio.Future[Reply]", answer: Reply) -> None:
+        """Complete the caller's future, or record the reply as lost if the caller has given up."""
         if reply.done():
             self.reply_lost(answer)
         else:
             reply.set_result(answer)
 
     def _take_planned_loss(self, path: str, answer: Reply) -> bool:
-        """Whether this is one of the next replies of a kind that the plan wants lost."""
+        """Return whether the plan drops this reply, and if so count it."""
         if self.losing.get(path, 0) <= 0 or not self.matters(answer):
             return False
         self.losing[path] -= 1
         return True
 
     def _draw_loss(self) -> bool:
+        """Draw whether a message is lost at the current loss rate."""
         return self.loss > 0 and self._random.random() < self.loss
 
 
 def _retrieve_exception(reply: "asyncio.Future[Reply]") -> None:
-    """Nobody may be left to look at it."""
+    """Mark a future's exception as retrieved, since its caller may be dead."""
     if not reply.cancelled():
         reply.exception()

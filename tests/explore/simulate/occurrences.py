@@ -1,4 +1,4 @@
-"""Which instants a schedule must account for, by arithmetic of our own, and whether each is there exactly once."""
+"""Computes occurrences independently of the product, and checks that each is recorded exactly once."""
 
 import sqlite3
 from collections import defaultdict
@@ -11,7 +11,7 @@ MINUTE_MS = 60_000
 
 
 class OccurrenceChecker:
-    """Planned instants up to each watermark, by schedule; those of them that fell due in shadow; those seen as runs."""
+    """Tracks, by schedule, the occurrences up to the watermark, those due in shadow mode, and those with runs."""
 
     def __init__(self) -> None:
         self.planned: dict[str, list[int]] = defaultdict(list)
@@ -20,9 +20,9 @@ class OccurrenceChecker:
         self.duplicates: list[str] = []
 
     def on_watermark_moved(self, before: Row, after: Row) -> None:
-        """A watermark moved; what lies between was planned by the definition before."""
+        """Record the occurrences between two watermarks, according to the earlier definition."""
         if before["spec"]["trigger"]["type"] in {"after", "news"}:
-            return  # it has no calendar: `dependencies.py` knows what one owes that runs after another
+            return  # no calendar; `DependencyChecker` covers dependent schedules
         if before["enabled"] and not before.get("deleted_ms"):
             span = (before["watermark_ms"], after["watermark_ms"])
             planned = list(_occurrences_between(before, *span))
@@ -30,7 +30,7 @@ class OccurrenceChecker:
             self.shadow[before["schedule_id"]] += planned if before["spec"].get("shadow") else []
 
     def materialised(self, run: Row, floor_ms: int) -> None:
-        """A run of a planned instant was made; nothing up to the floor may be, since it may have been forgotten."""
+        """Record a new run, and note a violation if it is a duplicate or at or before the prune time `floor_ms`."""
         schedule_id, at_ms = run["schedule_id"], run["scheduled_for_ms"]
         if at_ms in self.runs[schedule_id]:
             self.duplicates.append(f"{schedule_id} has two runs for {at_ms}")
@@ -39,7 +39,7 @@ class OccurrenceChecker:
         self.runs[schedule_id].add(at_ms)
 
     def check(self, db: sqlite3.Connection) -> list[str]:
-        """Return what a checkpoint has too much or too little of."""
+        """Return violations for missing, duplicate or wrongly launched occurrences, ignoring pruned history."""
         found = list(self.duplicates)
         pruned = _prune_times(db)
         for schedule_id, planned in self.planned.items():
@@ -62,6 +62,7 @@ class OccurrenceChecker:
 
 
 def _occurrences_between(schedule: Row, after_ms: int, until_ms: int) -> range:
+    """Return the times in (`after_ms`, `until_ms`] of an interval or every-minute cron schedule."""
     trigger = schedule["spec"]["trigger"]
     if trigger["type"] == "every":
         step_ms, anchor_ms = trigger["interval_s"] * 1000, schedule["anchor_ms"]
@@ -72,6 +73,7 @@ def _occurrences_between(schedule: Row, after_ms: int, until_ms: int) -> range:
 
 
 def _prune_times(db: sqlite3.Connection) -> dict[str, int]:
+    """Return `pruned_before_ms` by schedule ID, if the column exists."""
     columns = [row[1] for row in db.execute("PRAGMA table_info(schedules)")]
     if "pruned_before_ms" not in columns:
         return {}

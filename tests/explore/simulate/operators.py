@@ -1,4 +1,4 @@
-"""Operators and recovery staff at a desk of their own: they ask any voter, and repeat what was not answered."""
+"""Simulated operators and recovery staff, who call random voters from the host `desk` and retry."""
 
 import asyncio
 import json
@@ -27,12 +27,12 @@ if TYPE_CHECKING:
 REPLY_S = 2.0
 TRIES = 6
 PERSISTENT_TRIES = 60
-CLOCK_REPORT_S = 3.0  # by then the owner has heard all clocks as they stand now
-MAX_QUEUED = 6  # runs that may still wait in line at the end
+CLOCK_REPORT_S = 3.0  # time for the owner to receive all current clock readings
+MAX_QUEUED = 6  # Pending runs that `settle` does not cancel
 OPEN = frozenset({"Pending", "Active", "Unknown", "Cancelling"})
 UNANSWERED = frozenset({401, 503, 429})
 FRESH = "fresh"
-"""The schedule that shows, at the end, that things go on."""
+"""The schedule that demonstrates progress after recovery."""
 UNCERTAIN = frozenset({"Unknown", "Cancelling"})
 VERIFIED_STATEMENT = {"attester": "Ada", "statement": "nothing of it is alive", "evidence": "I looked at the host"}
 UNVERIFIED_STATEMENT = {"attester": "Bob", "statement": "nothing of it is alive", "evidence": "it must be done by now"}
@@ -40,7 +40,7 @@ ENDED = frozenset({"Succeeded", "Failed", "Cancelled", "Quiesced"})
 
 
 class Operators:
-    """All people of one tenant; some look before they say something, others do not."""
+    """One tenant's management clients. An `index` argument selects among the candidates, modulo their number."""
 
     def __init__(self, world: "World", life: Incarnation, namespace: str = HOME) -> None:
         self._world, self.random = world, Random(f"{world.plan.seed} {'operators' if namespace == HOME else namespace}")
@@ -51,29 +51,29 @@ class Operators:
         self._life = life
         self._has_overlap_schedule = self._has_dependencies = False
 
-    # ---- what they do
+    # ---- actions
 
     async def apply(self, variant: int) -> None:
-        """Apply the schedule file in one of its forms."""
+        """Apply a variant of this tenant's schedule file."""
         drawn = schedule_file if self._namespace == HOME else neighbours_file
         await self.change("/v1/apply", drawn(self._world.plan.seed, variant))
 
     async def trigger(self, name: str) -> None:
-        """Trigger a schedule by hand."""
+        """Trigger a manual run."""
         await self.change("/v1/trigger", {"namespace": self._namespace, "name": name})
 
     async def apply_overlap(self, variant: int) -> None:
-        """Apply a schedule whose runs meet, in one of its forms."""
+        """Apply a variant of the schedule whose runs overlap."""
         self._has_overlap_schedule = True
         await self.change("/v1/apply", {"schedules": [overlapping_schedule(self._world.plan.seed, variant)]})
 
     async def apply_dependencies(self, variant: int) -> None:
-        """Apply schedules that run after each other, in one of their forms."""
+        """Apply a variant of the dependent schedules."""
         self._has_dependencies = True
         await self.change("/v1/apply", dependency_file(self._world.plan.seed, variant))
 
     async def trigger_concurrent(self, name: str) -> None:
-        """Trigger a schedule by hand, to run whatever else of it is open."""
+        """Trigger a manual run that bypasses the overlap policy."""
         await self.change("/v1/trigger", {"namespace": self._namespace, "name": name, "overlap": "allow"})
 
     async def set_enabled(self, name: str, enabled: bool) -> None:
@@ -87,17 +87,17 @@ class Operators:
             await self.change("/v1/cancel", {"run_id": runs[index % len(runs)]["run_id"]})
 
     async def show(self, index: int) -> None:
-        """Look at one of the newest runs."""
+        """Read one of the newest runs."""
         runs = [run for run in await self.read("/v1/runs") or () if run["run_id"]]
         if runs:
             await self.read(f"/v1/runs/{runs[index % len(runs)]['run_id']}")
 
     async def read_next(self, name: str) -> None:
-        """Ask when a schedule runs next."""
+        """Read a schedule's next four occurrences."""
         await self.read(f"/v1/next?namespace={self._namespace}&name={name}&n=4")
 
     async def attest(self, index: int) -> None:
-        """Attest one uncertain attempt, if the hosts show that nothing of it is or can come alive."""
+        """Attest one run's Unknown or unresolved attempts, if their jobs have really stopped and cannot start."""
         runs = [
             run
             for state in ("Unknown", "Cancelling")
@@ -114,11 +114,11 @@ class Operators:
                 await self.change("/v1/attest", {**about, **VERIFIED_STATEMENT}, self._recovery)
 
     async def attest_host(self, worker: str) -> None:
-        """Attest all that one lost life of a worker left uncertain, in one statement, after a look at its host."""
+        """Attest each incarnation of a worker whose uncertain jobs have all really stopped."""
         await self._attest_incarnations(worker, verify=True, override=False)
 
     async def attest_unverified(self, index: int, after_s: float, override: bool) -> None:
-        """Attest an attempt by a page that may be old, without a look at any host; some go on against what is heard."""
+        """Read a run and attest its last attempt `after_s` later, without checking whether its job has stopped."""
         runs = [run for run in await self.read("/v1/runs?limit=1000", self._recovery) or () if run["run_id"]]
         doubtful = [run for run in runs if run["state"] in UNCERTAIN] or [run for run in runs if run["state"] in OPEN]
         if not doubtful:
@@ -132,10 +132,11 @@ class Operators:
             )
 
     async def attest_host_unverified(self, worker: str, override: bool) -> None:
-        """The same without a look."""
+        """Attest a worker's incarnations without checking whether their jobs have stopped."""
         await self._attest_incarnations(worker, verify=False, override=override)
 
     async def _attest_incarnations(self, worker: str, *, verify: bool, override: bool) -> None:
+        """Attest a worker's uncertain attempts per incarnation; with `verify`, only where all have really stopped."""
         unknown = await self.read(f"/v1/unknown?worker={worker}", self._recovery) or ()
         for incarnation in sorted({each["incarnation"] for each in unknown}):
             of_it = [each for each in unknown if each["incarnation"] == incarnation]
@@ -152,20 +153,20 @@ class Operators:
             await self._change_with_override("/v1/attest/incarnation", body, self._recovery, override=override)
 
     async def rerun(self, index: int, succeeded: bool, override: bool) -> None:
-        """Run an occurrence that has ended once more, also one that nobody should."""
+        """Request a rerun of a finished run, whether or not that is safe."""
         runs = [run for run in await self.read("/v1/runs?limit=1000") or () if run["run_id"] and run["state"] in ENDED]
         if runs:
             body = {"run_id": runs[index % len(runs)]["run_id"], "succeeded": succeeded}
             await self._change_with_override("/v1/rerun", body, self._operator, override=override)
 
     async def _change_with_override(self, path: str, body: dict[str, Any], who: str, *, override: bool) -> None:
-        """Say that something is quiet, and once more despite the evidence that the refusal named, if they insist."""
+        """Send a mutation. With `override`, follow a `still_alive` refusal with `despite_evidence`."""
         reply = await self.change(path, body, who)
         if override and reply is not None and json.loads(reply.body).get("reason") == "still_alive":
             await self.change(path, {**body, "despite_evidence": "it cannot be"}, who)
 
     async def access_other_tenant(self, what: str, index: int) -> None:
-        """Ask for something that is another tenant's, by the name or id that somebody let slip."""
+        """Attempt the action `what` on an arbitrary run, the home tenant's schedule or the whole cluster."""
         rows = self._world.checker.rows
         run_id = sorted(rows.runs)[index % len(rows.runs)] if rows.runs else "0"
         if what == "show":
@@ -182,17 +183,17 @@ class Operators:
             await self.change(f"/v1/{what}", {"namespace": HOME, "name": "abc"[index % 3]})
 
     async def freeze_for(self, duration_s: float) -> None:
-        """Freeze everything, and end that later."""
+        """Freeze the cluster and unfreeze it after `duration_s`."""
         await self.change("/v1/freeze", {})
         await asyncio.sleep(duration_s)
         await self.change("/v1/unfreeze", {}, tries=PERSISTENT_TRIES)
 
     async def delete(self, name: str) -> None:
-        """Delete a schedule; some apply may bring it back."""
+        """Delete a schedule. A later apply may recreate it."""
         await self.change("/v1/delete", {"namespace": self._namespace, "name": name})
 
     async def restore(self) -> None:
-        """Have a backup restored, and ask for some changes once more that were asked for before."""
+        """Restore a backup, and retry some earlier mutations with their original keys."""
         world = self._world
         for key in world.generations.restore():
             asked = world.checker.answers.mutation(key)
@@ -205,7 +206,7 @@ class Operators:
                 await asyncio.sleep(0.5)
 
     async def backup(self) -> None:
-        """Take a backup from any voter, whatever it has heard lately, and say so."""
+        """Take and check a backup from a random, possibly stale voter, and record it in the cluster."""
         reply = await self._request(
             self.random.choice(self._world.voters), "GET", "/v1/backup", b"", self._operator, None
         )
@@ -214,11 +215,11 @@ class Operators:
             await self.change("/v1/backup", {"voter": origin.voter, "applied_index": origin.applied_index})
 
     async def apply_webhooks(self) -> None:
-        """Apply a schedule of deliveries, and the endpoint that they go to."""
+        """Apply the webhook schedule, the notification rule and their endpoints."""
         await self.change("/v1/apply", delivery_file(self._world.plan.seed))
 
     async def redeliver(self, index: int) -> None:
-        """Send a delivery once more that has ended, whatever came of it."""
+        """Redeliver a finished webhook run, even a successful one."""
         runs = [run for run in await self.read("/v1/runs") or () if run["schedule"] == DELIVERY]
         ended = [run["run_id"] for run in runs if run["state"] not in OPEN and run["run_id"]]
         if ended:
@@ -226,7 +227,10 @@ class Operators:
             await self.change("/v1/redeliver", {"run_id": run_id, "delivered": True})
 
     async def settle(self) -> None:
-        """Disable everything, so that nothing new falls due, and shorten long lines."""
+        """Disable the tenant's schedules and cancel Pending runs beyond `MAX_QUEUED`.
+
+        The home tenant first accepts the clock, unfreezes the cluster and enables the endpoints.
+        """
         names: tuple[str, ...] = (*"ab",)
         if self._namespace == HOME:
             await asyncio.sleep(CLOCK_REPORT_S)
@@ -246,25 +250,25 @@ class Operators:
             await self.change("/v1/cancel", {"run_id": run["run_id"]})
 
     async def enable_endpoints(self) -> None:
-        """Have webhooks sent again to what said that it was gone."""
+        """Enable every disabled endpoint."""
         for each in await self.read("/v1/endpoints") or ():
             if each["state"] == "off":
                 name = {"namespace": each["namespace"], "name": each["name"]}
                 await self.change("/v1/endpoints/enable", name, tries=PERSISTENT_TRIES)
 
     async def cancel_active_runs(self) -> None:
-        """Cancel what still runs: some work would never end by itself. What was on its way may have switched one off."""
+        """Enable any endpoints that in-flight deliveries disabled, and cancel all Active runs."""
         await self.enable_endpoints()
         for run in await self.read("/v1/runs?state=Active&limit=1000") or ():
             await self.change("/v1/cancel", {"run_id": run["run_id"]}, tries=PERSISTENT_TRIES)
 
     async def trigger_fresh_run(self) -> None:
-        """Apply and trigger a schedule of its own."""
+        """Apply and trigger the schedule `FRESH`."""
         body = {"namespace": self._namespace, "name": FRESH, "every_s": 3600, "command": {"argv": ["true"]}}
         await self.change("/v1/apply", {"schedules": [body]}, tries=PERSISTENT_TRIES)
         await self.change("/v1/trigger", {"namespace": self._namespace, "name": FRESH}, tries=PERSISTENT_TRIES)
 
-    # ---- how they ask
+    # ---- requests
 
     async def change(
         self,
@@ -273,7 +277,11 @@ class Operators:
         who: str | None = None,
         tries: int = TRIES,
     ) -> Reply | None:
-        """Send a change under one key, again and again until it is answered or patience ends; None if it never was."""
+        """POST a mutation to random voters under one new idempotency key, recording each response for the checker.
+
+        Sometimes repeats an answered request or gives up early. Returns the last reply, or None if it was lost or
+        `tries` ran out.
+        """
         world, who = self._world, who or self._operator
         key = uuid7(world.clocks["desk"].wall_ms(), self.random)
         raw = json.dumps(body).encode()
@@ -291,7 +299,7 @@ class Operators:
         return None
 
     async def read(self, path: str, who: str | None = None) -> Any:
-        """Read something of any voter; None if nobody answers."""
+        """GET from random voters until one returns 200; check and return the parsed body, or None after `TRIES`."""
         who = who or self._operator
         for _ in range(TRIES):
             voter = self.random.choice(self._world.voters)
@@ -307,6 +315,7 @@ class Operators:
     async def _request(
         self, voter: str, method: str, path: str, body: bytes, who: str, key: str | None
     ) -> Reply | None:
+        """Send one request as `who`. Return None if the reply is lost, or a 503 if it was never sent."""
         headers = {"authorization": f"Bearer {self._world.tokens[who].decode()}"}
         if key is not None:
             headers["idempotency-key"] = key

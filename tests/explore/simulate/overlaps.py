@@ -1,4 +1,4 @@
-"""Who of a schedule's runs may be open beside whom (invariant 7), by the definitions as they stood at each birth."""
+"""Checks overlap policies (invariant 7) against the definition in force when each run was created."""
 
 from collections import defaultdict
 from typing import TYPE_CHECKING, Any
@@ -8,15 +8,15 @@ if TYPE_CHECKING:
 
 Row = dict[str, Any]
 ENDED = frozenset({"Succeeded", "Failed", "Cancelled", "Quiesced", "Skipped"})
-DEFAULT_MAX_CONCURRENT = 10  # `max_concurrent` where a definition does not say
+DEFAULT_MAX_CONCURRENT = 10  # independent of the product's constant
 
 
 class OverlapChecker:
-    """Looks at births and launches, one command after the other.
+    """Checks the runs that each command creates and launches.
 
     Attributes:
-        apart: keys of triggers that were to run whatever else is open.
-        highest_limit: by schedule, the most runs that any of its definitions lets go on at once.
+        apart: idempotency keys of triggers that bypass the overlap policy.
+        highest_limit: by schedule, the highest concurrency limit that it ever had.
         policies: by schedule, the policies that it ever had.
     """
 
@@ -30,19 +30,19 @@ class OverlapChecker:
         self._limits: dict[str, int] = {}
 
     def defined(self, schedule: Row) -> None:
-        """A schedule's row was written."""
+        """Record a schedule's definition, policy and concurrency limit."""
         schedule_id = schedule["schedule_id"]
         self._defined[schedule_id, schedule["definition_revision"]] = schedule["spec"]
         self.policies[schedule_id].add(schedule["spec"].get("overlap", "skip"))
         self.highest_limit[schedule_id] = max(self.highest_limit.get(schedule_id, 1), limit_of(schedule["spec"]))
 
     def before_command(self) -> None:
-        """Remember what is open before a command."""
+        """Snapshot the unfinished runs and the concurrency limits."""
         self._before = {run_id: row for run_id, row in self._rows.runs.items() if not self._rows.is_over(row)}
         self._limits = {each: limit_of(row["spec"]) for each, row in self._rows.schedules.items()}
 
     def after_command(self, created: list[str], launched: list[str]) -> None:
-        """Judge what a command made."""
+        """Check the runs that a command created and launched, and the holder of each schedule's slot."""
         runs = self._rows.runs
         for run_id in created:
             asked = runs[run_id]["trigger_id"] in self.apart or runs[run_id].get("endpoint") is not None
@@ -63,25 +63,28 @@ class OverlapChecker:
             )
 
     def concurrent_runs(self, schedule_id: str) -> list[Row]:
-        """Return the open runs beside a schedule's slot that its overlap counts."""
+        """Return the unfinished runs that count towards a schedule's limit without using its slot."""
         return [row for row in self._open(schedule_id) if row["beside"]]
 
     def _open(self, schedule_id: str) -> list[Row]:
+        """Return a schedule's unfinished runs, except triggers that bypass the overlap policy."""
         runs = self._rows.runs.values()
         mine = [row for row in runs if row["schedule_id"] == schedule_id and not self._rows.is_over(row)]
         return [row for row in mine if row["trigger_id"] not in self.apart]
 
     def _earlier(self, schedule_id: str) -> list[Row]:
-        """Return those that were open before the command and still are."""
+        """Return those of `_open` that were already unfinished before the command."""
         return [row for row in self._open(schedule_id) if row["run_id"] in self._before]
 
     def _check_new_concurrent(self, row: Row) -> None:
+        """Check that the policy is `allow` and that a new concurrent run is within its limit."""
         schedule_id, spec = row["schedule_id"], self._spec(row)
         self._expect(spec["overlap"] == "allow", f"{row['run_id']} is born beside others under {spec['overlap']}")
         count = len(self.concurrent_runs(schedule_id)) + any(not each["beside"] for each in self._earlier(schedule_id))
         self._expect(count <= limit_of(spec), f"{count} runs of {row['schedule']} go on, {limit_of(spec)} may")
 
     def _check_new_queued(self, row: Row) -> None:
+        """Check that the policy's queue has capacity for a new run."""
         schedule_id, spec = row["schedule_id"], self._spec(row)
         queue_limit = {"skip": 0, "queue_one": 1, "queue_all": spec.get("queue_limit", 0)}.get(spec["overlap"])
         if queue_limit is None or not self._earlier(schedule_id):
@@ -94,6 +97,7 @@ class OverlapChecker:
         self._expect(fits, f"{len(waiting)} runs of {row['schedule']} wait in line, {queue_limit} may")
 
     def _check_launch(self, row: Row) -> None:
+        """Check that concurrent runs leave capacity for a run that launches in the schedule's slot."""
         if row["beside"]:
             return
         schedule_id = row["schedule_id"]
@@ -102,12 +106,14 @@ class OverlapChecker:
         self._expect(count < limit, f"{row['run_id']} is launched beside {count} others, {limit} may go on in all")
 
     def _spec(self, row: Row) -> Row:
+        """Return the definition under which a run was created."""
         return self._defined[row["schedule_id"], row["schedule_revision"]]
 
     def _expect(self, condition: object, message: str) -> None:
+        """Report a violation unless the condition holds."""
         self._rows._expect(condition, message)
 
 
 def limit_of(spec: Row) -> int:
-    """Return how many runs a definition lets go on at once."""
+    """Return a definition's maximum number of concurrent runs."""
     return (spec.get("max_concurrent") or DEFAULT_MAX_CONCURRENT) if spec.get("overlap") == "allow" else 1

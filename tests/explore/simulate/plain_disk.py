@@ -1,6 +1,6 @@
-"""A voter's real files where only processes die, never hosts: what was written is there, synced or not.
+"""A voter's real files under process crashes only, so unsynced writes survive.
 
-For power loss there is `tests/explore/raft_faults/disk.py`, which keeps what was synced and is therefore slower.
+`tests/explore/raft_faults/disk.py` also simulates power loss, but is slower.
 """
 
 import gc
@@ -18,13 +18,13 @@ from tests.explore.raft_faults.recording import CHECKPOINT, RAFT
 
 
 class Closing(Protocol):
-    """What a dead process has open."""
+    """A resource to close when its process dies."""
 
     def close(self) -> None: ...
 
 
 class Flush(WalFlush):
-    """The flush of raft.db's WAL with a place to die before and after it; nothing hangs on the sync itself."""
+    """Replaces the WAL sync of raft.db with two crash points."""
 
     def __init__(self, path: Path, point: Callable[[], None]) -> None:
         super().__init__(path)
@@ -36,7 +36,7 @@ class Flush(WalFlush):
 
 
 class Checkpoint(CheckpointStore):
-    """The real store on connections that can die."""
+    """The real checkpoint store, with crash injection on its connections."""
 
     def __init__(self, folder: Path, wrap: Callable[[sqlite3.Connection], CrashingConnection], *rest: Any) -> None:
         self._wrap = wrap
@@ -47,7 +47,7 @@ class Checkpoint(CheckpointStore):
 
 
 class PlainDisk:
-    """The folder of one voter; every life finds it as the one before left it."""
+    """A voter's data directory, which survives restarts unchanged."""
 
     def __init__(self, home: Path, voter: str) -> None:
         self.voter = voter
@@ -58,9 +58,10 @@ class PlainDisk:
     def open(
         self, identity: Identity, machine: StateMachine, point: Callable[[], None], has_space: Callable[[], bool]
     ) -> tuple[LogStore, CheckpointStore]:
-        """Open both stores."""
+        """Open the log and checkpoint stores, with `point` as their crash point."""
 
         def wrap(db: sqlite3.Connection) -> CrashingConnection:
+            """Track a connection for `die` and add crash injection to it."""
             self._open.append(db)
             return CrashingConnection(db, point, has_space)
 
@@ -73,9 +74,9 @@ class PlainDisk:
         return log, self._checkpoint
 
     def die(self, *, power: bool) -> None:
-        """Leave everything where it is; a transaction under way never was, and no lock outlives the process.
+        """Close all files as a crash would, discarding open transactions and releasing locks.
 
-        What it was at is never taken apart, and a cursor there would keep its closed connection reading.
+        Also closes cursors, which the dead process's stack still references and which would keep a read lock.
         """
         assert not power, "this disk does not know what was synced"
         if self._checkpoint is not None:

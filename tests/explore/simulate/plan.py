@@ -1,4 +1,4 @@
-"""What one seed does: a plan drawn beforehand, so that parts of it can be left out while the rest stays as it is."""
+"""Plans are drawn in advance from a seed, so that removing an action leaves the others unchanged."""
 
 import json
 from collections.abc import Callable
@@ -8,20 +8,20 @@ from typing import Any
 
 FAULTY_S = 9.0  # how long faults and operators act
 VOTERS = (3, 3, 3, 5)  # by seed
-P_OVERRIDE = 0.3  # of the people who are shown that they err
-P_WEBHOOKS = 0.3  # of the clusters send webhooks from the start
-P_DEPENDENCIES = 0.5  # of the clusters have schedules that run after each other
-P_GUESTS = 0.5  # of the clusters let people in, and out again
-P_ROTATION = 0.5  # of them get a new value in between
-P_CORRUPTION = 0.3  # of the clusters have a disk that changes what it holds
-P_SECOND_TENANT = 0.5  # of the clusters have a second tenant
-P_VERSION_1 = 0.2  # of the clusters start at version 1
-P_DEDICATED_SLOTS = 0.5  # of the clusters have workers with places for webhooks, or for a pool
+P_OVERRIDE = 0.3  # per attestation or rerun
+P_WEBHOOKS = 0.3  # per plan
+P_DEPENDENCIES = 0.5  # per plan
+P_GUESTS = 0.5  # per plan
+P_ROTATION = 0.5  # per guest
+P_CORRUPTION = 0.3  # per plan
+P_SECOND_TENANT = 0.5  # per plan
+P_VERSION_1 = 0.2  # per plan
+P_DEDICATED_SLOTS = 0.5  # per plan
 
 
 @dataclass(frozen=True)
 class Action:
-    """One thing that happens, whatever else does.
+    """A fault or operator action at a fixed time.
 
     Attributes:
         at_s: seconds after the start.
@@ -42,12 +42,12 @@ class Plan:
     Attributes:
         kind: "faults", or "operations" or "jobs", which use only `version` and `actions`.
         version: the cluster version to start with; None for the latest.
-        slots: of each worker, for all that has no places of its own.
-        webhooks: places of each worker for webhooks alone; 0 for none.
+        slots: each worker's general slots.
+        webhooks: each worker's dedicated webhook slots; 0 for none.
         small: likewise for the pool `small`.
-        wild: how much of the work does not behave.
-        power: whether a death may be one of the host.
-        tenants: a second one shares the cluster, and some workers serve one tenant alone.
+        wild: the share of jobs and deliveries that may misbehave.
+        power: whether a crash may be a power loss.
+        tenants: whether there is a second tenant, with some workers restricted to one.
     """
 
     seed: int
@@ -64,11 +64,11 @@ class Plan:
     actions: tuple[Action, ...] = ()
 
     def only(self, numbers: list[int]) -> "Plan":
-        """Return it with some of its actions only."""
+        """Return a copy with only the actions at these indexes."""
         return replace(self, actions=tuple(self.actions[number] for number in numbers))
 
     def to_json(self) -> str:
-        """Return it as a text that outlives changes of how plans are drawn."""
+        """Serialize the plan, so that it can be replayed even if the generator changes."""
         own = {each.name: getattr(self, each.name) for each in fields(self) if each.name != "actions"}
         if self.kind == "operations":
             own = {key: own[key] for key in ("seed", "kind", "version")}
@@ -77,7 +77,7 @@ class Plan:
 
     @classmethod
     def from_json(cls, text: str) -> "Plan":
-        """Return the plan of such a text."""
+        """Parse the output of `to_json`."""
         own = json.loads(text)
         actions = tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in own.pop("actions"))
         return cls(**own, actions=actions)
@@ -95,7 +95,7 @@ def draw(seed: int) -> Plan:
         wild=random.choice((0.1, 0.4, 0.8)),
         power=random.random() < 0.3,
         tenants=Random(f"{seed} tenants").random()
-        < P_SECOND_TENANT,  # a source of its own: what others draw stays as it is
+        < P_SECOND_TENANT,  # a separate generator leaves other draws unchanged
     )
     places = Random(f"{seed} places")
     if places.random() < P_DEDICATED_SLOTS:
@@ -126,7 +126,7 @@ def _actions(random: Random, plan: Plan) -> list[Action]:
 
 
 def _dependency_actions(random: Random) -> list[Action]:
-    """Draw, for some of the clusters, schedules that run after each other, and what people do to them."""
+    """Draw, for some plans, the creation of dependent schedules and operator actions on them."""
     if random.random() >= P_DEPENDENCIES:
         return []
     drawn = [Action(0.97, "follow", (0,))]
@@ -143,7 +143,7 @@ def _dependency_actions(random: Random) -> list[Action]:
 
 
 def _guest_actions(random: Random) -> list[Action]:
-    """Draw, for some of the clusters, people who are let in and out again."""
+    """Draw, for some plans, visits by operators with temporary credentials."""
     many = random.choice((1, 2, 3)) if random.random() < P_GUESTS else 0
     return [
         Action(
@@ -156,6 +156,7 @@ def _guest_actions(random: Random) -> list[Action]:
 
 
 def _count(random: Random, rate: float) -> int:
+    """Round `rate` up or down at random, preserving its mean."""
     whole = int(rate)
     return whole + (random.random() < rate - whole)
 
@@ -164,18 +165,22 @@ Args = tuple[Any, ...]
 
 
 def _duration_s(random: Random, *limits_s: float) -> float:
+    """Draw a duration between zero and a randomly chosen limit."""
     return round(random.choice(limits_s) * random.random(), 3)
 
 
 def _voter(random: Random, plan: Plan) -> str:
+    """Draw a voter's name or "owner"."""
     return random.choice(("owner", "owner", *(f"node{rank}" for rank in range(1, plan.voters + 1))))
 
 
 def _worker(random: Random, plan: Plan) -> str:
+    """Draw a worker's name."""
     return f"worker{random.randint(1, plan.workers)}"
 
 
 def _host(random: Random, plan: Plan) -> str:
+    """Draw a voter, a worker or "owner"."""
     return random.choice((_voter, _worker))(random, plan)
 
 
@@ -183,17 +188,19 @@ LEAP_S = 35 * 86_400.0
 
 
 def _kill_voter(random: Random, plan: Plan) -> Args:
+    """Draw the arguments of `Faults.kill` for a voter."""
     how = random.choice(("now", "steps", "places", "places"))
     return _voter(random, plan), how, random.randint(1, 150), _duration_s(random, 0.1, 0.5, 1.5, 3.0)
 
 
 def _kill_worker(random: Random, plan: Plan) -> Args:
+    """Draw the arguments of `Faults.kill` for a worker."""
     how = random.choice(("now", "steps", "places", "places"))
     return _worker(random, plan), how, random.randint(1, 40), _duration_s(random, 0.1, 0.5, 1.5, 3.0)
 
 
 def _partition(random: Random, plan: Plan) -> Args:
-    """One host from some others: in, out, or both ways."""
+    """Draw the arguments of `Faults.partition`."""
     return (
         random.choice((_host(random, plan), _voter(random, plan), "desk")),
         random.choice(("both", "both", "in", "out")),
@@ -204,6 +211,7 @@ def _partition(random: Random, plan: Plan) -> Args:
 
 
 def _slow(random: Random, plan: Plan) -> Args:
+    """Draw the arguments of `Faults.add_latency`."""
     return (
         *(_host(random, plan), _voter(random, plan), random.choice((0.05, 0.3, 1.0))),
         _duration_s(random, 1.0, 4.0),
@@ -211,7 +219,7 @@ def _slow(random: Random, plan: Plan) -> Args:
 
 
 def _when(random: Random, plan: Plan) -> Args:
-    """Strike just when an attempt has come into a state."""
+    """Draw the arguments of `Faults.on_attempt_state`."""
     state = random.choice(("Claimed", "Admitted", "Admitted", "Accepted", "Cancelling", "Succeeded", "Unknown"))
     what = random.choice(("kill worker", "kill worker", "drain worker", "stall worker", "kill owner", "stall owner"))
     return (
@@ -224,25 +232,29 @@ def _when(random: Random, plan: Plan) -> Args:
 
 
 def _stall(random: Random, plan: Plan) -> Args:
+    """Draw the arguments of `Faults.stall`."""
     return _host(random, plan), _duration_s(random, 0.3, 1.0, 2.0, 4.0)
 
 
 def _clock(random: Random, plan: Plan) -> Args:
+    """Draw the arguments of `Faults.step_clock`. Only a step of `LEAP_S` is temporary."""
     who = random.choice((_host(random, plan), _voter(random, plan), "all"))
     step_s = random.choice((0.5, -0.5, 3.0, -3.0, 90.0, -90.0, 4_000.0, LEAP_S, LEAP_S))
     return (who, step_s, _duration_s(random, 1.0, 4.0)) if step_s == LEAP_S else (who, step_s)
 
 
 def _unverified_attestation(random: Random, _: Plan) -> Args:
-    """Which attempt, how old the page is, and whether they insist."""
+    """Draw the arguments of `Operators.attest_unverified`."""
     return random.randrange(100), _duration_s(random, 0.0, 0.0, 1.0, 3.0), random.random() < P_OVERRIDE
 
 
 def _rerun(random: Random, _: Plan) -> Args:
+    """Draw the arguments of `Operators.rerun`."""
     return random.randrange(100), random.random() < P_OVERRIDE, random.random() < P_OVERRIDE
 
 
 def _neighbour(random: Random, plan: Plan) -> Args:
+    """Draw the name and arguments of an action of the second tenant."""
     acts: tuple[tuple[str, Callable[[Random, Plan], Args]], ...] = (
         ("apply", lambda random, _: (random.randrange(5),)),
         ("trigger", lambda random, _: (random.choice("ab"),)),
@@ -297,5 +309,5 @@ _KINDS: tuple[tuple[float, str, Callable[[Random, Plan], Args]], ...] = (
     (0.4, "attest host unseen", lambda random, plan: (_worker(random, plan), random.random() < P_OVERRIDE)),
     (1.5, "rerun", _rerun),
     (1.0, "next", lambda random, _: (random.choice("abcde"),)),
-    (6.0, "neighbour", _neighbour),  # the last one: nobody draws after it
+    (6.0, "neighbour", _neighbour),  # must be last: single-tenant plans omit it
 )

@@ -1,4 +1,4 @@
-"""The product's own log, silenced: thousands of seeds have a lot to say."""
+"""Silences the product's logging during simulations."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -7,13 +7,13 @@ import structlog
 
 
 def quiet() -> None:
-    """Let nothing of the product log in this process."""
+    """Drop all structlog events in this process from now on."""
     structlog.configure(processors=[_drop])
 
 
 @contextmanager
 def logs_silenced() -> Iterator[None]:
-    """Let nothing of the product log meanwhile."""
+    """Drop all structlog events for the duration of the block."""
     before = structlog.get_config()
     quiet()
     try:

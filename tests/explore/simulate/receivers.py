@@ -1,4 +1,4 @@
-"""The tenant's side of deliveries: it fails, hangs, loses answers and is away, and remembers all that ever came."""
+"""Simulated webhook endpoints that fail, hang and lose responses, and record every request."""
 
 import json
 from collections import defaultdict
@@ -13,19 +13,19 @@ if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
 TIMEOUT_MS: Final = 1_000
-"""Of every endpoint."""
+"""The timeout of every endpoint."""
 FAILURE_STATUSES: Final = (500, 503, 410, None, None)
-"""How a delivery is answered if not well; None: the answer is lost."""
+"""None stands for a lost response."""
 
 
 @dataclass(frozen=True)
 class Reception:
-    """What becomes of one try.
+    """The fate of one delivery attempt.
 
     Attributes:
-        lasts_s: until its answer, or until its worker gives up.
+        lasts_s: time until the response or the worker's timeout.
         arrives: the receiver gets the request.
-        status: of the answer; None if none comes back whole.
+        status: the HTTP status, or None if no complete response arrives.
     """
 
     lasts_s: float = 0.05
@@ -46,7 +46,7 @@ class Receivers:
         self.received: dict[str, list[promises.Delivery]] = defaultdict(list)
 
     def reception(self, claim: Claim) -> Reception:
-        """Draw what becomes of a try; the same whatever else the plan holds."""
+        """Draw a delivery attempt's fate, independently of the plan's actions."""
         random = Random(f"{self._world.plan.seed} receives {claim.scheduled_for} {claim.binding.attempt}")
         if self.healthy or random.random() >= self._world.plan.wild:
             return Reception(0.02 + 0.2 * random.random())
@@ -54,22 +54,22 @@ class Receivers:
         return Reception(lasts_s, random.random() < 0.8, random.choice(FAILURE_STATUSES))
 
     def receive(self, claim: Claim) -> None:
-        """A request has arrived."""
+        """Record the arrival of a delivery's request."""
         assert isinstance(claim.target, WebhookTarget)
         self._world.note("received", run=(claim.binding.run_id, claim.binding.attempt))
         self.received[claim.binding.run_id].append(promises.Delivery(claim.idempotency_key, claim.target.body))
 
     def check(self) -> None:
-        """Judge, once everything is at rest, what came of each occurrence."""
+        """Once settled, check at-least-once delivery, idempotency keys and notifications."""
         checker = self._world.checker
         keys: dict[str, str] = {}
         for run_id, run in checker.rows.runs.items():
             if run["endpoint"] is None or run_id in checker.rows.forgotten or run["state"] == "Pending":
-                continue  # what waits while all is at rest waits for room that work takes which nobody ends
+                continue  # a run that is still Pending waits for a slot held by a job that never exits
             had_time = run["ended_ms"] is None or run["ended_ms"] < run["closes_ms"]
             received = self.received[run_id]
             if self._world.generations.has_restored:
-                # The backup may hold another definition than the one that was sent before, never another key.
+                # A restore may change the body, but never the key.
                 received = [each._replace(body="") for each in received]
             judged = promises.Run(run["state"], bool(run["cancelled"]), run["reopened_after"], None, delivers=True)
             checker.report_all(run_id, promises.check_delivery(judged, received, had_time=had_time))
@@ -78,11 +78,11 @@ class Receivers:
         self._check_notifications()
 
     def _check_notifications(self) -> None:
-        """Judge whether whoever reads the notices was told of each run that nobody could tell the end of."""
+        """Check that notifications covered every run that became Unknown, unless some are pending or cancelled."""
         rows = self._world.checker.rows
         notes = [run for run_id, run in rows.runs.items() if self._is_notification(run_id)]
         if any(run["state"] == "Pending" or run["cancelled"] for run in notes):
-            return  # not all that there is to tell has come, or somebody did not want it
+            return  # the received notifications are incomplete
         notices = [
             json.loads(received[0].body)
             for run_id, received in self.received.items()
@@ -93,5 +93,5 @@ class Receivers:
         self._world.checker.report_all("notices", promises.check_notifications(rows.lost, notified, unnamed=unnamed))
 
     def _is_notification(self, run_id: str) -> bool:
-        run = self._world.checker.rows.runs.get(run_id)  # a restore may have forgotten it
+        run = self._world.checker.rows.runs.get(run_id)  # may have been lost in a restore
         return run is not None and run["occurrence"].startswith("notice/")

@@ -1,4 +1,4 @@
-"""What callers were told, held against what is there later."""
+"""Checks API responses against each other and against the final checkpoint."""
 
 import json
 import sqlite3
@@ -18,10 +18,10 @@ NOT_FOUND = 404
 
 @dataclass
 class Mutation:
-    """One change under one key, and all that was answered to it.
+    """One mutation, identified by its idempotency key, and all its definite responses.
 
     Attributes:
-        uncertain: a request of it was lost, or answered as unknown.
+        uncertain: some request got no response or an unknown outcome.
     """
 
     who: str
@@ -36,21 +36,21 @@ class Mutation:
 
 
 class ResponseChecker:
-    """Every change that was asked for."""
+    """Records every mutation and response, and reports violations to the world's checker."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
         self.changes: list[Mutation] = []
         self._by_key: dict[str, Mutation] = {}
-        self.spent: set[str] = set()  # keys that a restore has forgotten: whatever they did is done
+        self.spent: set[str] = set()  # keys lost in a restore; they must not take effect again
 
     def restored(self, db: sqlite3.Connection) -> None:
-        """A backup is the next generation: what it does not know of may have been done, and is never done again."""
+        """Mark as spent the keys that the restored checkpoint lacks."""
         kept = {key for (key,) in db.execute("SELECT key FROM operations")}
         self.spent |= self._by_key.keys() - kept
 
     def record_request(self, who: str, path: str, key: str, body: dict[str, Any]) -> Mutation:
-        """Somebody asks for a change."""
+        """Record and return a mutation that is about to be sent."""
         self._world.note("ask", who=who, path=path, body=body, key=key)
         mutation = Mutation(who, path, key, body, self._world.loop.now_s)
         mutation.version = self._world.checker.version
@@ -59,19 +59,19 @@ class ResponseChecker:
         return mutation
 
     def mutation(self, key: str) -> Mutation:
-        """Return a change by its key."""
+        """Return a recorded mutation by its idempotency key."""
         return self._by_key[key]
 
     def requested_at_s(self, key: str) -> float:
-        """Return when a change was first asked for."""
+        """Return the virtual time of a mutation's first request."""
         return self._by_key[key].called_s
 
     def record_response(self, mutation: Mutation, voter: str, reply: Reply | None) -> None:
-        """One request of a change was answered, or its reply was lost."""
+        """Record a response, or None if lost. Check that retries agree and that spent keys are refused."""
         if reply is None:
             mutation.uncertain = True
             return
-        if reply.status == UNAUTHORIZED:  # certainly not done; only of a guest some voter may not have heard yet
+        if reply.status == UNAUTHORIZED:  # not done; only a guest's credential may have yet to reach a voter
             self._world.checker.expect(mutation.who.startswith("guest"), f"{voter} does not know {mutation.who}")
             return
         document = json.loads(reply.body)
@@ -95,13 +95,13 @@ class ResponseChecker:
         mutation.responses.append(document)
 
     def reported(self, item: dict[str, Any], answer: dict[str, Any]) -> None:
-        """A worker's report was answered: what is recorded is there."""
+        """Check that a worker's report that was answered `recorded` is reflected in the attempt's row."""
         key = (item["run_id"], item["attempt"])
         row = self._world.checker.rows.attempts.get(key, {})
         if answer["kind"] != "recorded":
             return
         state = row.get("state")
-        is_lost = row.get("reason") == "no_answer"  # a delivery's try, which is Failed or Cancelled then
+        is_lost = row.get("reason") == "no_answer"  # a delivery attempt, which is then Failed or Cancelled
         fits = {
             "finish": state in {"Succeeded", "Failed"},
             "confirm_stopped": state == "Cancelled",
@@ -109,7 +109,7 @@ class ResponseChecker:
             "accept": row.get("execution_id") == item.get("execution_id"),
             "hand_over": row.get("handed_by") == item.get("by"),
             "quiet": state in {"Unknown", "Cancelled", "Quiesced"} or is_lost,
-            # The host's proof may come in the same message, and settles what was uncertain: a stop, too, if one was asked for.
+            # Proof of exit may arrive in the same message and resolve the attempt, including a pending stop.
             "cannot_tell": state in {"Unknown", "Cancelling", "Quiesced"}
             or is_lost
             or (state == "Cancelled" and row.get("cancelling_ms") is not None)
@@ -118,7 +118,7 @@ class ResponseChecker:
         self._world.checker.expect(fits[item["kind"]], f"{item['kind']} of {key} was recorded: {row}")
 
     def record_read(self, who: str, path: str, document: Any, called_s: float, reply: Reply) -> None:
-        """Something was read; what comes from a voter that could not ask the owner is not linearizable, and says so."""
+        """Check a read's namespace scope. Unless marked stale, record it for the forecast and linearizability checks."""
         self._world.checker.check_visibility(who, reply.body.decode())
         if STALE in reply.headers:
             return
@@ -130,7 +130,7 @@ class ResponseChecker:
             self._world.checker.linear.record_observation(document["run_id"], called_s, told)
 
     def _record_observation(self, mutation: Mutation, document: dict[str, Any]) -> None:
-        """The first answer to a cancel or a trigger says something of its run."""
+        """Add what the first response to a cancel or trigger reveals about its run to the client history."""
         told = self._world.checker.linear.record_observation
         if mutation.path == "/v1/cancel" and "status" not in document:
             told(mutation.body["run_id"], mutation.called_s, Observation(cancelled=True))
@@ -140,7 +140,7 @@ class ResponseChecker:
             told(document["run_id"], mutation.called_s, Observation())
 
     def check(self, name: str, db: sqlite3.Connection) -> None:
-        """Hold one voter's rows, at the end, against all that was told."""
+        """Check a voter's final tables: acknowledged mutations are stored, and those reported as not done are absent."""
         expect = self._world.checker.expect
         kept = {key for (key,) in db.execute("SELECT key FROM operations")}
         for mutation in self.changes:
@@ -151,7 +151,7 @@ class ResponseChecker:
                 expect(not is_stored, f"{name} has done what is beyond a credential: {mutation}")
             elif mutation.responses and mutation.responses[0].get("status", 200) in {200, 404, 409, 422}:
                 forgotten = mutation.responses[0].get("reason") in {"key_too_old", "key_reused", "key_before_restore"}
-                # A bound credential is refused before the checkpoint is asked if there is no such run.
+                # A scoped credential's request for a missing run is refused before it reaches the checkpoint.
                 no_run = (
                     mutation.responses[0].get("status") == NOT_FOUND and self._world.scope_of(mutation.who) is not None
                 )
@@ -161,7 +161,7 @@ class ResponseChecker:
                 expect(not is_stored, f"{name} has done what was answered as not done: {mutation}")
 
     def _is_out_of_scope(self, mutation: Mutation) -> bool:
-        """Whether it was about something beyond the namespaces of whoever asked: there is nothing of it on record."""
+        """Return whether a mutation targets a namespace outside its caller's scope."""
         scope, run = (
             self._world.scope_of(mutation.who),
             self._world.checker.rows.runs.get(mutation.body.get("run_id", "")),
@@ -170,6 +170,7 @@ class ResponseChecker:
         return scope is not None and about is not None and about not in scope
 
     def _check_effect(self, name: str, db: sqlite3.Connection, mutation: Mutation) -> None:
+        """Check that a successful trigger, cancellation or attestation is visible in a voter's tables."""
         if "status" in mutation.responses[0]:  # a problem: refused
             return
         expect = self._world.checker.expect

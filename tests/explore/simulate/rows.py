@@ -1,4 +1,4 @@
-"""The replicated rows as anybody with a SQLite shell sees them, one command after the other, and what they must obey."""
+"""Mirrors the replicated rows with plain SQL after each command, and checks every change."""
 
 import json
 import sqlite3
@@ -22,7 +22,7 @@ BOUND = ("worker", "incarnation", "ledger", "digest", "authority", "epoch")
 
 
 class Rows:
-    """What the newest applied command left, and whether it may have."""
+    """The rows after the newest applied command, including pruned ones. Reports violations to the world's checker."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
@@ -41,13 +41,14 @@ class Rows:
         self.head: Row = {"epoch": 0, "revision": 0}
         self.tokens: dict[int, Key] = {}
         self.forgotten: set[str] = set()  # runs that were pruned
-        self.lost: set[str] = set()  # runs that nobody could tell the end of, while a rule was there to be told
+        self.lost: set[str] = set()  # runs that became Unknown while a notification rule was active
         self.newest_token = 0
         self._generation = 1  # before the command
         self._frozen = False  # before the command, and after it
-        self._floors: dict[str, int] = {}  # up to where schedules that the command changed were pruned before it
+        self._floors: dict[str, int] = {}  # the previous prune time of each schedule that the command changed
 
     def _expect(self, condition: object, message: str) -> None:
+        """Report a violation unless the condition holds."""
         self._world.checker.expect(condition, message)
 
     def attempts_of(self, run_id: str) -> list[Row]:
@@ -55,7 +56,7 @@ class Rows:
         return [self.attempts[run_id, n] for n in self._numbers.get(run_id, ())]
 
     def restored(self, db: sqlite3.Connection, newest_token: int) -> None:
-        """Take in what the beginning of a generation has changed; its tokens outgrow all that there ever were."""
+        """Observe the rows that a restore changed. Later fencing tokens must exceed `newest_token`."""
         self.newest_token = newest_token
         revision = _fetch_row(db, "SELECT revision FROM head")["revision"]
         changed = [
@@ -69,10 +70,10 @@ class Rows:
         ]
         self.observe_command(db, changed)
 
-    # ---- taking a command in
+    # ---- commands
 
     def observe_command(self, db: sqlite3.Connection, changed: list[str]) -> None:
-        """Look at every row that a command says it changed."""
+        """Read, store and check the head and each row in `changed`, named KIND:KEY."""
         before = self.head
         self.overlaps.before_command()
         self._created, self._launched, self._floors = [], [], {}
@@ -111,6 +112,7 @@ class Rows:
             self._check_capacity(key)
 
     def _observe_schedule(self, schedule_id: str, row: Row) -> None:
+        """Store a schedule's row, check that its watermark has not moved back, and notify the other checkers."""
         before = self.schedules.get(schedule_id)
         if row:
             row["spec"] = json.loads(row["spec"] or b"{}")
@@ -125,11 +127,11 @@ class Rows:
                 self._world.checker.views.edited(before, row)
 
     def observe_prune(self, db: sqlite3.Connection, moved: set[str]) -> None:
-        """Something was forgotten: only what has ended, and is old, or has as many newer ones as its schedule keeps.
+        """Record pruned runs, and check that each was finished, was past retention and left no attempts behind.
 
         Args:
             db: after the command.
-            moved: runs that other operations of the same command changed: nobody saw how they ended.
+            moved: runs that the same command also changed, whose final state was never visible.
         """
         kept = {run_id for (run_id,) in db.execute("SELECT run_id FROM runs")}
         gone = sorted(self.runs.keys() - kept - self.forgotten)
@@ -151,6 +153,7 @@ class Rows:
         self._expect(not left, f"attempts {left[:3]} of forgotten runs are left")
 
     def _is_prunable(self, row: Row, moved: set[str]) -> bool:
+        """Return whether a finished run is past its retention or has at least `keep` newer finished runs."""
         spec = self.schedules[row["schedule_id"]]["spec"]
         if row["ended_ms"] <= self.head["now_ms"] - spec["retention_s"] * 1_000:
             return True
@@ -168,6 +171,7 @@ class Rows:
     # ---- attempts
 
     def _observe_attempt(self, key: Key, row: Row) -> None:
+        """Store an attempt's row, check its binding, permit and transition, and announce a state change."""
         before = self.attempts.get(key)
         if not row:  # pruned
             return
@@ -196,6 +200,7 @@ class Rows:
             self._world.checker.attempt_moved(key, before, row)
 
     def _check_permit(self, key: Key, before: Row | None, row: Row) -> None:
+        """Check that permits and fences are permanent, and record and check any new fencing token."""
         if before is not None:
             had = before["token"]
             self._expect(had is None or had == row["token"], f"the permit of {key} changed: {had}, {row['token']}")
@@ -209,17 +214,18 @@ class Rows:
             self.tokens[token], self.newest_token = key, max(token, self.newest_token)
 
     def _check_new_attempt(self, key: Key) -> None:
+        """Check that an attempt was not claimed during a freeze."""
         self._expect(
             self.attempts[key]["state"] != "Claimed" or self._freeze_allows(key), f"{key} is claimed while frozen"
         )
 
     def _freeze_allows(self, key: Key) -> bool:
-        """Return whether an attempt may begin: a freeze stops all but notices."""
+        """Return whether an attempt may start: a freeze blocks all but notifications."""
         run = self.runs.get(key[0])
         return not self._frozen or (run is not None and _is_notification(run))
 
     def _check_capacity(self, key: Key) -> None:
-        """A claim is taken only where its pool has room, and only one run of a schedule is under way."""
+        """Check that a new claim does not exceed its pool's limit."""
         row = self.attempts[key]
         if row["state"] == "Claimed" and row["revision"] == self.head["revision"]:
             pool = row["authority"]
@@ -232,6 +238,7 @@ class Rows:
     # ---- runs
 
     def _observe_run(self, run_id: str, row: Row) -> None:
+        """Store a run's row, check its creation or transition, and notify the other checkers."""
         before = self.runs.get(run_id)
         if not row:  # pruned
             return
@@ -274,7 +281,7 @@ class Rows:
         return upstream_of(self.schedules[run["schedule_id"]]) is not None
 
     def _has_notification_rule(self, run: Row) -> bool:
-        """Whether a rule of the run's namespace was there before this command."""
+        """Return whether the run's namespace had an active notification rule before this command."""
         return any(
             each["listens"] and each["enabled"] and each["deleted_ms"] is None
             for each in self.schedules.values()
@@ -282,12 +289,13 @@ class Rows:
         )
 
     def is_over(self, run: Row) -> bool:
-        """Return whether a run counts no more for its schedule: it has ended, or what is open of it was released."""
+        """Return whether a run is finished or all its unfinished attempts are released."""
         if run["state"] not in {"Unknown", "Cancelling"}:  # of thousands of runs, most
             return run["state"] in ENDED_RUN
         return all(each["released"] for each in self.attempts_of(run["run_id"]) if each["state"] not in ENDED)
 
     def _check_overlap(self, row: Row) -> None:
+        """Check that at most one run is using the slot of this run's schedule."""
         if row["beside"] or row["state"] not in {"Active", "Unknown", "Cancelling"}:
             return
         under_way = [
@@ -303,6 +311,7 @@ class Rows:
 
 
 def _fetch_row(db: sqlite3.Connection, sql: str, *values: object) -> Row:
+    """Return a query's first row by column name, or an empty dictionary."""
     cursor = db.execute(sql, values)
     found = cursor.fetchone()
     return {} if found is None else dict(zip((column[0] for column in cursor.description), found, strict=True))

@@ -1,4 +1,4 @@
-"""What holds of an attempt's ways beside the invariants, judged by the rows as they change."""
+"""Checks rules for attempt transitions beyond the numbered invariants."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -10,27 +10,29 @@ Row = dict[str, Any]
 
 
 class AttemptRules:
-    """Names what is against a rule."""
+    """Reports violations of the rules on retired incarnations, quiescence and deliveries."""
 
     def __init__(self, rows: "Rows") -> None:
         self._rows = rows
         self._attested: set[tuple[str, str]] = set()
 
     def attempt(self, key: Key, before: Row | None, row: Row) -> None:
-        """An attempt's row was written."""
+        """Check a write that creates an attempt or changes its state."""
         if before is None:
             self._check_new_attempt(key, row)
         elif before["state"] != row["state"]:
             self._check_transition(key, before, row)
 
     def retired(self, worker: str, incarnation: str) -> None:
-        """A human attested all that a lost life had left."""
+        """Record that a worker incarnation was attested as lost."""
         self._attested.add((worker, incarnation))
 
     def _check_new_attempt(self, key: Key, row: Row) -> None:
+        """Check that an attempt is not claimed for a retired incarnation."""
         self._expect((row["worker"], row["incarnation"]) not in self._attested, f"{key} is claimed for a retired life")
 
     def _check_transition(self, key: Key, before: Row, row: Row) -> None:
+        """Check that a permit or quiescence is justified, and that a delivery never needs manual recovery."""
         was, state = before["state"], row["state"]
         life = (row["worker"], row["incarnation"])
         if state == "Admitted":
@@ -47,4 +49,5 @@ class AttemptRules:
             self._expect(state not in {"Unknown", "Quiesced"}, f"{key} is a delivery's, and waits for a human")
 
     def _expect(self, condition: object, message: str) -> None:
+        """Report a violation unless the condition holds."""
         self._rows._expect(condition, message)

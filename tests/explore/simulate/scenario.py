@@ -1,4 +1,4 @@
-"""One scenario from its plan: the plan acts, then everything is healed, then everything must come to rest."""
+"""Runs a plan: its actions, then recovery, then the final checks."""
 
 import asyncio
 import gc
@@ -27,7 +27,7 @@ DRAW = {"operations": draw_operations, "faults": draw, "jobs": draw_jobs}
 
 @dataclass(frozen=True)
 class ScenarioResult:
-    """How a scenario ended."""
+    """The result of a fault plan, with its closed world."""
 
     plan: Plan
     violations: list[str]
@@ -61,13 +61,13 @@ def run_plan(plan: Plan) -> ScenarioResult | Scenario:
 
 
 def run_seed(seed: int) -> ScenarioResult:
-    """Run a seed."""
+    """Draw and run a seed's fault plan."""
     return run_plan(draw(seed))
 
 
 @contextmanager
 def _gc_disabled() -> Iterator[None]:
-    """Let no garbage be collected meanwhile: when it is depends on all that ran before."""
+    """Collect garbage, then disable collection in the block, because its timing would break exact replay."""
     gc.collect()
     gc.disable()
     try:
@@ -77,6 +77,7 @@ def _gc_disabled() -> Iterator[None]:
 
 
 async def _run_world(world: World) -> None:
+    """Start all processes and run the fault phase, then the recovery phase unless there was a violation."""
     acting = ActionRunner(world)
     world.network.keep_linked()
     for name in (*world.voters, *world.workers):
@@ -84,7 +85,7 @@ async def _run_world(world: World) -> None:
     for action in world.plan.actions:
         world.loop.after(action.at_s, None, acting.perform, action)
     began_s = world.loop.now_s
-    while world.loop.now_s < began_s + FAULTY_S + 0.5 + world.pause_s and not world.checker.violations:  # noqa: ASYNC110 - it looks from outside
+    while world.loop.now_s < began_s + FAULTY_S + 0.5 + world.pause_s and not world.checker.violations:  # noqa: ASYNC110 - polls the simulation from outside
         await asyncio.sleep(0.1)
     if not world.checker.violations:
         await Healing(world, acting).run()

@@ -1,4 +1,4 @@
-"""What people apply: schedules drawn from the seed and from which variant of a file it is."""
+"""Bodies for `/v1/apply`, drawn from a seed and a variant number."""
 
 from random import Random
 from typing import Any
@@ -14,18 +14,15 @@ RETRIES: tuple[dict[str, Any], ...] = (
 )
 DELIVERY = "delivery"
 DEADLINE_S = 600
-"""Time enough for a delivery to arrive after all faults; what an outage leaves to send must be sent in `SETTLE_S`."""
+"""Long enough to outlast the faults, and short enough that an outage's backlog drains within `SETTLE_S`."""
 OVERLAPPING = "e"
 NOTIFICATION_RULE = "news"
 DEPENDENCY_CHAIN = "fghi"
-"""Schedules that run after each other, and those with a calendar, of which one may be in shadow."""
+"""The names of the schedules in `dependency_file`."""
 
 
 def delivery_file(seed: int) -> dict[str, Any]:
-    """Return the body of an apply: a schedule of deliveries, which have all the time that they may need, and where to.
-
-    Beside them a rule, whose notices somebody reads.
-    """
+    """Return an apply body with a webhook schedule, a notification rule and an endpoint for each."""
     random = Random(f"{seed} delivery")
     endpoint = {
         "namespace": HOME,
@@ -57,7 +54,7 @@ def delivery_file(seed: int) -> dict[str, Any]:
 
 
 def overlapping_schedule(seed: int, variant: int) -> dict[str, Any]:
-    """Return a schedule whose runs meet: a policy, its limits, jitter and catch-up, drawn from seed and variant."""
+    """Return a frequent schedule with a random overlap policy, limits, jitter and catch-up."""
     random = Random(f"{seed} meeting {variant}")
     overlap = random.choice(("queue_one", "queue_all", "allow", "allow", "skip", "cancel_previous"))
     limits = {
@@ -78,7 +75,7 @@ def overlapping_schedule(seed: int, variant: int) -> dict[str, Any]:
 
 
 def dependency_file(seed: int, variant: int) -> dict[str, Any]:
-    """Return the body of an apply: `g` after `f` after a schedule with a calendar, and `h` in shadow or not."""
+    """Return an apply body in which `g` runs after `f`, and `f` after `h` or `i`. `h` may be in shadow mode."""
     random = Random(f"{seed} following {variant}")
 
     def draw_schedule(name: str, **trigger: Any) -> dict[str, Any]:
@@ -98,13 +95,13 @@ def dependency_file(seed: int, variant: int) -> dict[str, Any]:
 
 
 def neighbours_file(seed: int, variant: int) -> dict[str, Any]:
-    """Return the body of an apply of the other tenant: schedules of the same names, in the pool that all share."""
+    """Return the second tenant's apply body: schedules `a` and `b` in the shared default pool."""
     schedules = schedule_file(seed, variant + 100)["schedules"][:2]
     return {"schedules": [{**each, "namespace": NEIGHBOUR, "pool": "default"} for each in schedules]}
 
 
 def schedule_file(seed: int, variant: int) -> dict[str, Any]:
-    """Return the body of an apply: some schedules, drawn from seed and variant."""
+    """Return an apply body with the interval schedules `a` to `c`, the cron schedule `d` and the pool `small`."""
     random = Random(f"{seed} file {variant}")
     schedules: list[dict[str, Any]] = [
         {
@@ -119,7 +116,7 @@ def schedule_file(seed: int, variant: int) -> dict[str, Any]:
         for name in "abc"
     ]
     schedules[2]["retention_s"] = random.choice((2, 3600))
-    bounded = Random(f"{seed} keep {variant}")  # a source of its own: what others draw stays as it is
+    bounded = Random(f"{seed} keep {variant}")  # a separate generator leaves other draws unchanged
     for each in schedules:
         if bounded.randrange(3) == 0:
             each["keep"] = bounded.choice((1, 2, 5))

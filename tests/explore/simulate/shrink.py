@@ -1,4 +1,4 @@
-"""Leaves out of a failing plan whatever it fails without."""
+"""Minimizes a failing plan by removing actions."""
 
 import re
 from collections.abc import Callable
@@ -11,17 +11,16 @@ _VARYING = re.compile(r"[0-9a-f]{8}-[0-9a-f-]{27}|\d+(\.\d+)?|node\w*|worker\w*"
 
 
 def kind_of(violation: str) -> str:
-    """Return what a violation says, without who, where and how much."""
+    """Return the start of a violation's message, without IDs, host names or numbers."""
     return _VARYING.sub("", violation)[:48]
 
 
 def shrink(plan: Plan, kind: str, fails: Callable[[Plan, str], bool] | None = None) -> Plan:
-    """Return a part of a failing plan that still finds a violation of this kind; no single action can be left out.
+    """Remove actions for as long as the plan still fails the same way, trying at most `MAX_RUNS` candidates.
 
     Args:
-        plan: what failed.
-        kind: as `kind_of` says of its first violation.
-        fails: whether a plan finds it too; runs it by default.
+        kind: the `kind_of` the violation to preserve.
+        fails: tests a candidate; by default `reproduces`.
     """
     fails = fails or reproduces
     kept, width, runs = list(range(len(plan.actions))), max(1, len(plan.actions) // 2), 0
@@ -39,5 +38,5 @@ def shrink(plan: Plan, kind: str, fails: Callable[[Plan, str], bool] | None = No
 
 
 def reproduces(plan: Plan, kind: str) -> bool:
-    """Run a plan; whether it finds a violation of this kind."""
+    """Run a plan and return whether it has a violation of this kind."""
     return kind in map(kind_of, run_plan(plan).violations)

@@ -35,6 +35,7 @@ def run_one(kind, seed):
 
 
 def _results(kind, options):
+    """Run the requested seeds, in a process pool unless `--jobs` is 1, and yield their results in order."""
     run, seeds = partial(run_one, kind), range(options.first, options.first + options.seeds)
     if options.jobs == 1:
         yield from map(run, seeds)
@@ -45,7 +46,7 @@ def _results(kind, options):
 
 
 def _run_kind(kind, options):
-    """Return how many seeds had violations."""
+    """Run one kind of plan, saving failures and printing coverage; return how many seeds had violations."""
     started_s = reported_s = time.monotonic()
     counters, done, failed = defaultdict(Counter), 0, 0
     for done, (plan, violations, counted) in enumerate(_results(kind, options), start=1):
@@ -68,6 +69,7 @@ def _run_kind(kind, options):
 
 
 def _save(plan, violations, directory):
+    """Print a failing plan, its first violations and a replay command, and write the plan to `directory`."""
     path = directory / f"{plan.kind}-{plan.seed}.json"
     print(*(f"seed {plan.seed}: {violation[:600]}" for violation in violations[:3]), sep="\n")
     print(f"  plan: {plan.to_json()}")
@@ -77,6 +79,7 @@ def _save(plan, violations, directory):
 
 
 def _fault_coverage(counters):
+    """Yield report lines on crash table and transition coverage."""
     attempts, runs = coverage.tables()
     yield "crash table rows:"
     yield from (f"  {counters['crashes'][row]:6}  {row}" for row in crash_rows.ROWS)

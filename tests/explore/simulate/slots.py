@@ -1,4 +1,4 @@
-"""How much work each worker of a plan may have at once, counted by hand; the product says it in `worker/protocol/slots.py`."""
+"""A model of worker slot limits, independent of `worker/protocol/slots.py`."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
@@ -10,14 +10,14 @@ SMALL = "small"
 
 
 class SlotDemand(NamedTuple):
-    """What counts of some work: whether it is a delivery, and its pool."""
+    """The properties that decide which slots a job uses: whether it is a webhook, and its pool."""
 
     delivers: bool
     pool: str
 
 
 def limits(plan: "Plan", work: SlotDemand) -> Iterator[tuple[str, int]]:
-    """Yield what limits such work on one worker: a name, and how many have it in common at most."""
+    """Yield the name and size of each per-worker limit that applies to a job."""
     dedicated = bool(plan.webhooks) and work.delivers
     limit = plan.webhooks if dedicated else plan.slots
     kind = "webhooks" if dedicated else "work" if not plan.webhooks else "commands"
@@ -30,7 +30,7 @@ def limits(plan: "Plan", work: SlotDemand) -> Iterator[tuple[str, int]]:
 
 
 def slot_usage(plan: "Plan", running: Iterable[SlotDemand]) -> Mapping[str, tuple[int, int]]:
-    """Return by each limit how much work there is, and how much there may be."""
+    """Return (slots used, limit) by limit name for one worker's running jobs."""
     found: dict[str, tuple[int, int]] = {}
     for work in running:
         for name, limit in limits(plan, work):
@@ -39,6 +39,6 @@ def slot_usage(plan: "Plan", running: Iterable[SlotDemand]) -> Mapping[str, tupl
 
 
 def free_slots(plan: "Plan", running: Iterable[SlotDemand], wanted: SlotDemand) -> int:
-    """Return how many more such works a worker could take."""
+    """Return how many more jobs like `wanted` a worker could start."""
     have = slot_usage(plan, running)
     return max(0, min(limit - have.get(name, (0, 0))[0] for name, limit in limits(plan, wanted)))

@@ -1,4 +1,4 @@
-"""Who shares a cluster: two tenants with people of their own, and workers that serve both or one of them."""
+"""Two tenants, their operators, and workers that serve one or both."""
 
 from collections.abc import Iterable, Iterator
 from itertools import cycle
@@ -7,16 +7,16 @@ from typing import Final
 from fencepost.cluster.http.auth import Principal
 
 HOME: Final = "acme"
-"""Its people's credentials are for all namespaces."""
+"""The tenant whose credentials cover all namespaces."""
 NEIGHBOUR: Final = "bolt"
-"""Its people's credentials are for that namespace alone."""
+"""The tenant whose credentials cover only its own namespace."""
 
 _SERVED: Final = (None, frozenset({HOME}), frozenset({NEIGHBOUR}))
 _POOLS: Final = frozenset({"default", "small"})
 
 
 def principals(workers: Iterable[str], *, tenants: bool) -> Iterator[Principal]:
-    """Yield every credential there is; without tenants each worker serves all."""
+    """Yield all operator, recovery and worker principals. Without `tenants`, workers serve every namespace."""
     for role in ("operator", "recovery"):
         yield Principal(role, role)
         yield Principal(f"{NEIGHBOUR}-{role}", role, frozenset({NEIGHBOUR}))

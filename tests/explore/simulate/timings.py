@@ -1,4 +1,4 @@
-"""Every deadline, so short that a scenario of some seconds crosses them all."""
+"""Timeouts short enough that a scenario of a few seconds can reach them."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,15 +12,15 @@ from fencepost.runner.checkpoint.states import attempt_guards, endpoint
 from fencepost.worker import timing
 
 GRANT_EXPIRY_S: Final = 5.0
-"""As in the product longer than it takes to lose a worker: one that stood still may come back with a permit."""
+"""Longer than the contact timeout, as in production, so that a stalled worker can return with a valid permit."""
 
 
 @dataclass(frozen=True)
 class Timings:
-    """Lengths of time of all three packages.
+    """The timing settings of Raft, the owner and the workers.
 
     Attributes:
-        reply_s: how long a worker waits for an answer, beyond the time that a poll may be held back.
+        reply_s: a worker's response timeout, in addition to any long-poll wait.
     """
 
     raft: ports.Timing
@@ -31,10 +31,7 @@ class Timings:
 
 @contextmanager
 def permits_expire_early() -> Iterator[None]:
-    """Let the checkpoint count with the same short life of a permit as the workers; there it is a constant.
-
-    So is the rest of an endpoint that fails.
-    """
+    """Patch the checkpoint's permit lifetime to match the workers', and shorten the circuit breaker's probe interval."""
     permit = patch.object(attempt_guards, "_GRANT_EXPIRY_MS", round(GRANT_EXPIRY_S * 1_000))
     with permit, patch.object(endpoint, "PROBE_EVERY_MS", 1_000):
         yield

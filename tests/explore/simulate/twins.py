@@ -1,4 +1,4 @@
-"""The same commands on checkpoints whose voters treat their memory differently: nobody may see a difference."""
+"""Checks that results and rows do not depend on when a checkpoint caches, flushes or rolls back."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -11,13 +11,13 @@ from msgspec.structs import astuple
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 
 FULLY_COMPARED_COMMANDS: Final = 50
-"""After so many commands the rows are compared less and less often, so that a long story costs what it is long."""
+"""After this many commands, rows are compared ever less often, which keeps the cost linear."""
 
 Rows = list[list[tuple[object, ...]]]
 
 
 class Twin:
-    """A checkpoint that keeps in memory what it may, and writes after each command, as an owner does."""
+    """A checkpoint that keeps its cache and flushes after each command, as an owner does."""
 
     def __init__(self, cluster_id: str, tables: bytes | None = None) -> None:
         self.machine = Checkpoint(cluster_id)
@@ -40,14 +40,14 @@ class Twin:
         self.machine.committed()
 
     def rows(self) -> Rows:
-        """Return all tables, and what polls and turns are told out of memory."""
+        """Return the rows of each table, followed by the cached open attempts."""
         cached = [each for of_worker in self.machine.open_attempts(self.db).values() for each in of_worker.values()]
         tables = [self.db.execute(f"SELECT * FROM {table}").fetchall() for table in TABLES]
         return [*tables, sorted(map(astuple, cached))]
 
 
 class Uncached(Twin):
-    """It has nothing but its tables at each command."""
+    """A checkpoint that clears its cache before each command."""
 
     def apply(self, command: bytes) -> object:
         self.machine.clear_caches()
@@ -55,7 +55,7 @@ class Uncached(Twin):
 
 
 class Lazy(Twin):
-    """It writes when it has to, as a follower does."""
+    """A checkpoint that flushes only when read, as a follower does."""
 
     def apply(self, command: bytes) -> object:
         return self.machine.apply(self.db, command)
@@ -66,7 +66,7 @@ class Lazy(Twin):
 
 
 class RollingBack(Twin):
-    """Before some commands it tries others that are taken back, or gets its state as a copy."""
+    """A checkpoint that sometimes rolls back trial commands or switches to a copy of its database."""
 
     def __init__(self, cluster_id: str, tables: bytes | None, commands: Sequence[bytes], random: Random) -> None:
         super().__init__(cluster_id, tables)
@@ -85,7 +85,7 @@ class RollingBack(Twin):
         return super().apply(command)
 
     def _apply_and_roll_back(self, commands: Sequence[bytes]) -> None:
-        """Apply some, write them or not, and take everything back."""
+        """Apply commands with random flushes, then roll back and clear the cache."""
         self.db.execute("BEGIN")
         for each in commands:
             self.machine.apply(self.db, each)

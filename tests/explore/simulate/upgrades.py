@@ -18,11 +18,11 @@ from fencepost.runner.checkpoint.ops.results import CommandResult
 
 CURRENT_VERSION = ops.VERSION
 UPGRADED: Final = 0.6
-"""How often a voter that starts is one of the next version."""
+"""The probability that a starting voter runs the next version."""
 
 
 class Releases:
-    """Which version the voters run."""
+    """Tracks the version that each voter runs."""
 
     def __init__(self, seed: int, voters: Iterable[str], version: int | None) -> None:
         self._old = version or CURRENT_VERSION
@@ -30,14 +30,14 @@ class Releases:
         self._running = dict.fromkeys(voters, self._old)
 
     def start(self, voter: str) -> int:
-        """Return the version of a voter's next life. Once all have been upgraded, none can go back."""
+        """Draw and record a starting voter's version. Once all have been upgraded, none can go back."""
         if set(self._running.values()) != {self._old + 1}:
             self._running[voter] = self._old + (self._random.random() < UPGRADED)
         return self._running[voter]
 
 
 class VersionedCheckpoint(Checkpoint):
-    """The state machine under the number of a version."""
+    """The current state machine, posing as the given version."""
 
     def __init__(self, cluster_id: str, version: int) -> None:
         super().__init__(cluster_id)
@@ -51,6 +51,6 @@ class VersionedCheckpoint(Checkpoint):
 
 
 def as_current_version(command: bytes) -> bytes:
-    """Return a command of the next version as the present program reads it."""
+    """Lower an encoded command's version to the current one if it is higher."""
     decoded = ops._decoder.decode(command)
     return command if decoded.version <= CURRENT_VERSION else ops.encode(replace(decoded, version=CURRENT_VERSION))

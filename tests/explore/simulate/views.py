@@ -1,4 +1,4 @@
-"""Several answers about one fact: what `next` foretold becomes due, and at rest every list and number says the same."""
+"""Checks that `/v1/next` forecasts come true, and that status, metrics and listings agree once settled."""
 
 import re
 from collections import Counter, defaultdict
@@ -21,7 +21,7 @@ _RUNS = re.compile(r'^fencepost_runs\{state="(\w+)"\} ([0-9.e+]+)$', re.MULTILIN
 
 
 class ViewChecker:
-    """Holds answers against each other, and forecasts against what came."""
+    """Compares API views of the same facts (invariant 15)."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
@@ -29,7 +29,7 @@ class ViewChecker:
         self._edited_s: dict[str, float] = {}
 
     def record_forecast(self, path: str, form: list[Row], called_s: float) -> None:
-        """Somebody was told when a schedule runs next."""
+        """Record a `/v1/next` response for later comparison with the planned occurrences."""
         asked = dict(parse_qsl(path.partition("?")[2]))
         for schedule_id, row in self._world.checker.rows.schedules.items():
             if (row["namespace"], row["name"]) == (asked["namespace"], asked["name"]):
@@ -38,12 +38,13 @@ class ViewChecker:
                 self._forecasts[schedule_id].append((called_s, at))
 
     def edited(self, before: Row, row: Row) -> None:
-        """A schedule's row was written: a forecast holds until the schedule is changed."""
+        """If this write edits, toggles or deletes a schedule, check and discard its forecasts."""
         if any(before[part] != row[part] for part in ("definition_revision", "enabled", "deleted_ms")):
             self._check_forecasts(row)
             self._edited_s[row["schedule_id"]] = self._world.loop.now_s
 
     def _check_forecasts(self, row: Row) -> None:
+        """Compare a schedule's forecasts with its occurrences up to the watermark, and discard them."""
         schedule_id, until_ms = row["schedule_id"], row["watermark_ms"]
         for called_s, forecast in self._forecasts.pop(schedule_id, ()):
             due = [at_ms for at_ms in forecast if at_ms <= until_ms]
@@ -56,7 +57,7 @@ class ViewChecker:
                 )
 
     async def compare(self, read: Read) -> None:
-        """Ask everything that tells of runs, until nothing changed meanwhile."""
+        """Check the remaining forecasts, and compare the views if they can be read at one revision within `ROUNDS`."""
         for row in self._world.checker.rows.schedules.values():
             self._check_forecasts(row)
         for _ in range(ROUNDS):
@@ -67,14 +68,15 @@ class ViewChecker:
             answers = (before, metrics, runs, unknown, schedules, after)
             if None in answers:
                 continue
-            seen = float(_REVISION.findall(metrics)[0])  # each voter tells what it has applied itself
+            seen = float(_REVISION.findall(metrics)[0])  # metrics show the responding voter's own state
             if not before["revision"] == seen == after["revision"]:
                 continue
-            if len(runs) < PAGE:  # else it tells of some alone
+            if len(runs) < PAGE:  # a full page may be incomplete
                 self._check_agreement(before, metrics, runs, unknown)
             return
 
     def _check_agreement(self, status: Row, metrics: str, runs: list[Row], unknown: list[Row]) -> None:
+        """Check that the views agree on run counts by state and on which runs are Unknown."""
         report_all = self._world.checker.report_all
         counted: Counter[str] = Counter()
         for row in runs:

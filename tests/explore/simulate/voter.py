@@ -1,4 +1,4 @@
-"""One life of a runner process: voter, runner, admission and management, as `fencepost/process/runner_process.py` wires them."""
+"""A simulated runner process, wired like `fencepost/process/runner_process.py`."""
 
 import dataclasses
 import sqlite3
@@ -46,10 +46,10 @@ OK = 200
 
 
 class Voter:
-    """A runner process from its start to its end."""
+    """One incarnation of a runner process."""
 
     def __init__(self, world: "World", name: str) -> None:
-        """Make it; nothing happens before `start`."""
+        """Draw the incarnation's version and seed. It does not run until `start`."""
         self.name, self.world = name, world
         self.life = Incarnation(name)
         self.life.died = lambda: world.kill_voter(name, power=world.draw_power_loss())
@@ -61,7 +61,7 @@ class Voter:
         self.clock = world.clocks[name]
 
     def start(self) -> None:
-        """Open the folder and run; raises Killed or FailStop where the seed or the disk ends it at once."""
+        """Open the data directory and spawn the components. An injected fault may raise `Killed` or `FailStop`."""
         world, name = self.world, self.name
         self.host.life, self.host.powered, self.host.serve = self.life, True, self.serve
         self.node = self._open()
@@ -79,6 +79,7 @@ class Voter:
             world.loop.spawn(self.life, self._run_component(part))
 
     def _open(self) -> Node:
+        """Open the stores with fault injection and checker hooks, and return a node over them."""
         world, name, disk = self.world, self.name, self.world.disks[self.name]
         identity = read_identity(disk.folder)
         self.host.disk_id = identity.disk_id
@@ -90,7 +91,7 @@ class Voter:
 
         @contextmanager
         def counted() -> Iterator[Trial]:
-            """Count what is decided where a command is applied first: by the leader that it was proposed to."""
+            """Count transition coverage during the leader's trial application."""
             with trial() as batch:
                 world.coverage.on = True
                 try:
@@ -99,9 +100,10 @@ class Voter:
                     world.coverage.on = False
 
         def observed(entry: Entry) -> object:
+            """Apply an entry and pass it to the checker, flushing first if no other voter has applied it."""
             result = apply(entry)
             if entry.index > world.checker.newest_index:
-                self.machine.flush(checkpoint._db)  # its rows are looked at
+                self.machine.flush(checkpoint._db)  # the checker reads the tables
             world.checker.applied(self, entry, result)
             return result
 
@@ -121,6 +123,7 @@ class Voter:
         copy = replica.copy
 
         def copying() -> "Future[OpenCopy]":
+            """Start a checkpoint copy and notify the backup checker."""
             job = copy()
             world.backups.on_copy_started(name, checkpoint, job)
             return job
@@ -130,12 +133,15 @@ class Voter:
         return Node(replica, FolderLock(-1), executor, self.clock)
 
     def _disk_operation(self) -> None:
+        """Pass a crash point, and raise a SQLite I/O error if one is due."""
         self.fuse.disk_operation(sqlite3.OperationalError(IO_ERROR))
 
     def _has_space(self) -> bool:
+        """Return whether a write fits on the simulated disk; always true during startup."""
         return self.starting or self.world.free[self.name] >= RESERVE_BYTES
 
     def _build_routes(self) -> None:
+        """Create the credential sync, the management and admission services, and their route tables."""
         world = self.world
         self.bearers = Authenticator(world.credentials)
         self.shared = CredentialSync(node=self.node, memory=self.machine, clock=self.clock, bearers=self.bearers)
@@ -169,18 +175,18 @@ class Voter:
         }
 
     async def _run_component(self, part: object) -> None:
-        """Run a part of the process; however it ends, the process ends with it."""
+        """Await a component, and kill the process when it returns or raises."""
         why = "ended by itself"
         try:
             await part
-        except (FailStop, BaseExceptionGroup, Exception) as fault:  # noqa: BLE001 - whatever it is, the process ends
+        except (FailStop, BaseExceptionGroup, Exception) as fault:  # noqa: BLE001 - any error kills the process
             why = f"{type(fault).__name__}: {_first_leaf_exception(fault)}"
         self.world.voter_ended(self, why)
 
     # ---- listeners
 
     async def serve(self, call: Call) -> Reply:
-        """Answer as the listeners do: bearer, path, role, handler; what a handler meets becomes a problem."""
+        """Handle a request as a listener would, converting errors to responses. Unexpected errors are violations."""
         try:
             if call.listener == "relay":
                 return await self._relayed(_relay_request(call))
@@ -201,6 +207,7 @@ class Voter:
             return Reply(500, b"{}", CONTENT_TYPE)
 
     async def _serve(self, call: Call) -> Reply:
+        """Authenticate, route, authorize and handle a request, and pass admission responses to the checker."""
         world = self.world
         principal = await self.bearers.authenticate_with_refresh([call.headers["authorization"].encode()])
         if principal is None:
@@ -242,13 +249,14 @@ class Voter:
             raise ReplyLost(str(fault)) from None
 
     def stop(self) -> None:
-        """Stop in order, as at SIGTERM."""
+        """Begin a graceful shutdown, as on SIGTERM."""
         others = [each for each in self.world.live_voters.values() if each is not self]
         healthy = 2 * len(others) > len(self.world.voters)
         self.world.checker.crashes.stopping(self, healthy=healthy)
         self.world.loop.spawn(self.life, self._stand_down(healthy=healthy))
 
     async def _stand_down(self, *, healthy: bool) -> None:
+        """Give up ownership, record the graceful stop and kill the process."""
         await self.runner.stand_down("stopping")
         self.world.note("stopped in order", host=self.name)
         self.world.checker.crashes.stopped(healthy=healthy)

@@ -1,4 +1,4 @@
-"""What waits for an attempt to come into a state."""
+"""Faults triggered by attempt transitions."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 @dataclass(eq=False)
 class StateTrigger:
-    """Something that a plan wants done when an attempt comes into a state; of any worker, if none is named."""
+    """Calls `act` once, `delay_s` after an attempt of `worker` (any worker if empty) enters `state`."""
 
     state: str
     worker: str

@@ -1,4 +1,4 @@
-"""One life of a worker process: the real worker and ledger, an engine of its host, and the network to the owner."""
+"""A simulated worker process: the real worker and ledger, with a simulated engine and network."""
 
 import sqlite3
 from collections.abc import Iterable
@@ -32,7 +32,7 @@ _log = structlog.get_logger("simulation.worker")
 
 
 class LedgerFile:
-    """The ledger's connection with a place to die, or to fail, before and after every statement."""
+    """Wraps the ledger's connection with crash points and disk errors."""
 
     def __init__(self, db: sqlite3.Connection, fuse: CrashInjector) -> None:
         self._db, self._fuse = db, fuse
@@ -57,13 +57,14 @@ class LedgerFile:
 
 
 class SimulatedHttp(HttpAdmission):
-    """The real client up to the socket: which voter it asks, what it makes of the answers."""
+    """The real admission client over the simulated network."""
 
     def __init__(self, process: "WorkerProcess", urls: Iterable[str], token: bytes) -> None:
         super().__init__(list(urls), token)
         self._process, self._bearer = process, f"Bearer {token.decode()}"
 
     async def _send_to(self, url: str, path: str, body: bytes, form: type[T], within_s: float) -> T:
+        """Send one request and decode its response, recording permit and fence calls in the client history."""
         process = self._process
         headers = {"authorization": self._bearer}
         call = Call(process.host_name, "admission", "POST", path, headers, body)
@@ -88,12 +89,12 @@ class SimulatedHttp(HttpAdmission):
         return self._decode_response(url, reply.status, reply.headers, reply.body, form)
 
 
-HANDS_OVER = 0.5  # of the lives that are told to end
-OWN_CGROUP = 0.5  # of all lives
+HANDS_OVER = 0.5  # share of incarnations that leave jobs running when stopped
+OWN_CGROUP = 0.5  # share of incarnations
 
 
 class WorkerProcess:
-    """A worker process from its start to its end.
+    """One incarnation of a worker process, which starts on construction.
 
     Attributes:
         name: the worker; two hosts may run one.
@@ -127,20 +128,21 @@ class WorkerProcess:
         world.loop.spawn(self.life, self._run())
 
     def _cgroup(self) -> str | None:
+        """Create this incarnation's cgroup; return its name, or at random None to simulate a host without cgroups."""
         own = self.machine.create_cgroup(self.life)
         return own if Random(f"{self.world.plan.seed} {own}").random() < OWN_CGROUP else None
 
     def stop(self) -> None:
-        """Ask it to end, as at SIGTERM."""
+        """Begin draining, as on SIGTERM."""
         self.stop_requested = True
         self.worker.drain()
 
     async def _run(self) -> None:
-        """Work; however it ends, the process ends with it."""
+        """Run the worker until it exits, check that the exit had a cause, and kill the process."""
         why = "drained"
         try:
             await self.worker.run()
-        except (LedgerBroken, BaseExceptionGroup, Exception) as fault:  # noqa: BLE001 - whatever it is, the process ends
+        except (LedgerBroken, BaseExceptionGroup, Exception) as fault:  # noqa: BLE001 - any error kills the process
             why = repr(fault)
             if self.life.alive and not (isinstance(fault, LedgerBroken) and self.fuse.disk_error_countdown is not None):
                 self.world.checker.report(f"{self.host_name} failed: {why}")
@@ -153,14 +155,14 @@ class WorkerProcess:
         self.world.kill_worker(self.host_name, power=False)
 
     def open_ledger_rows(self) -> dict[tuple[str, int], str]:
-        """Return what the ledger holds open now that the process is gone; a transaction under way never was."""
+        """After a crash, roll back any transaction and return the state of each unacknowledged ledger row."""
         if self._db.in_transaction:
             self._db.execute("ROLLBACK")
         rows = self._db.execute("SELECT run_id, attempt, state FROM attempt WHERE answered_ms IS NULL")
         return {(run_id, attempt): state for run_id, attempt, state in rows}
 
     def close(self) -> None:
-        """Give up the ledger's file."""
+        """Close the ledger, bypassing crash injection."""
         self.ledger._db = self._db
         self.ledger.close()
 

@@ -1,4 +1,4 @@
-"""The whole product in one process on virtual time: voters, workers, their hosts, and what happened to them."""
+"""The whole product in one process on virtual time: voters, workers, hosts and a transcript."""
 
 import json
 from collections import Counter
@@ -39,7 +39,7 @@ CLUSTER_ID = "00000000-0000-4000-8000-000000000001"
 
 @dataclass
 class World:
-    """Everything there is, and the only way to change it."""
+    """Owns the simulated hosts, network and checkers, and starts and kills processes."""
 
     plan: Plan
     home: Path
@@ -67,8 +67,8 @@ class World:
         self.live_voters: dict[str, Voter] = {}
         self.live_workers: dict[str, WorkerProcess] = {}
         self.dead: list[Incarnation] = []
-        self.pause_s = 0.0  # by how much the faults last longer
-        self.outage_until_s = 0.0  # before that nothing starts
+        self.pause_s = 0.0  # extension of the fault phase
+        self.outage_until_s = 0.0  # no process starts before this
         self.free = dict.fromkeys(self.voters, unlimited_space())
         self.network.reply_lost = self.checker.crashes.reply_lost
         self.network.matters = self.checker.crashes.matters
@@ -99,19 +99,19 @@ class World:
             return Disk(self.home / folder, name, self._disk_random, self.history)
         return PlainDisk(self.home / folder, name)
 
-    # ---- small things
+    # ---- helpers
 
     def next_incarnation(self, name: str) -> int:
-        """Count the lives of a host's process; each draws from a source of its own."""
+        """Increment and return a host's start counter, which seeds the new process's randomness."""
         self._lives[name] += 1
         return self._lives[name]
 
     def draw_power_loss(self) -> bool:
-        """Draw whether a death is that of the host."""
+        """Draw whether a crash is a power loss; never unless the plan allows it."""
         return self.plan.power and self.random.random() < 0.4
 
     def behaviour_of(self, claim: Claim) -> Behaviour:
-        """Return how the work of a claim behaves."""
+        """Return the seeded behaviour of a claim's job. The schedule `FRESH` always succeeds."""
         if claim.schedule == FRESH:
             return Behaviour()
         binding = claim.binding
@@ -128,7 +128,7 @@ class World:
         self.transcript.append(f"{self.loop.now_s - 1000:8.3f} {what} {words}".rstrip())
 
     def start(self, name: str) -> None:
-        """Start the process of a host, unless it runs or everything is down."""
+        """Start a host's process, unless it is running or an outage is in progress."""
         if (
             self.loop.now_s >= self.outage_until_s
             and name in self.network.hosts
@@ -137,12 +137,12 @@ class World:
             self._start_voter(name) if name in self.voters else self._start_worker(name)
 
     def kill(self, name: str, *, power: bool = False) -> None:
-        """End the process of a host at this instant, if it runs."""
+        """Kill a host's process, if running. `power` makes it a power loss."""
         self.kill_voter(name, power=power)
         self.kill_worker(name, power=power)
 
     def synchronize_clocks(self) -> None:
-        """Set every wall clock to about the same time; none goes back, and none is behind what is on record."""
+        """Set all wall clocks to within 0.3 s of the latest clock or committed time."""
         reached_s = (self.checker.rows.head.get("now_ms", 0) - EPOCH_MS) / 1000 - self.loop.now_s
         latest_s = max(reached_s, *(clock.skew_s for clock in self.clocks.values()))
         for clock in self.clocks.values():
@@ -161,7 +161,7 @@ class World:
             self.checker.report(f"{name} cannot start: {fault!r}")
 
     def kill_voter(self, name: str, *, power: bool) -> None:
-        """End a process at this instant; nothing of it acts again."""
+        """Kill a voter, if running, and apply the crash to its disk and connections."""
         voter = self.live_voters.pop(name, None)
         if voter is None or not voter.life.alive:
             return
@@ -176,7 +176,7 @@ class World:
             self.loop.after(0.0, None, _close_stores, voter)
 
     def voter_ended(self, voter: Voter, why: str) -> None:
-        """A voter's process ended by itself."""
+        """Kill a voter whose component exited, and report a violation unless an injected disk error caused it."""
         if not voter.life.alive:
             return
         self.note("voter ends", host=voter.name, why=why)
@@ -196,7 +196,7 @@ class World:
         self.live_workers[host_name] = process
 
     def has_stopped(self, key: tuple[str, int], incarnation: str) -> bool:
-        """Whether nothing of an attempt is alive anywhere, and nothing of it can start any more."""
+        """Return whether an attempt's job is not running and its worker incarnation can no longer launch it."""
         work = self.work_of(key)
         if work is not None and work.alive:
             return False
@@ -207,7 +207,7 @@ class World:
         return True
 
     def kill_worker(self, host_name: str, *, power: bool) -> None:
-        """End a worker's process at this instant."""
+        """Kill a worker, if running, apply the crash to its connections and jobs, and notify the checker."""
         process = self.live_workers.pop(host_name, None)
         if process is None or not process.life.alive:
             return
@@ -222,25 +222,25 @@ class World:
         self.loop.after(0.0, None, process.close)
 
     def attempt_moved(self, state: str, worker: str) -> None:
-        """An attempt of a worker came into a state: what waits for that is done."""
+        """Schedule and remove the state triggers that match an attempt's new state and worker."""
         due = [when for when in self.state_triggers if when.state == state and when.worker in {"", worker}]
         for when in due:
             self.state_triggers.remove(when)
             self.loop.after(when.delay_s, None, when.act)
 
     def running_jobs(self) -> list[Work]:
-        """Return all work that is alive anywhere."""
+        """Return the jobs that are running on any host."""
         return [work for machine in self.machines.values() for work in machine.works.values() if work.alive]
 
     def work_of(self, key: tuple[str, int]) -> Work | None:
-        """Return the work of an attempt, if any began anywhere."""
+        """Return an attempt's job, or None if it never started."""
         found = (machine.works.get(key) for machine in self.machines.values())
         return next((work for work in found if work is not None), None)
 
     # ---- the end
 
     def close(self) -> None:
-        """End every process, and take everything apart."""
+        """Kill every process, and close all files, tasks and the loop."""
         for name in list(self.live_voters):
             self.kill_voter(name, power=False)
         for name in list(self.live_workers):
@@ -253,7 +253,7 @@ class World:
 
 
 async def _run_ready_callbacks() -> None:
-    """Let what is due now be done."""
+    """Return immediately; running this lets the loop execute the callbacks that are already due."""
 
 
 def _close_stores(voter: Voter) -> None:
@@ -265,6 +265,7 @@ def _close_stores(voter: Voter) -> None:
 
 
 def _text(value: object) -> str:
+    """Format a value for the transcript."""
     if isinstance(value, tuple):
         return ".".join(map(str, value))
     return value if isinstance(value, str) and " " not in value else json.dumps(value, default=str)

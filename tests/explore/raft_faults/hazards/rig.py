@@ -66,7 +66,7 @@ class ManualNetwork(Network):
     """A network that delivers frames only on request.
 
     Attributes:
-        heard: whether what is on its way from a voter that dies still arrives.
+        heard: whether in-flight frames are delivered when a link closes.
         sent: counted frames handed to links.
     """
 
@@ -74,6 +74,7 @@ class ManualNetwork(Network):
     sent = sent_bytes = 0
 
     def send(self, end: End, frame: bytes) -> None:
+        """Count and record a frame on an open link, and queue it unless the link is silenced."""
         if end in self._up.get(frozenset((end.owner, end.peer)), ()):
             self.sent += isinstance(decode_frame(frame).message, COUNTED)
             self.sent_bytes += len(frame)
@@ -82,6 +83,7 @@ class ManualNetwork(Network):
                 end.in_flight.append((0.0, frame))
 
     def disconnect(self, one: str, two: str) -> None:
+        """Close a link, delivering its in-flight frames only if `heard` is set."""
         ends = self._up.pop(frozenset((one, two)), ())
         for end in ends:
             while self.heard and end.in_flight:
@@ -92,22 +94,24 @@ class ManualNetwork(Network):
                 self._hosts[end.owner].disconnected(end)
 
     def end(self, one: str, two: str) -> End | None:
+        """Return the end that `one` holds of its link to `two`, or None."""
         return next((end for end in self._up.get(frozenset((one, two)), ()) if end.owner == one), None)
 
     def carry(self, end: End) -> object:
+        """Deliver the oldest frame sent from `end` and return its message."""
         message = decode_frame(end.in_flight[0][1]).message
         self._deliver(end)
         return message
 
 
 class ScriptedCluster:
-    """A cluster under a script.
+    """A cluster whose time, ticks and message delivery a test controls.
 
     Attributes:
-        violations: what went wrong so far, in the words above or in those of a voter that stopped.
-        world: the simulator's; its own clockwork stands still.
-        power: a voter that dies at its fuse dies with its host's power.
-        watch: called with a voter's name at each place where it may die.
+        violations: the constants above, and the errors of voters that stopped.
+        world: the simulator's world, which is never stepped.
+        power: whether an injected crash is a power loss.
+        watch: called with the voter's name at each crash point.
     """
 
     beat_s = 0.06
@@ -128,7 +132,9 @@ class ScriptedCluster:
         if batch_bytes is not None:
             patch.setattr("fencepost.cluster.raft.progress.MAX_BATCH_BYTES", batch_bytes)
         self.world = World(home, 7, voters, bounds)
-        self.world.timing = Timing(heartbeat_s=0.05)  # many beats fit into the time that a leader leads on alone
+        self.world.timing = Timing(
+            heartbeat_s=0.05
+        )  # many heartbeats fit in the time before an isolated leader steps down
         self.network = ManualNetwork(self.world.random, self.world.live, self.world.history)  # type: ignore[arg-type]  # a dict is invariant
         self.world.network = self.network
         for disk in self.world.disks.values():
@@ -140,6 +146,8 @@ class ScriptedCluster:
         self._outcomes: dict[str, list[Outcome]] = defaultdict(list)
 
     def _watched(self, point: Callable[[Process], None]) -> Callable[[Process], None]:
+        """Wrap `Process.point` to call `watch` first."""
+
         def watched(process: Process) -> None:
             self.watch(process.name)
             point(process)
@@ -173,12 +181,14 @@ class ScriptedCluster:
     # ---- processes and links
 
     def start(self, name: str) -> None:
+        """Start a voter with its election timeout postponed."""
         self.world.start(name)
         self.violations.update(self.world.violations)
         if name in self.world.live:
             self.postpone_election(name)
 
     def kill(self, name: str, *, power: bool = False, heard: bool = False) -> None:
+        """Kill a voter. With `heard`, its in-flight frames still arrive."""
         self.network.heard = heard
         self.world.kill(name, power=power)
         self.network.heard = False
@@ -190,21 +200,25 @@ class ScriptedCluster:
         return self.world.live[name]
 
     def join(self, one: str, two: str) -> None:
+        """Link two voters and tick both."""
         self.world.connect(one, two)
-        for name in (one, two):  # who speaks first on a new link does so in its next tick
+        for name in (one, two):  # a voter first uses a new link in its next tick
             self.tick(name)
 
     def cut(self, one: str, two: str) -> None:
         self.network.disconnect(one, two)
 
     def silence(self, one: str, two: str) -> None:
+        """Drop further frames from `one` to `two` without closing the link."""
         self.network.silence(one, two)
 
     def in_flight(self, one: str, two: str) -> int:
+        """Return the number of `COUNTED` messages queued from `one` to `two`."""
         end = self.network.end(one, two)
         return sum(isinstance(decode_frame(raw).message, COUNTED) for _, raw in end.in_flight) if end else 0
 
     def deliver(self, one: str, two: str, count: int | None = None) -> int:
+        """Deliver queued frames from `one` to `two`, ticking after each `COUNTED` one, up to `count`; return how many."""
         end = self.network.end(one, two)
         carried = 0
         for _ in range(len(end.in_flight) if end else 0):
@@ -216,6 +230,7 @@ class ScriptedCluster:
         return carried
 
     def tick(self, name: str) -> None:
+        """Tick a live voter until idle, at most three times, and check it. Kill it on an injected crash or `FailStop`."""
         process = self.live_process(name)
         if process is None:
             return
@@ -242,6 +257,7 @@ class ScriptedCluster:
             process.work()
 
     def run_for(self, seconds: float) -> None:
+        """Advance time, delivering all frames, running executor jobs and ticking every live voter each 20 ms."""
         end_s = self.now_s + seconds
         while self.now_s < end_s:
             self.now_s += 0.02
@@ -254,12 +270,14 @@ class ScriptedCluster:
                 self.tick(name)
 
     def start_election(self, name: str) -> None:
+        """Expire a voter's election timeout and tick it."""
         self.postpone_election(name, 0.0)
         self.tick(name)
 
     def postpone_election(self, name: str, seconds: float = FAR_S) -> None:
+        """Tick a voter, then set its election timeout to `seconds` from now."""
         self._voter(name).election_deadline_s = self.now_s + FAR_S
-        self.tick(name)  # it has read what came in meanwhile: no stall is left to make up for
+        self.tick(name)  # let it process pending input and account for the elapsed time
         if name in self.world.live:
             self._voter(name).election_deadline_s = self.now_s + seconds
 
@@ -275,10 +293,11 @@ class ScriptedCluster:
         return self.process(name).replica.leadership.term
 
     def log(self, name: str) -> list[tuple[int, int]]:
+        """Return the (index, term) of each of a voter's log entries."""
         return [(entry.index, entry.term) for entry in self.process(name).log.entries]
 
     def tables(self, name: str) -> list[str]:
-        """Return what a voter has applied by now."""
+        """Return the names of the commands that a voter has applied, without catching up."""
         return [op.partition(" ")[0] for op in self.process(name).replica.read(appended)]
 
     def state(self, name: str) -> list[str]:
@@ -290,12 +309,15 @@ class ScriptedCluster:
         return [] if process.checkpoint.entries_in_trial else self.tables(name)
 
     def answers(self, op: str) -> list[str]:
+        """Return a command's outcomes so far, each `APPLIED`, `REFUSED` or `UNKNOWN`."""
         return [OUTCOME_NAMES[type(outcome)] for outcome in self._outcomes[op]]
 
     def match(self, leader: str, name: str) -> int:
+        """Return the leader's match index for a follower."""
         return self.process(leader).replica._voter.followers.positions[name][0]
 
     def compact(self, name: str) -> None:
+        """Advance time and tick a voter so that it compacts its log, and assert that it did."""
         before = self.log(name)[0]
         self.process(name).replica.catch_up()
         self.now_s += 0.12
@@ -307,13 +329,14 @@ class ScriptedCluster:
     # ---- clients
 
     def propose(self, name: str, size: int = 20) -> str:
-        """Propose a command, which the voter processes in its next tick."""
+        """Propose a padded command, which the voter processes in its next tick, and return its name."""
         op = f"op{len(self._proposed_to) + 1}"
         self._proposed_to[op] = self.live_process(name)
         self._submit(name, op, size)
         return op
 
     def _submit(self, name: str, op: str, size: int) -> None:
+        """Propose `op` and record its outcome, including an immediate refusal."""
         try:
             self.process(name).replica.propose(f"{op} {'x' * size}".encode(), self._outcomes[op].append)
         except NotApplied as refused:
@@ -329,6 +352,7 @@ class ScriptedCluster:
         return [name for name in self.names if name not in names]
 
     def start_all(self) -> None:
+        """Start and link all voters, and deliver their first messages."""
         for name in self.names:
             self.start(name)
         self.join_all()
@@ -340,11 +364,12 @@ class ScriptedCluster:
                 self.join(one, two)
 
     def cut_off(self, name: str) -> None:
+        """Close all of a voter's links."""
         for other in self.others(name):
             self.cut(name, other)
 
     def beat(self, name: str) -> None:
-        """Let one heartbeat come due at a voter, and tick it."""
+        """Advance time by one heartbeat and tick a voter."""
         self.now_s += self.beat_s
         self.tick(name)
 
@@ -355,7 +380,7 @@ class ScriptedCluster:
                 return
 
     def elect(self, name: str, voters: Collection[str]) -> None:
-        """Make a voter leader by the votes of these, who have not heard of another leader for a while."""
+        """Advance time and elect `name` with the votes of `voters`, trying up to three terms."""
         assert not self.is_leader(name), f"{name} leads already"
         for _ in range(3):  # a term may be taken already, or not known yet
             for voter in voters:
@@ -373,7 +398,7 @@ class ScriptedCluster:
         raise AssertionError(f"{name} is not elected")
 
     def replicate(self, leader: str, names: Iterable[str]) -> None:
-        """Let a leader and some followers agree on everything that the leader holds."""
+        """Exchange five rounds of heartbeats so that the named followers catch up with the leader."""
         names = list(names)
         for _ in range(5):
             self.beat(leader)
@@ -384,7 +409,7 @@ class ScriptedCluster:
             self.tick(name)
 
     def begin(self) -> None:
-        """Start everybody, elect the first voter, and let all agree."""
+        """Start all voters, elect node1 and replicate its log."""
         self.start_all()
         self.elect(self.names[0], self.names[1:])
         self.replicate(self.names[0], self.names[1:])
@@ -393,7 +418,7 @@ class ScriptedCluster:
 
     @property
     def converged(self) -> bool:
-        """Whether one leads, all logs end alike and everybody has applied all of it."""
+        """Whether all voters are up, with a leader and equal log ends and states. May tick voters to catch up."""
         lives = [name for name in self.names if self.live_process(name) is not None]
         ends = {self.log(name)[-1] for name in lives}
         states = {tuple(self.state(name)) for name in lives}
@@ -421,7 +446,7 @@ class ScriptedCluster:
         return self.converged
 
     def check_outcomes(self) -> None:
-        """Compare proposal outcomes with the voters' states."""
+        """Compare proposal outcomes with the voters' states, and add any mismatch to `violations`."""
         lives = [name for name in self.names if self.live_process(name) is not None]
         states = [self.state(name) for name in lives]
         longest = max(states, key=len)
@@ -442,6 +467,7 @@ class ScriptedCluster:
                 self.violations.add(NEVER_ANSWERED)
 
     def _note_leader(self, name: str) -> None:
+        """Record a leader's term, and add `TWO_LEADERS` if another voter led it."""
         if (
             self.live_process(name) is not None
             and self.is_leader(name)
