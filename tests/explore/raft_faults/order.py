@@ -264,9 +264,9 @@ class DurabilityChecker:
                 self._vote(voter, disk, frame.term, peer)
             case RequestVote():
                 self._vote(voter, disk, frame.term, voter)
-            case Digests(claims=claims):
-                newest = max(index for index, _ in claims)
-                self._expect(newest <= disk.applied, voter, f"tells a digest of {newest}, which is not committed")
+            case Digests(digests=digests, contents=contents):
+                newest = max((index for index, _ in (*digests, *contents)), default=1)
+                self._check_committed(voter, newest, disk.log.term_at(newest), "sends a digest as if")
             case _:
                 pass
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.cluster.messages import Digests, Frame, encode_frame
 from fencepost.cluster.raft.outbox import Outbox
 from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.snapshot.compaction import Bounds
@@ -236,3 +237,11 @@ def test_a_file_that_is_synced_twice_changes_nothing() -> None:
     order.take(FileSynced("node1", "raft.db-wal"))
     order.take(FileSynced("node1", "checkpoint.db-wal"))
     assert (repr(order.disks), order.violations) == (before, [])
+
+
+@pytest.mark.parametrize(("index", "violations"), [(1, 0), (2, 1)])
+def test_a_digest_of_an_uncommitted_entry_is_a_violation(index, violations):
+    checker = DurabilityChecker(["node1", "node2", "node3"])
+    frame = Frame("session", 0, 0, 1, Digests(((index, bytes(32)),)))
+    checker.take(Sent("node1", "node2", encode_frame(frame)))
+    assert len(checker.violations) == violations
