@@ -9,7 +9,7 @@ from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.fire_times import FireTime, cron_fire_times
-from tests.explore.calendar.oracle import Seen, Text, planned
+from tests.explore.calendar.oracle import CronMatcher, OracleOccurrence, planned
 
 SINCE, UNTIL = datetime(1990, 1, 1, tzinfo=UTC), datetime(2041, 1, 1, tzinfo=UTC)
 AROUND = timedelta(hours=6)
@@ -95,18 +95,18 @@ def disagreement(text: str, where: ZoneInfo, centre: datetime, policy: DstPolicy
     """Compare the calendar with the oracle around `centre`; return a reproducible description of any difference."""
     centre = centre.replace(second=0, microsecond=0)
     start, end = centre - AROUND, centre + AROUND
-    seen = planned(Text(text), where, start - MARGIN, end + MARGIN, gap=policy.gap, fold=policy.fold)
+    seen = planned(CronMatcher(text), where, start - MARGIN, end + MARGIN, gap=policy.gap, fold=policy.fold)
     after = start + timedelta(seconds=rng.randrange(int((end - start).total_seconds())))
     expected = {(each.at, each.what) for each in seen if after < each.at < end}
     walk = cron_fire_times(parse(text), where, int(after.timestamp()), policy)
-    found = [_seen(each) for each in takewhile(lambda each: each.at_s < end.timestamp(), walk)]
-    told = [(each.at, each.what) for each in found]
-    if set(told) == expected and told == sorted(told) and len(told) == len(expected):
+    found = [_to_occurrence(each) for each in takewhile(lambda each: each.at_s < end.timestamp(), walk)]
+    actual = [(each.at, each.what) for each in found]
+    if set(actual) == expected and actual == sorted(actual) and len(actual) == len(expected):
         return None
-    odd = sorted(set(told) ^ expected)[:3]
-    return f"{text!r} {where.key} after {after.isoformat()} {policy}: {[(at.isoformat(), what) for at, what in odd]}"
+    mismatches = sorted(set(actual) ^ expected)[:3]
+    return f"{text!r} {where.key} after {after.isoformat()} {policy}: {[(at.isoformat(), what) for at, what in mismatches]}"
 
 
-def _seen(each: FireTime) -> Seen:
+def _to_occurrence(each: FireTime) -> OracleOccurrence:
     at = datetime.fromtimestamp(each.at_s, UTC)
-    return Seen(at, "skipped" if each.skipped else "gap" if each.replaces_gap else "run")
+    return OracleOccurrence(at, "skipped" if each.skipped else "gap" if each.replaces_gap else "run")

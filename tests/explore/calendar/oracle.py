@@ -1,7 +1,7 @@
 """A brute-force cron oracle that shares only the pinned time zone files with the product.
 
 It reads the text of an expression for itself, one date or time at a time, and walks real time with `zoneinfo`.
-Every change of an offset from 1990 to 2040 falls on a whole minute (`changes` checks it), so seconds are looked at within
+Every change of an offset from 1990 to 2040 falls on a whole minute (`offset_transitions` checks it), so seconds are looked at within
 the minutes that match.
 """
 
@@ -20,14 +20,14 @@ BOUNDS = {"second": (0, 59), "minute": (0, 59), "hour": (0, 23), "day": (1, 31),
 
 
 @dataclass(frozen=True)
-class Seen:
+class OracleOccurrence:
     """An occurrence. `what` is `run`, `gap` (moved past a DST gap) or `skipped` (by `dst_gap = "skip"`)."""
 
     at: datetime
     what: str
 
 
-class Text:
+class CronMatcher:
     """A cron expression, asked about one date or time at a time."""
 
     def __init__(self, text: str) -> None:
@@ -108,7 +108,9 @@ def _weekday_item(item: str, day: date) -> bool:
     return number_matches(item, "weekday", weekday)
 
 
-def planned(text: Text, where: ZoneInfo, start: datetime, end: datetime, *, gap: str, fold: str) -> Iterator[Seen]:
+def planned(
+    text: CronMatcher, where: ZoneInfo, start: datetime, end: datetime, *, gap: str, fold: str
+) -> Iterator[OracleOccurrence]:
     """Yield the occurrences in `[start, end)` (whole minutes, UTC), unordered.
 
     Repeated local times within a day of either bound cannot be classified as first or last.
@@ -116,7 +118,7 @@ def planned(text: Text, where: ZoneInfo, start: datetime, end: datetime, *, gap:
     passes: dict[datetime, list[datetime]] = {}
     ends_of_gaps: dict[datetime, str] = {}
     reached, before = None, None
-    for at, wall, offset in walls(where, start, end):
+    for at, wall, offset in local_minutes(where, start, end):
         if text.minute_matches(wall):
             passes.setdefault(wall, []).append(at)
         if reached is not None and wall - reached > MINUTE and not text.wildcard and offset - before < CORRECTION:
@@ -132,15 +134,15 @@ def planned(text: Text, where: ZoneInfo, start: datetime, end: datetime, *, gap:
             for second in text.seconds:
                 at = each + timedelta(seconds=second)
                 if ends_of_gaps.pop(at, None) == "gap":
-                    yield Seen(at, "gap")
+                    yield OracleOccurrence(at, "gap")
                 else:
-                    yield Seen(at, "run")
+                    yield OracleOccurrence(at, "run")
     for at, what in ends_of_gaps.items():
-        yield Seen(at, what)
+        yield OracleOccurrence(at, what)
 
 
 @lru_cache(maxsize=4)
-def walls(where: ZoneInfo, start: datetime, end: datetime) -> list[tuple[datetime, datetime, timedelta]]:
+def local_minutes(where: ZoneInfo, start: datetime, end: datetime) -> list[tuple[datetime, datetime, timedelta]]:
     """Return each minute in `[start, end)`, what the clock on the wall shows at it, and the offset."""
     found = []
     for i in range((end - start) // MINUTE):
@@ -150,7 +152,7 @@ def walls(where: ZoneInfo, start: datetime, end: datetime) -> list[tuple[datetim
     return found
 
 
-def changes(where: ZoneInfo, since: datetime, until: datetime) -> list[datetime]:
+def offset_transitions(where: ZoneInfo, since: datetime, until: datetime) -> list[datetime]:
     """Return the instants at which a zone's offset changes; none that lasted for less than four days is found."""
     found, at = [], since
     while at < until:

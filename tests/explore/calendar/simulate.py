@@ -11,39 +11,39 @@ from datetime import datetime, timedelta
 
 from fencepost.runner.calendar.zones import names, zone
 from tests.explore.calendar.drawing import POLICIES, SINCE, UNTIL, disagreement, expression
-from tests.explore.calendar.oracle import changes
+from tests.explore.calendar.oracle import offset_transitions
 
 
-def places() -> list[tuple[str, datetime]]:
+def all_transitions() -> list[tuple[str, datetime]]:
     """Return every change of every zone, shuffled."""
-    found = [(name, at) for name in sorted(names()) for at in changes(zone(name), SINCE, UNTIL)]
+    found = [(name, at) for name in sorted(names()) for at in offset_transitions(zone(name), SINCE, UNTIL)]
     random.Random(0).shuffle(found)
     return found
 
 
-def look(seed: int, place: tuple[str, datetime]) -> str | None:
+def check_seed(seed: int, transition: tuple[str, datetime]) -> str | None:
     """Return a mismatch for one seed, or None."""
     rng = random.Random(f"explore/calendar/{seed}")
-    name, changed = place
+    name, changed = transition
     elsewhere = SINCE + timedelta(seconds=rng.randrange(int((UNTIL - SINCE).total_seconds())))
     for centre in (changed, elsewhere):
         for policy in (rng.choice(POLICIES), rng.choice(POLICIES)):
-            odd = disagreement(expression(rng), zone(name), centre, policy, rng)
-            if odd is not None:
-                return odd
+            mismatch = disagreement(expression(rng), zone(name), centre, policy, rng)
+            if mismatch is not None:
+                return mismatch
     return None
 
 
 def main() -> int:
     seeds, first = int(sys.argv[1]), int(sys.argv[2]) if len(sys.argv) > 2 else 0
-    began, found = time.process_time(), places()
+    began, found = time.process_time(), all_transitions()
     print(f"{len(names())} zones, {len(found)} changes of a clock from {SINCE.year} to {UNTIL.year - 1}")
     failures = 0
     for seed in range(first, first + seeds):
-        odd = look(seed, found[seed % len(found)])
-        if odd is not None:
+        mismatch = check_seed(seed, found[seed % len(found)])
+        if mismatch is not None:
             failures += 1
-            print(f"seed {seed}: {odd}\n  replay: python -m tests.explore.calendar.simulate 1 {seed}")
+            print(f"seed {seed}: {mismatch}\n  replay: python -m tests.explore.calendar.simulate 1 {seed}")
     print(
         f"{seeds} seeds from {first}, 4 comparisons each, {failures} disagree; {time.process_time() - began:.0f} s of CPU"
     )

@@ -11,7 +11,7 @@ from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from tests.explore.changed_bytes.verdict import Fate, Verdict
-from tests.explore.changed_bytes.voter import life
+from tests.explore.changed_bytes.voter import workload
 from tests.rigs.checkpoint import CLUSTER
 from tests.rigs.raft import identity
 
@@ -28,21 +28,21 @@ class BackupFolder:
         with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
             machine.create(db)
             checkpoint_db_schema.create(db, identity())
-            for command in life():
+            for command in workload():
                 machine.apply(db, command)
             machine.flush(db)
             with (folder / NAME).open("wb") as file:
                 image.write(db, file, voter="node1", taken_ms=1)
         copy()
 
-    def live_on(self, folder: Path) -> int:
+    def resume(self, folder: Path) -> int:
         """Read it as a whole, and return how many records it has."""
         return sum(1 for _ in image.read(io.BytesIO((folder / NAME).read_bytes())))
 
-    def judge(self, folder: Path, sound: int) -> Verdict:
+    def classify(self, folder: Path, baseline: int) -> Verdict:
         """Check that the reader detects the corruption; every byte of a backup is protected."""
         try:
-            self.live_on(folder)
+            self.resume(folder)
         except InvalidCopy as why:
             return Verdict(Fate.REFUSED, str(why))
-        return Verdict(Fate.HARM, f"it is read as if nothing had changed; it has {sound} records")
+        return Verdict(Fate.HARM, f"it is read as if nothing had changed; it has {baseline} records")

@@ -36,12 +36,12 @@ class Kind(Protocol):
         """Populate `folder` and call `copy` when it is in the state to test."""
         ...
 
-    def live_on(self, folder: Path) -> Any:
+    def resume(self, folder: Path) -> Any:
         """Run the process on a folder and return its final state."""
         ...
 
-    def judge(self, folder: Path, sound: Any) -> Verdict:
-        """Run on a corrupted folder and compare with `sound`, the uncorrupted result."""
+    def classify(self, folder: Path, baseline: Any) -> Verdict:
+        """Run on a corrupted folder and compare with `baseline`, the uncorrupted result."""
         ...
 
 
@@ -81,9 +81,9 @@ class Sweep:
             str(path.relative_to(left)): path.read_bytes() for path in sorted(left.rglob("*")) if path.is_file()
         }
         with self._folder({}) as folder:
-            self._sound = self._kind.live_on(folder)
+            self._baseline = self._kind.resume(folder)
 
-    def drawn(self, random: Random) -> Iterator[Byte]:
+    def random_bytes(self, random: Random) -> Iterator[Byte]:
         """Yield random corruptions indefinitely, cycling through the files."""
         names = [name for name, content in self.files.items() if content]
         while True:
@@ -91,12 +91,12 @@ class Sweep:
                 mask = random.choice((1 << random.randrange(8), random.randint(1, 255)))
                 yield Byte(self.name, name, random.randrange(len(self.files[name])), mask)
 
-    def judge(self, byte: Byte) -> Verdict:
+    def classify(self, byte: Byte) -> Verdict:
         content = bytearray(self.files[byte.file])
         content[byte.offset] ^= byte.mask
         with self._folder({byte.file: bytes(content)}) as folder:
             try:
-                return self._kind.judge(folder, self._sound)
+                return self._kind.classify(folder, self._baseline)
             except Exception as error:  # noqa: BLE001 - whatever it is, no process should end that way
                 where = traceback.extract_tb(error.__traceback__)[-1]
                 return Verdict(Fate.HARM, f"it ends by {error!r} at {where.filename}:{where.lineno}")
@@ -119,7 +119,7 @@ def _copy(folder: Path, to: Path) -> None:
 
 
 @contextmanager
-def swept(name: str) -> Iterator[Sweep]:
+def open_sweep(name: str) -> Iterator[Sweep]:
     """Yield a sweep for one kind of folder, on tmpfs if available."""
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as home:
         yield Sweep(name, Path(home))
@@ -130,12 +130,12 @@ def replay_line(byte: Byte) -> str:
     return f".venv/bin/python -m tests.explore.changed_bytes.sweep one {byte}"
 
 
-def look(name: str, count: int, seed: int) -> tuple[Counter[Fate], list[str]]:
+def sweep_bytes(name: str, count: int, seed: int) -> tuple[Counter[Fate], list[str]]:
     """Test `count` corruptions; return outcome counts and descriptions of the harmful cases."""
     fates, harm = Counter[Fate](), []
-    with swept(name) as sweep:
-        for byte, _ in zip(sweep.drawn(Random(f"{name}/{seed}")), range(count), strict=False):
-            verdict = sweep.judge(byte)
+    with open_sweep(name) as sweep:
+        for byte, _ in zip(sweep.random_bytes(Random(f"{name}/{seed}")), range(count), strict=False):
+            verdict = sweep.classify(byte)
             fates[verdict.fate] += 1
             if verdict.fate is Fate.HARM:
                 harm.append(f"{byte}: {verdict.why}\n  replay: {replay_line(byte)}")
@@ -149,7 +149,7 @@ def main(count: int, seed: int) -> int:
     with ProcessPoolExecutor(os.cpu_count(), initializer=quiet) as pool:
         for name in KINDS:
             fates = Counter[Fate]()
-            for found, harm in pool.map(partial(look, name, each), range(parts * seed, parts * (seed + 1))):
+            for found, harm in pool.map(partial(sweep_bytes, name, each), range(parts * seed, parts * (seed + 1))):
                 fates += found
                 bad += len(harm)
                 for line in harm[:5]:
@@ -161,8 +161,8 @@ def main(count: int, seed: int) -> int:
 
 def show(kind: str, file: str, offset: str, mask: str) -> int:
     """Replay one case."""
-    with swept(kind) as sweep:
-        verdict = sweep.judge(Byte(kind, file, int(offset), int(mask)))
+    with open_sweep(kind) as sweep:
+        verdict = sweep.classify(Byte(kind, file, int(offset), int(mask)))
     print(f"{verdict.fate.value}: {verdict.why}")
     return 1 if verdict.fate is Fate.HARM else 0
 

@@ -29,14 +29,14 @@ from tests.rigs.checkpoint import CLUSTER, CheckpointDriver, webhook_spec
 from tests.rigs.executor import ManualExecutor
 from tests.rigs.raft import FakeLink, ManualClock, identity
 
-LATER = 12
+LATER_COMMANDS = 12
 """How many commands come after the bytes have changed."""
 TERM = 1
 
 Rows = dict[str, list[tuple[Any, ...]]]
 
 
-class Recorded(Checkpoint):
+class RecordingCheckpoint(Checkpoint):
     """Keeps the commands that it is given."""
 
     def __init__(self) -> None:
@@ -49,9 +49,9 @@ class Recorded(Checkpoint):
 
 
 @cache
-def life() -> tuple[bytes, ...]:
+def workload() -> tuple[bytes, ...]:
     """Return a short workload that populates most tables."""
-    machine = Recorded()
+    machine = RecordingCheckpoint()
     driver = CheckpointDriver(machine=machine)
     driver.acquire()
     driver.apply(rows.spec("tick", schedule_id=_id(1)), rows.spec("beside", schedule_id=_id(2), overlap="allow"))
@@ -65,7 +65,7 @@ def life() -> tuple[bytes, ...]:
             driver.finish(run_id, succeeded=n % 3 != 0)
     driver.materialise(driver.now_ms, name="beside")
     driver.materialise(driver.now_ms, name="hook")
-    for _ in range(LATER // 4 + 1):
+    for _ in range(LATER_COMMANDS // 4 + 1):
         driver.finish(driver.admitted(driver.now_ms + 1_000))
     return tuple(machine.commands)
 
@@ -82,7 +82,7 @@ def all_rows(db: sqlite3.Connection) -> Rows:
 
 
 @dataclass(frozen=True)
-class Held:
+class VoterState:
     """The voter state to compare.
 
     Attributes:
@@ -119,15 +119,15 @@ class Voter:
         if self._link is not None:
             self.replica.connected(self._link)
 
-    def wait(self, holds: Callable[[], bool]) -> bool:
+    def wait(self, condition: Callable[[], bool]) -> bool:
         for _ in range(200):
-            if holds():
+            if condition():
                 return True
             self.clock.mono += 0.02
             self.replica.tick()
         return False
 
-    def take(self, commands: Sequence[bytes], after: int) -> bool:
+    def commit_commands(self, commands: Sequence[bytes], after: int) -> bool:
         """Commit and apply `commands` following index `after`; return whether that succeeded."""
         if self._link is not None:
             for index, command in enumerate(commands, start=after):
@@ -138,11 +138,11 @@ class Voter:
             return self.wait(lambda: not self.replica.read_must_wait(index))
         if not self.wait(lambda: self.replica.leadership.role == "leader"):
             return False
-        heard: list[Outcome] = []
+        outcomes: list[Outcome] = []
         for command in commands:
-            self.replica.propose(command, heard.append)
-            self.wait(lambda: bool(heard))
-            if not isinstance(heard.pop(), Applied):
+            self.replica.propose(command, outcomes.append)
+            self.wait(lambda: bool(outcomes))
+            if not isinstance(outcomes.pop(), Applied):
                 return False
         return True
 
@@ -153,7 +153,7 @@ class Voter:
             self.replica.tick()
             self.executor.run_all()
 
-    def held(self) -> Held:
+    def state(self) -> VoterState:
         log, status = self.replica._log, self.replica.status()
         self.replica._checkpoint.commit()
         kept = {entry.index: (entry.term, entry.command) for entry in log.entries[1:]}
@@ -161,7 +161,7 @@ class Voter:
         vote = (
             None if log.voted_for == who[0].name else log.voted_for
         )  # a voter that may have lost its vote records one for itself
-        return Held(self.replica.read(all_rows), kept, log.last_index, (log.term, vote), who)
+        return VoterState(self.replica.read(all_rows), kept, log.last_index, (log.term, vote), who)
 
     def close(self) -> None:
         self.replica.close()
@@ -184,7 +184,7 @@ class VoterFolder:
 
     @contextmanager
     def started(self, folder: Path) -> Iterator[Voter]:
-        bounds = Bounds(every_entries=20, keep_entries=LATER) if self.compacted else Bounds()
+        bounds = Bounds(every_entries=20, keep_entries=LATER_COMMANDS) if self.compacted else Bounds()
         voter = Voter(folder, self.voters, bounds)
         try:
             yield voter
@@ -194,45 +194,47 @@ class VoterFolder:
     def make(self, folder: Path, copy: Callable[[], None]) -> None:
         create_disk(folder, identity(voters=self.voters))
         with self.started(folder) as voter:
-            assert voter.take(life()[: -LATER - 3], 1)
+            assert voter.commit_commands(workload()[: -LATER_COMMANDS - 3], 1)
             if self.compacted:
                 voter.copy_wals()
-            assert voter.take(life()[-LATER - 3 : -LATER], 1 + len(life()) - LATER - 3)
+            assert voter.commit_commands(
+                workload()[-LATER_COMMANDS - 3 : -LATER_COMMANDS], 1 + len(workload()) - LATER_COMMANDS - 3
+            )
             voter.wait(lambda: False)  # until it has committed its tables to their file
             if self.killed:
                 copy()
         if not self.killed:
             copy()
 
-    def live_on(self, folder: Path) -> Held | str:
+    def resume(self, folder: Path) -> VoterState | str:
         """Start a voter and apply more commands; return its state, or the problem that it reports."""
         with self.started(folder) as voter:
-            goes_on = voter.take(life()[-LATER:], 1 + len(life()) - LATER)
+            progressed = voter.commit_commands(workload()[-LATER_COMMANDS:], 1 + len(workload()) - LATER_COMMANDS)
             trouble = voter.replica.status().trouble
-            if trouble is not None and (self.voters > 1 or not goes_on):
+            if trouble is not None and (self.voters > 1 or not progressed):
                 return trouble
-            assert goes_on, "it neither goes on nor says why"
-            return voter.held()
+            assert progressed, "it neither goes on nor says why"
+            return voter.state()
 
-    def judge(self, folder: Path, sound: Held) -> Verdict:
-        """Classify the outcome, given the uncorrupted state `sound`."""
+    def classify(self, folder: Path, baseline: VoterState) -> Verdict:
+        """Classify the outcome, given the uncorrupted state `baseline`."""
         try:
-            found = self.live_on(folder)
+            found = self.resume(folder)
         except Unfit as why:
             return Verdict(Fate.REFUSED if "\n" not in str(why) else Fate.HARM, str(why))
         except FailStop as why:
             return Verdict(Fate.HARM, f"it stops while it runs: {why}")
         if isinstance(found, str):
             return Verdict(Fate.NOTICED, found)
-        odd = differences(found, sound)
+        odd = differences(found, baseline)
         return Verdict(Fate.HARM, f"it goes by other {odd}") if odd else Verdict(Fate.HARMLESS)
 
 
-def differences(found: Held, sound: Held) -> str:
+def differences(found: VoterState, baseline: VoterState) -> str:
     """Describe how two states differ, ignoring log compaction."""
-    odd = [f"rows of {name}" for name in sound.rows if found.rows.get(name) != sound.rows[name]]
-    odd += [f"entry {index}" for index, entry in found.log.items() if sound.log.get(index, entry) != entry]
+    odd = [f"rows of {name}" for name in baseline.rows if found.rows.get(name) != baseline.rows[name]]
+    odd += [f"entry {index}" for index, entry in found.log.items() if baseline.log.get(index, entry) != entry]
     for what in ("last_index", "vote", "identity"):
-        if getattr(found, what) != getattr(sound, what):
+        if getattr(found, what) != getattr(baseline, what):
             odd.append(f"{what}: {getattr(found, what)}")
     return ", ".join(odd[:4])

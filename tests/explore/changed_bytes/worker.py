@@ -43,7 +43,7 @@ class WorkerFolder:
 
         world.stop_takes_s = 100.0
 
-        def lived() -> bool:
+        def inject_faults() -> bool:
             if loop.time() > OUT_OF_REACH_S / 2 and world.owner.attempts["r9", 1].state != "Cancelling":
                 for run_id in ("r9", "r10"):
                     world.owner.cancel((run_id, 1))
@@ -55,12 +55,12 @@ class WorkerFolder:
                 world.crashes.at = len(world.crashes.passed)
             return False
 
-        assert not loop.run_until_complete(world.run_incarnation(lived, slots=RUNS)), "it was killed"
+        assert not loop.run_until_complete(world.run_incarnation(inject_faults, slots=RUNS)), "it was killed"
         loop.close()
         if not self.killed:
             copy()
 
-    def live_on(self, folder: Path) -> States:
+    def resume(self, folder: Path) -> States:
         """Restart the worker, run until all attempts settle, and return their states at the owner."""
         loop = VirtualLoop()
         try:
@@ -70,21 +70,21 @@ class WorkerFolder:
             loop.run_until_complete(asyncio.sleep(self._now_s))
             loop.run_until_complete(world.run_incarnation(slots=RUNS))
             check_invariants(world)
-            return {key: told(attempt) for key, attempt in world.owner.attempts.items()}
+            return {key: outcome_of(attempt) for key, attempt in world.owner.attempts.items()}
         finally:
             loop.close()
 
-    def judge(self, folder: Path, sound: States) -> Verdict:
+    def classify(self, folder: Path, baseline: States) -> Verdict:
         """Compare the reported states with those of the uncorrupted run."""
         try:
-            heard = self.live_on(folder)
+            reported = self.resume(folder)
         except Unfit as why:
             return Verdict(Fate.REFUSED if "\n" not in str(why) else Fate.HARM, str(why))
         except BaseExceptionGroup as faults:
             return Verdict(Fate.HARM, f"it ends while it works: {faults.exceptions}")
-        odd = {key: state for key, state in heard.items() if sound.get(key) != state}
+        odd = {key: state for key, state in reported.items() if baseline.get(key) != state}
         if any(not state.startswith("Unknown") for state in odd.values()):
-            return Verdict(Fate.HARM, f"the cluster hears of {odd}, and it was {sound}")
+            return Verdict(Fate.HARM, f"the cluster hears of {odd}, and it was {baseline}")
         return Verdict(Fate.NOTICED, f"the cluster hears of {odd}") if odd else Verdict(Fate.HARMLESS)
 
     def _world(self, loop: VirtualLoop, folder: Path, seed: int = 1) -> World:
@@ -93,6 +93,6 @@ class WorkerFolder:
         return world
 
 
-def told(attempt: Attempt) -> str:
+def outcome_of(attempt: Attempt) -> str:
     """Return an attempt's outcome as recorded by the owner."""
     return f"{attempt.state} {attempt.reason}" if attempt.state in TERMINAL else "Unknown"

@@ -17,7 +17,7 @@ from typing import Final
 from tests.explore.linearizability.history import Done, NotDone, Operation, Unknown
 from tests.explore.linearizability.model import Model
 
-MOST_PLACES: Final = 2_000_000
+MAX_STATES: Final = 2_000_000
 
 
 class Undecided(Exception):
@@ -43,13 +43,13 @@ class Violation:
         return f"no order explains {self.operation}; the object can have held one of {self.states}; around it:{around}"
 
 
-def check(history: Iterable[Operation], model: Model, most_places: int = MOST_PLACES) -> list[Violation]:
+def check(history: Iterable[Operation], model: Model, max_states: int = MAX_STATES) -> list[Violation]:
     """Return at most one violation per key; an empty list means that the history is linearizable.
 
     Args:
         history: in any order.
         model: what every key is.
-        most_places: how far to search in each key.
+        max_states: how far to search in each key.
 
     Raises:
         Undecided: the search of one key was longer.
@@ -58,7 +58,7 @@ def check(history: Iterable[Operation], model: Model, most_places: int = MOST_PL
     for operation in history:
         if not isinstance(operation.outcome, NotDone):  # dropped, so any read of its effect is a violation
             by_key[operation.key].append(operation)
-    found = (_Search(operations, model, most_places).violation() for operations in by_key.values())
+    found = (_Search(operations, model, max_states).violation() for operations in by_key.values())
     return [violation for violation in found if violation is not None]
 
 
@@ -84,7 +84,7 @@ class _Moment:
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _SearchState:
     """A search state: the next response and the calls assumed to have taken effect.
 
     Attributes:
@@ -107,33 +107,33 @@ class _Visited:
     once more without harm, and what has an unknown outcome may happen later or never.
     """
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, max_states: int) -> None:
         self._seen: dict[tuple[int, Hashable, int], list[tuple[int, int]]] = defaultdict(list)
-        self._left = most
+        self._left = max_states
 
-    def enter(self, place: _Place) -> bool:
+    def enter(self, node: _SearchState) -> bool:
         """Record a state; return False if a visited state dominates it."""
-        others = self._seen[place.moment, place.state, place.ahead]
-        if any(owed & place.owed == owed and used & place.used == used for owed, used in others):
+        others = self._seen[node.moment, node.state, node.ahead]
+        if any(owed & node.owed == owed and used & node.used == used for owed, used in others):
             return False
         if not self._left:
             raise Undecided
         self._left -= 1
-        others.append((place.owed, place.used))
+        others.append((node.owed, node.used))
         return True
 
 
 class _Search:
     """The search in one key."""
 
-    def __init__(self, operations: Sequence[Operation], model: Model, most: int) -> None:
+    def __init__(self, operations: Sequence[Operation], model: Model, max_states: int) -> None:
         self._operations, self._model = operations, model
         self._moments = _moments(operations, model)
         self._unknown: dict[Hashable, list[int]] = defaultdict(list)
         for number, operation in enumerate(_unknown(operations)):
             self._unknown[operation.call].append(number)
-        self._visited = _Visited(most)
-        self._todo: list[tuple[int, int, int, _Place]] = []
+        self._visited = _Visited(max_states)
+        self._todo: list[tuple[int, int, int, _SearchState]] = []
         self._pushed = 0
 
     def violation(self) -> Violation | None:
@@ -142,56 +142,56 @@ class _Search:
         furthest, states = 0, {self._model.initial}
         self._push(self._place(0, self._model.initial, ahead=0, owed=self._moments[0].fresh, used=0))
         while self._todo:
-            *_, place = heapq.heappop(self._todo)
-            if not self._visited.enter(place):
+            *_, node = heapq.heappop(self._todo)
+            if not self._visited.enter(node):
                 continue
-            if place.moment > furthest:
-                furthest, states = place.moment, set()
-            if place.moment == furthest:
-                states.add(place.state)
-            moment = self._moments[place.moment]
-            if not (place.owed if moment.observes else ~place.ahead) & moment.bit:
-                if place.moment + 1 == len(self._moments):
+            if node.moment > furthest:
+                furthest, states = node.moment, set()
+            if node.moment == furthest:
+                states.add(node.state)
+            moment = self._moments[node.moment]
+            if not (node.owed if moment.observes else ~node.ahead) & moment.bit:
+                if node.moment + 1 == len(self._moments):
                     return None
-                self._push(self._next(place, moment))
+                self._push(self._next(node, moment))
             else:
-                for after in self._after(place, moment):
+                for after in self._after(node, moment):
                     self._push(after)
         culprit = self._moments[furthest].operation
         return Violation(culprit, tuple(states), _around(self._operations, culprit))
 
-    def _push(self, place: _Place) -> None:
+    def _push(self, node: _SearchState) -> None:
         """Queue a state, ordered by furthest progress, then fewest unknown calls used, then most recent."""
         self._pushed += 1
-        heapq.heappush(self._todo, (-place.moment, place.used.bit_count(), -self._pushed, place))
+        heapq.heappush(self._todo, (-node.moment, node.used.bit_count(), -self._pushed, node))
 
-    def _next(self, place: _Place, moment: _Moment) -> _Place:
+    def _next(self, node: _SearchState, moment: _Moment) -> _SearchState:
         """Advance to the next response, dropping the completed call."""
-        owed = place.owed | self._moments[place.moment + 1].fresh
-        return self._place(place.moment + 1, place.state, place.ahead & ~moment.bit, owed, place.used)
+        owed = node.owed | self._moments[node.moment + 1].fresh
+        return self._place(node.moment + 1, node.state, node.ahead & ~moment.bit, owed, node.used)
 
-    def _after(self, place: _Place, moment: _Moment) -> Iterator[_Place]:
+    def _after(self, node: _SearchState, moment: _Moment) -> Iterator[_SearchState]:
         """Yield the states reached by linearizing one more call, most likely last."""
         for call, numbers in self._unknown.items():
-            after, _ = self._model.step(place.state, call)
-            if after == place.state:
+            after, _ = self._model.step(node.state, call)
+            if after == node.state:
                 continue
             # Of equal calls the earliest one may do whatever a later one may.
-            unused = (number for number in numbers if number < moment.unknown and not place.used >> number & 1)
+            unused = (number for number in numbers if number < moment.unknown and not node.used >> number & 1)
             if (number := next(unused, None)) is not None:
-                yield self._place(place.moment, after, place.ahead, place.owed, place.used | 1 << number)
+                yield self._place(node.moment, after, node.ahead, node.owed, node.used | 1 << number)
         for bit, operation in sorted(moment.changing.items(), key=lambda item: item[0] == moment.bit):
-            if not place.ahead & bit:
-                after, result = self._model.step(place.state, operation.call)
+            if not node.ahead & bit:
+                after, result = self._model.step(node.state, operation.call)
                 if result == _done(operation).result:
-                    yield self._place(place.moment, after, place.ahead | bit, place.owed, place.used)
+                    yield self._place(node.moment, after, node.ahead | bit, node.owed, node.used)
 
-    def _place(self, number: int, state: Hashable, ahead: int, owed: int, used: int) -> _Place:
+    def _place(self, number: int, state: Hashable, ahead: int, owed: int, used: int) -> _SearchState:
         """Build a search state, linearizing every pending read whose result matches."""
         for bit, operation in self._moments[number].observing.items():
             if owed & bit and self._model.step(state, operation.call)[1] == _done(operation).result:
                 owed &= ~bit
-        return _Place(number, state, ahead, owed, used)
+        return _SearchState(number, state, ahead, owed, used)
 
 
 def _moments(operations: Sequence[Operation], model: Model) -> list[_Moment]:

@@ -173,7 +173,7 @@ def lived(dice: random.Random, clients: int, operations: int, unknown_share: flo
 def test_thousands_of_operations_need_few_ways() -> None:
     history = lived(random.Random(1), clients=4, operations=5000, unknown_share=0.005)
     assert sum(isinstance(o.outcome, Unknown) for o in history) > 10
-    assert check(history, Cell(), most_places=40_000) == []
+    assert check(history, Cell(), max_states=40_000) == []
 
 
 def test_one_wrong_answer_among_thousands_is_found() -> None:
@@ -191,4 +191,4 @@ def test_one_wrong_answer_among_thousands_is_found() -> None:
 def test_says_when_it_cannot_decide() -> None:
     history = [*[did(Write(n), None, 0, 100 + n) for n in range(12)], did(Read(), -1, 0, 200)]
     with pytest.raises(Undecided):
-        check(history, Cell(), most_places=50)
+        check(history, Cell(), max_states=50)

@@ -11,12 +11,12 @@ from typing import Any
 from tests.explore.linearizability.cells import Add, Call, CompareAndSet, Read, Write, to_words
 from tests.explore.linearizability.history import Done, NotDone, Operation, Unknown
 from tests.explore.storms.plan import NAMES
-from tests.explore.storms.rig import Away, Connection, Rig
+from tests.explore.storms.rig import Connection, StormCluster, Unreachable
 
 CLIENTS, READERS = 6, 3
 REGISTERS = ("r1", "r2", "r3", "r4")
 COUNTERS = ("c1", "c2")
-PATIENCE_S = (0.08, 0.6)
+TIMEOUTS_S = (0.08, 0.6)
 PAUSE_S = 0.02
 
 
@@ -27,9 +27,9 @@ class Clients:
         history: what became of each call that was sent.
     """
 
-    def __init__(self, rig: Rig, dice: random.Random) -> None:
+    def __init__(self, rig: StormCluster, rng: random.Random) -> None:
         self.history: list[Operation] = []
-        self._rig, self._dice = rig, dice
+        self._rig, self._rng = rig, rng
         self._values: Iterator[int] = count(1)
         self._seen: dict[str, int] = dict.fromkeys(REGISTERS, 0)
         self._over = False
@@ -53,11 +53,11 @@ class Clients:
     async def _client(self) -> None:
         connection: Connection | None = None
         while not self._over:
-            await asyncio.sleep(self._dice.uniform(0, PAUSE_S))  # the pace of the load
+            await asyncio.sleep(self._rng.uniform(0, PAUSE_S))  # the pace of the load
             if connection is None:
-                connection = await self._some_voter()
+                connection = await self._connect_to_any()
             if connection is not None and not await self.call(
-                connection, *self._drawn(), self._dice.choice(PATIENCE_S)
+                connection, *self._draw_call(), self._rng.choice(TIMEOUTS_S)
             ):
                 connection.close()
                 connection = None
@@ -67,41 +67,41 @@ class Clients:
     async def _reader(self) -> None:
         """Read mostly from one voter, to catch stale reads from a deposed leader."""
         while not self._over:
-            connection = await self._some_voter()
+            connection = await self._connect_to_any()
             while connection is not None and not self._over:
-                await asyncio.sleep(self._dice.uniform(0, PAUSE_S))  # the pace of the load
-                key = self._dice.choice((*REGISTERS, *COUNTERS))
-                if not await self.call(connection, key, Read()) or self._dice.random() < 0.02:
+                await asyncio.sleep(self._rng.uniform(0, PAUSE_S))  # the pace of the load
+                key = self._rng.choice((*REGISTERS, *COUNTERS))
+                if not await self.call(connection, key, Read()) or self._rng.random() < 0.02:
                     break
             if connection is not None:
                 connection.close()
-            await asyncio.sleep(self._dice.uniform(0, PAUSE_S))
+            await asyncio.sleep(self._rng.uniform(0, PAUSE_S))
 
-    async def _some_voter(self) -> Connection | None:
-        name = self._rig.latest if self._dice.random() < 0.5 else self._dice.choice(NAMES)
+    async def _connect_to_any(self) -> Connection | None:
+        name = self._rig.latest if self._rng.random() < 0.5 else self._rng.choice(NAMES)
         try:
             return await self._rig.connect(name)
-        except Away:
+        except Unreachable:
             return None
 
-    def _drawn(self) -> tuple[str, Call]:
-        if self._dice.random() < 0.25:
-            return self._dice.choice(COUNTERS), self._dice.choice((Read(), Add(1)))
-        key = self._dice.choice(REGISTERS)
-        kind = self._dice.random()
+    def _draw_call(self) -> tuple[str, Call]:
+        if self._rng.random() < 0.25:
+            return self._rng.choice(COUNTERS), self._rng.choice((Read(), Add(1)))
+        key = self._rng.choice(REGISTERS)
+        kind = self._rng.random()
         if kind < 0.45:
             return key, Read()
         if kind < 0.95:
             return key, CompareAndSet(self._seen[key], next(self._values))
         return key, Write(next(self._values))
 
-    async def call(self, connection: Connection, key: str, call: Call, patience_s: float = 2.0) -> bool:
+    async def call(self, connection: Connection, key: str, call: Call, timeout_s: float = 2.0) -> bool:
         """Send one request and record its outcome; return whether to keep using this voter."""
-        within_s = self._dice.choice((0.05, 10.0))
+        within_s = self._rng.choice((0.05, 10.0))
         called = time.monotonic()
         answer: list[Any] | None = None
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 answer = await connection.ask(["call", key, to_words(call), within_s])
         except TimeoutError:
             pass

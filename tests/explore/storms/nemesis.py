@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from itertools import permutations
 
 from tests.explore.storms.plan import NAMES, TIMING
-from tests.explore.storms.rig import Rig
+from tests.explore.storms.rig import StormCluster
 
 Fault = Callable[[], Awaitable[None]]
 
@@ -19,17 +19,17 @@ class Nemesis:
         done: how often each fault was brought about.
     """
 
-    def __init__(self, rig: Rig, seed: int) -> None:
+    def __init__(self, rig: StormCluster, seed: int) -> None:
         self.done: Counter[str] = Counter()
         self._rig = rig
         self._of_processes, self._of_networks = random.Random(f"{seed} processes"), random.Random(f"{seed} networks")
 
-    async def rage(self, seconds: float) -> None:
+    async def inject_faults(self, seconds: float) -> None:
         """Inject faults for `seconds`. Call `heal` afterwards."""
         try:
             async with asyncio.timeout(seconds), asyncio.TaskGroup() as group:
                 group.create_task(self._processes(self._of_processes))
-                if self._rig.network.can_part:
+                if self._rig.network.can_partition:
                     group.create_task(self._networks(self._of_networks))
         except TimeoutError:
             return
@@ -38,16 +38,16 @@ class Nemesis:
         """Heal the network, and resume or restart every voter."""
         self._rig.network.heal()
         for voter in self._rig.voters.values():
-            voter.go_on()
+            voter.resume()
             await voter.start()
 
-    async def _processes(self, dice: random.Random) -> None:
+    async def _processes(self, rng: random.Random) -> None:
         while True:
-            await asyncio.sleep(dice.uniform(0.02, 0.35))  # the pace of the faults
-            one = dice.choice(NAMES)
+            await asyncio.sleep(rng.uniform(0.02, 0.35))  # the pace of the faults
+            one = rng.choice(NAMES)
             leader = self._rig.latest
-            two = dice.sample(NAMES, 2)
-            what, names = dice.choices(
+            two = rng.sample(NAMES, 2)
+            what, names = rng.choices(
                 (
                     ("kill leader", [leader]),
                     ("kill any", [one]),
@@ -60,31 +60,31 @@ class Nemesis:
                 (4, 3, 1, 2, 3, 2, 1),
             )[0]
             self.done[what] += 1
-            await (self._kill(dice, names) if what.startswith("kill") else self._stop(dice, names))
+            await (self._kill(rng, names) if what.startswith("kill") else self._stop(rng, names))
 
-    async def _kill(self, dice: random.Random, names: list[str]) -> None:
+    async def _kill(self, rng: random.Random, names: list[str]) -> None:
         voters = [self._rig.voters[name] for name in names]
         await asyncio.gather(*(voter.kill() for voter in voters))
-        if dice.random() < 0.4:
-            await asyncio.sleep(dice.uniform(0, 2 * TIMING.raft_max_s))  # downtime
-        for voter in dice.sample(voters, len(voters)):
+        if rng.random() < 0.4:
+            await asyncio.sleep(rng.uniform(0, 2 * TIMING.raft_max_s))  # downtime
+        for voter in rng.sample(voters, len(voters)):
             await voter.start()
 
-    async def _stop(self, dice: random.Random, names: list[str]) -> None:
+    async def _stop(self, rng: random.Random, names: list[str]) -> None:
         for name in names:
             self._rig.voters[name].stop()
-        await asyncio.sleep(dice.uniform(1.2, 3.5) * TIMING.raft_max_s)  # suspension time
-        for name in dice.sample(names, len(names)):
-            self._rig.voters[name].go_on()
+        await asyncio.sleep(rng.uniform(1.2, 3.5) * TIMING.raft_max_s)  # suspension time
+        for name in rng.sample(names, len(names)):
+            self._rig.voters[name].resume()
 
-    async def _networks(self, dice: random.Random) -> None:
+    async def _networks(self, rng: random.Random) -> None:
         network = self._rig.network
         while True:
-            await asyncio.sleep(dice.uniform(0.05, 0.5))  # the pace of the faults
+            await asyncio.sleep(rng.uniform(0.05, 0.5))  # the pace of the faults
             leader = self._rig.latest
             others = [name for name in NAMES if name != leader]
-            one, other = dice.sample(NAMES, 2)
-            cut, pairs = dice.choice(
+            one, other = rng.sample(NAMES, 2)
+            cut, pairs = rng.choice(
                 (
                     ("cut leader off", [(leader, name) for name in others]),
                     ("deafen leader", [(name, leader) for name in others]),
@@ -95,10 +95,10 @@ class Nemesis:
                 )
             )
             self.done[cut] += 1
-            part = network.sever if cut.startswith("cut") and dice.random() < 0.5 else network.silence
+            part = network.sever if cut.startswith("cut") and rng.random() < 0.5 else network.silence
             for pair in pairs:
                 part(*pair)
                 if cut.startswith("cut"):
                     part(*reversed(pair))
-            await asyncio.sleep(dice.uniform(0.5, 5) * TIMING.raft_max_s)  # how long it lasts
+            await asyncio.sleep(rng.uniform(0.5, 5) * TIMING.raft_max_s)  # how long it lasts
             network.heal()

@@ -26,12 +26,12 @@ class Network(Protocol):
     """The network between the voters.
 
     Attributes:
-        can_part: whether anything can be cut.
+        can_partition: whether anything can be cut.
         listen: where each voter listens.
         spaces: the network namespace of each voter as a file; empty for the test's own.
     """
 
-    can_part: bool
+    can_partition: bool
     listen: dict[str, tuple[str, int]]
     spaces: dict[str, str]
 
@@ -55,7 +55,7 @@ class Network(Protocol):
 class Loopback:
     """Straight over loopback."""
 
-    can_part = False
+    can_partition = False
 
     def __init__(self) -> None:
         self.listen = {name: ("127.0.0.1", port) for name, port in zip(NAMES, free_ports(len(NAMES)), strict=True)}
@@ -66,7 +66,7 @@ class Loopback:
         return {peer: f"http://{host}:{port}" for peer, (host, port) in self.listen.items()}
 
     def silence(self, one: str, other: str) -> None:
-        raise AssertionError(f"{one} and {other} cannot be parted over loopback: ask can_part first")
+        raise AssertionError(f"{one} and {other} cannot be parted over loopback: ask can_partition first")
 
     sever = silence
 
@@ -77,7 +77,7 @@ class Loopback:
 class Proxied(Loopback):
     """Loopback with a proxy per voter pair. A dead voter's proxy still accepts connections."""
 
-    can_part = True
+    can_partition = True
 
     def __init__(self) -> None:
         super().__init__()
@@ -108,7 +108,7 @@ class Proxied(Loopback):
 class Namespaces:
     """A network namespace for each voter, on one bridge in a namespace of its own; needs root and iproute2."""
 
-    can_part = True
+    can_partition = True
 
     def __init__(self) -> None:
         tag = secrets.token_hex(4)

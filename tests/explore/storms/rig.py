@@ -19,36 +19,36 @@ HANG_S = 30.0
 """A step that takes this long is assumed to hang."""
 
 
-class Away(Exception):
+class Unreachable(Exception):
     """No connection to a voter: nothing was sent."""
 
 
 class Voter:
     """A handle on one voter, which the fork server restarts on request."""
 
-    def __init__(self, name: str, ask_for: Callable[[str], None]) -> None:
+    def __init__(self, name: str, request_start: Callable[[str], None]) -> None:
         self.name = name
         self.pid: int | None = None
-        self.complaints: list[str] = []
-        self._ask_for = ask_for
+        self.unexpected_exits: list[str] = []
+        self._request_start = request_start
         self._changed = asyncio.Event()
         self._asked_for = self._to_be_killed = False
 
-    def told(self, what: str, number: str) -> None:
+    def on_event(self, what: str, number: str) -> None:
         """Handle a start or exit event from the fork server, recording unexpected exits."""
         if what == "started":
             self.pid = int(number)
         else:
             self.pid, self._asked_for = None, False
             if not self._to_be_killed:
-                self.complaints.append(f"{self.name} ended by itself with status {number}")
+                self.unexpected_exits.append(f"{self.name} ended by itself with status {number}")
         self._changed.set()
 
     async def start(self) -> None:
         """Start it, if it does not run or start already."""
         if not self._asked_for:
             self._asked_for, self._to_be_killed = True, False
-            self._ask_for(self.name)
+            self._request_start(self.name)
         await self._until(lambda: self.pid is not None)
 
     async def kill(self) -> None:
@@ -63,19 +63,19 @@ class Voter:
         if self.pid is not None:
             os.kill(self.pid, signal.SIGSTOP)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Resume the voter (SIGCONT)."""
         if self.pid is not None:
             os.kill(self.pid, signal.SIGCONT)
 
-    async def _until(self, true: Callable[[], bool]) -> None:
+    async def _until(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(HANG_S):
-            while not true():
+            while not condition():
                 self._changed.clear()
                 await self._changed.wait()
 
 
-class Rig:
+class StormCluster:
     """The cluster of one storm.
 
     Attributes:
@@ -84,7 +84,7 @@ class Rig:
 
     def __init__(self, folder: Path, network: Network, fault: str = "") -> None:
         self.network = network
-        self.voters = {name: Voter(name, self._ask_for) for name in plan.NAMES}
+        self.voters = {name: Voter(name, self._request_start) for name in plan.NAMES}
         self.latest = plan.NAMES[0]
         self._folder = folder
         self._plan = plan.create(
@@ -94,12 +94,12 @@ class Rig:
             spaces=network.spaces,
             fault=fault,
         )
-        self._nursery: asyncio.subprocess.Process | None = None
+        self._fork_server: asyncio.subprocess.Process | None = None
 
     async def start(self, group: asyncio.TaskGroup) -> None:
         """Start all voters."""
         with (self._folder / "nursery.log").open("ab") as log:
-            self._nursery = await asyncio.create_subprocess_exec(
+            self._fork_server = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-m", "tests.explore.storms.voter", str(self._plan)),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
@@ -107,34 +107,34 @@ class Rig:
                 cwd=ROOT,
                 start_new_session=True,
             )
-        group.create_task(self._watch(self._nursery))
+        group.create_task(self._watch(self._fork_server))
         await asyncio.gather(*(voter.start() for voter in self.voters.values()))
 
-    def _ask_for(self, name: str) -> None:
-        assert self._nursery is not None
-        assert self._nursery.stdin is not None
-        self._nursery.stdin.write(f"{name}\n".encode())
+    def _request_start(self, name: str) -> None:
+        assert self._fork_server is not None
+        assert self._fork_server.stdin is not None
+        self._fork_server.stdin.write(f"{name}\n".encode())
 
-    async def _watch(self, nursery: asyncio.subprocess.Process) -> None:
-        assert nursery.stdout is not None
-        while line := await nursery.stdout.readline():
+    async def _watch(self, fork_server: asyncio.subprocess.Process) -> None:
+        assert fork_server.stdout is not None
+        while line := await fork_server.stdout.readline():
             name, what, number = line.decode().split()
-            self.voters[name].told(what, number)
+            self.voters[name].on_event(what, number)
 
     async def end(self) -> None:
         """Leave no process behind."""
-        if self._nursery is not None:
+        if self._fork_server is not None:
             for voter in self.voters.values():
                 await voter.kill()
-            assert self._nursery.stdin is not None
-            self._nursery.stdin.close()
-            await self._nursery.wait()
+            assert self._fork_server.stdin is not None
+            self._fork_server.stdin.close()
+            await self._fork_server.wait()
 
     def log(self, name: str) -> Path:
         """Return where a voter writes its log."""
         return self._folder / f"{name}.log"
 
-    def told(self, event: str) -> int:
+    def count_events(self, event: str) -> int:
         """Return how often the voters logged an event."""
         return sum(self.log(name).read_text(errors="replace").count(f'"event": "{event}"') for name in plan.NAMES)
 
@@ -147,14 +147,14 @@ class Rig:
         try:
             reader, writer = await asyncio.open_unix_connection(plan.front(self._folder, name))
         except OSError as error:
-            raise Away(name) from error
+            raise Unreachable(name) from error
         return Connection(name, reader, writer)
 
     async def status(self, name: str) -> dict[str, Any] | None:
         """Return a voter's status, or None if it does not respond within a second."""
         try:
             connection = await self.connect(name)
-        except Away:
+        except Unreachable:
             return None
         try:
             async with asyncio.timeout(1):
@@ -165,14 +165,14 @@ class Rig:
             connection.close()
         return answer[1] if answer else None
 
-    async def wait_for(self, what: str, look: Callable[[], Awaitable[T | None]]) -> T:
-        """Return the first true answer of `look`.
+    async def wait_for(self, what: str, probe: Callable[[], Awaitable[T | None]]) -> T:
+        """Return the first true answer of `probe`.
 
         Raises:
             AssertionError: none came in time.
         """
         deadline_s = asyncio.get_running_loop().time() + HANG_S
-        while not (found := await look()):
+        while not (found := await probe()):
             if asyncio.get_running_loop().time() > deadline_s:
                 views = {name: await self.status(name) for name in plan.NAMES}
                 raise AssertionError(f"timed out after {HANG_S:.0f} s waiting for {what}: {views}")
@@ -196,10 +196,10 @@ class Connection:
         self.name = name
         self._reader, self._writer = reader, writer
 
-    async def ask(self, words: list[Any]) -> list[Any] | None:
+    async def ask(self, request: list[Any]) -> list[Any] | None:
         """Return the answer, or None if the connection ended before it came."""
         try:
-            self._writer.write(json.dumps(words).encode() + b"\n")
+            self._writer.write(json.dumps(request).encode() + b"\n")
             line = await self._reader.readline()
         except OSError:
             return None

@@ -22,14 +22,14 @@ def main(seconds: str, seed: str, network: str = "all", fault: str = "") -> int:
     outcomes: Counter[str] = Counter()
     events: Counter[str] = Counter()
     bad = 0
-    raged_s = 0.0
+    elapsed_s = 0.0
     for number in count():
-        if raged_s >= float(seconds):
+        if elapsed_s >= float(seconds):
             break
         kind, round_seed = kinds[number % len(kinds)], int(seed) + number
         began_s = time.monotonic()
         report = asyncio.run(storm(kind, round_seed, ROUND_S, fault))
-        raged_s += ROUND_S
+        elapsed_s += ROUND_S
         faults += report.faults
         outcomes += report.outcomes
         events += report.events
@@ -42,7 +42,7 @@ def main(seconds: str, seed: str, network: str = "all", fault: str = "") -> int:
             sys.stdout.write(f"{violation}\n")
         sys.stdout.flush()
     sys.stdout.write(
-        f"{raged_s:.0f} s of storm, {faults.total()} faults: {dict(faults)}\n"
+        f"{elapsed_s:.0f} s of storm, {faults.total()} faults: {dict(faults)}\n"
         f"calls: {dict(outcomes)}; log: {dict(events)}; rounds with violations: {bad}\n"
     )
     return 1 if bad else 0

@@ -16,11 +16,11 @@ from tests.explore.linearizability.history import Done
 from tests.explore.storms.clients import COUNTERS, REGISTERS, Clients
 from tests.explore.storms.nemesis import Nemesis
 from tests.explore.storms.network import open_network
-from tests.explore.storms.rig import Away, Connection, Rig
+from tests.explore.storms.rig import Connection, StormCluster, Unreachable
 
 MEMORY = Path("/dev/shm")
 MEMORY_BYTES = 512 << 20
-LEAST_FAULTS, LEAST_DONE = 5, 50
+MIN_FAULTS, MIN_DONE = 5, 50
 """On a machine that is too busy for that a storm goes on: a shorter one would show nothing."""
 
 
@@ -48,30 +48,30 @@ async def storm(network: str, seed: int, seconds: float, fault: str = "") -> Rep
         AssertionError: the voters did not come to rest or go on after healing.
     """
     with _folder() as folder:
-        async with open_network(network) as between, _running(Rig(folder, between, fault)) as rig:
+        async with open_network(network) as between, _running(StormCluster(folder, between, fault)) as rig:
             clients, nemesis = Clients(rig, random.Random(f"{seed} clients")), Nemesis(rig, seed)
             async with asyncio.TaskGroup() as group:
                 group.create_task(clients.run())
                 try:
-                    await nemesis.rage(seconds)
-                    while nemesis.done.total() < LEAST_FAULTS or clients.counts()["Done"] < LEAST_DONE:
-                        await nemesis.rage(1.0)
+                    await nemesis.inject_faults(seconds)
+                    while nemesis.done.total() < MIN_FAULTS or clients.counts()["Done"] < MIN_DONE:
+                        await nemesis.inject_faults(1.0)
                 finally:
                     clients.end()
             await nemesis.heal()
-            await rig.wait_for("a new command", lambda: _goes_on(rig, clients))
+            await rig.wait_for("a new command", lambda: _commit_new_command(rig, clients))
             await _read_all(rig, clients)
             await rig.wait_for("equal digests", rig.settled)
             violations = promises.check_linearizable(clients.history, Cell())
-            violations += [complaint for voter in rig.voters.values() for complaint in voter.complaints]
-            events = Counter({event: rig.told(event) for event in ("role", "link up", "snapshot installed")})
+            violations += [complaint for voter in rig.voters.values() for complaint in voter.unexpected_exits]
+            events = Counter({event: rig.count_events(event) for event in ("role", "link up", "snapshot installed")})
             if violations:
                 violations += [f"{name}: {rig.log(name).read_text()[-3000:]}" for name in rig.voters]
             return Report(nemesis.done, clients.counts(), events, violations)
 
 
 @asynccontextmanager
-async def _running(rig: Rig) -> AsyncIterator[Rig]:
+async def _running(rig: StormCluster) -> AsyncIterator[StormCluster]:
     async with asyncio.TaskGroup() as group:
         try:
             await rig.start(group)
@@ -81,13 +81,13 @@ async def _running(rig: Rig) -> AsyncIterator[Rig]:
             await rig.end()
 
 
-async def _asked(rig: Rig, clients: Clients, key: str, call: Add | Read) -> bool:
+async def _call_any_voter(rig: StormCluster, clients: Clients, key: str, call: Add | Read) -> bool:
     """Try the likely leader, then the other voters; return whether the call succeeded."""
     connection: Connection
     for name in (rig.latest, *rig.voters):
         try:
             connection = await rig.connect(name)
-        except Away:
+        except Unreachable:
             continue
         try:
             await clients.call(connection, key, call)
@@ -98,14 +98,14 @@ async def _asked(rig: Rig, clients: Clients, key: str, call: Add | Read) -> bool
     return False
 
 
-async def _goes_on(rig: Rig, clients: Clients) -> bool:
-    return await _asked(rig, clients, "afterwards", Add(1))
+async def _commit_new_command(rig: StormCluster, clients: Clients) -> bool:
+    return await _call_any_voter(rig, clients, "afterwards", Add(1))
 
 
-async def _read_all(rig: Rig, clients: Clients) -> None:
+async def _read_all(rig: StormCluster, clients: Clients) -> None:
     """Read every cell, so that the final writes are checked too."""
     for key in (*REGISTERS, *COUNTERS):
-        await rig.wait_for(f"a read of {key}", lambda key=key: _asked(rig, clients, key, Read()))
+        await rig.wait_for(f"a read of {key}", lambda key=key: _call_any_voter(rig, clients, key, Read()))
 
 
 @contextmanager

@@ -70,7 +70,7 @@ def value_of(db: sqlite3.Connection, key: str) -> int:
     return row[0] if row else Cell.initial
 
 
-class Front:
+class ClientFrontend:
     """Answers clients."""
 
     def __init__(self, node: Node, fault: str, group: asyncio.TaskGroup) -> None:
@@ -158,7 +158,7 @@ async def serve(folder: Path, plan: plans.Plan, name: str) -> None:
         async with asyncio.TaskGroup() as group:
             for part in (node.run(), peers.run(), listener.watch()):
                 group.create_task(part)
-            await asyncio.start_unix_server(Front(node, plan.fault, group).serve, plans.front(folder, name))
+            await asyncio.start_unix_server(ClientFrontend(node, plan.fault, group).serve, plans.front(folder, name))
 
 
 def in_a_fork(name: str, run: Callable[[], None]) -> None:
@@ -175,19 +175,19 @@ def in_a_fork(name: str, run: Callable[[], None]) -> None:
     os.write(1, f"{name} ended {os.waitstatus_to_exitcode(status)}\n".encode())
 
 
-def in_network(space: str) -> None:
+def enter_network_namespace(space: str) -> None:
     """Move this process into a network namespace, given as a file."""
     with Path(space).open("rb") as file:
         if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET) != 0:
             raise OSError(ctypes.get_errno(), f"setns: {space}")
 
 
-def nurse(folder: Path, plan: plans.Plan, name: str) -> None:
+def supervise(folder: Path, plan: plans.Plan, name: str) -> None:
     """Fork one voter again and again: at each byte on standard input, which comes once the one before has ended."""
     log = os.open(folder / f"{name}.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     os.dup2(log, 2)
     if plan.spaces:
-        in_network(plan.spaces[name])
+        enter_network_namespace(plan.spaces[name])
     log_to_stderr(node=name)
     while os.read(0, 1):
         Path(plans.front(folder, name)).unlink(missing_ok=True)  # left by the previous process
@@ -204,7 +204,7 @@ def main(path: str) -> None:
             for writer in nurseries.values():
                 os.close(writer)  # otherwise the children never see EOF
             os.dup2(reader, 0)
-            nurse(folder, plan, name)
+            supervise(folder, plan, name)
             os._exit(0)
         os.close(reader)
     for line in sys.stdin:

@@ -108,7 +108,7 @@ class AdmissionProxy:
         self._gates.append(gate := Gate(f"/v1/{path}", side, about))
         return gate
 
-    def losing(self, path: str, side: Side, about: Callable[[Body, Body], bool] = any_message) -> Gate:
+    def drop_next(self, path: str, side: Side, about: Callable[[Body, Body], bool] = any_message) -> Gate:
         """Drop the next matching message."""
         gate = self.gate(path, side, about)
         gate.drop()
@@ -116,9 +116,9 @@ class AdmissionProxy:
 
     def answers(self, path: str) -> list[Body]:
         """Return every item's answer of a path, oldest first."""
-        return [item for each in self.of(path) if each.status == 200 for item in each.reply["items"]]
+        return [item for each in self.exchanges_for(path) if each.status == 200 for item in each.reply["items"]]
 
-    def of(self, path: str) -> list[Exchange]:
+    def exchanges_for(self, path: str) -> list[Exchange]:
         """Return the exchanges of a path, oldest first."""
         return [each for each in self.exchanges if each.path == f"/v1/{path}"]
 

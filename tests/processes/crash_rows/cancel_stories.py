@@ -10,7 +10,7 @@ from tests.rigs.processes import wait_for
 
 
 def cancelled_between_two_lives(worker: CrashWorker) -> None:
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     worker.kill()
     worker.cancel(run_id)
     worker.start()
@@ -18,12 +18,14 @@ def cancelled_between_two_lives(worker: CrashWorker) -> None:
 
 
 def cancelled_after_a_hand_over(worker: CrashWorker) -> None:
-    run_id = worker.running("--hand-over")
+    run_id = worker.start_with_job("--hand-over")
     worker.signal(signal.SIGTERM)
-    assert worker.ended() == 0
+    assert worker.wait_for_exit() == 0
     worker.cancel(run_id)
     wait_for("the contact timeout to pass", worker.is_out_of_contact)
-    assert [each["unresolved"] for each in worker.shown(run_id)["attempts"]] == [False], "the worker is expected back"
+    assert [each["unresolved"] for each in worker.fetch_run(run_id)["attempts"]] == [False], (
+        "the worker is expected back"
+    )
     worker.start()
     _stopped(worker, run_id)
 
@@ -32,7 +34,7 @@ def _stopped(worker: CrashWorker, run_id: str) -> None:
     shown = worker.until(run_id, "Cancelled")
     assert [state for state, _ in attempts(shown)] == ["Cancelled"]
     assert process_is_gone(shown)
-    assert (worker.effects(), worker.ended_by_itself()) == ([1], False)
+    assert (worker.effects(), worker.job_completed()) == ([1], False)
 
 
 def cancelled_before_it_starts(worker: CrashWorker) -> None:
@@ -47,17 +49,17 @@ def cancelled_before_it_starts(worker: CrashWorker) -> None:
     assert [state for state, _ in attempts(shown)] == ["Cancelled"]
     assert "consumed=False" in shown["attempts"][0]["evidence"]
     worker.signal(signal.SIGTERM)
-    assert worker.ended() == 0, "the worker must have received the permit"
+    assert worker.wait_for_exit() == 0, "the worker must have received the permit"
     assert worker.effects() == []
 
 
 def cancelled_while_cut_off(worker: CrashWorker) -> None:
     """Cancel while the worker is partitioned; it confirms the stop after reconnecting."""
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     worker.proxy.open = False
     worker.cancel(run_id)
     shown = worker.until(run_id, "Cancelling", lambda run: run["attempts"][0]["unresolved"])
-    assert not worker.ended_by_itself(), "the work runs on: it is not Cancelled"
+    assert not worker.job_completed(), "the work runs on: it is not Cancelled"
     assert shown["unknown_because"]
     worker.proxy.open = True
     _stopped(worker, run_id)
@@ -69,7 +71,7 @@ def process_is_gone(shown: dict[str, Any]) -> bool:
 
 
 def cancelled_and_killed_before_it_hears(worker: CrashWorker) -> None:
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     worker.proxy.open = False
     worker.cancel(run_id)
     worker.kill()

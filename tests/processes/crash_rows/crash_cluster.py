@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any
 
 from tests.processes.crash_rows.crash_worker import CONTACT_S, CrashWorker
-from tests.processes.crash_rows.fork_server import ended, start
+from tests.processes.crash_rows.fork_server import start, wait_for_exit
 from tests.processes.crash_rows.links import Links
 from tests.rigs.processes import HANG_S, Cluster, fresh_key, wait_for
 from tests.rigs.receiver import write_secret
 from tests.rigs.remote_engines import TOKEN, RemoteService
 from tests.rigs.webhook_receiver import SECRET, Request, WebhookReceiver
 
-LONGEST_S = 1.5
+REQUEST_TIMEOUT_S = 1.5
 VOTERS_TIMING = f"claim_s = 6.0\ncontact_s = {CONTACT_S}\nrepeat_s = 0.3\nstop_grace_s = 1.0\nstop_deadline_s = 2.0"
 ELECTIONS = "raft_min_s = 3.0\nraft_max_s = 4.0\nstalled_s = 60\nacquire_s = 60"  # only a scenario changes the owner
 
@@ -64,15 +64,15 @@ class CrashCluster:
 
     def start(self, *names: str) -> None:
         """Start voters, and wait until each is ready."""
-        before = {name: self._ready(name) for name in names}
+        before = {name: self._ready_count(name) for name in names}
         for name in names:
             config = self.cluster.dir / f"{name}.toml"
             self.voters[name] = start("runner", config, self.cluster.log(name))
             self.children.append(self.voters[name])
         for name in names:
-            wait_for(f"{name} to be ready", lambda name=name: self._ready(name) > before[name])
+            wait_for(f"{name} to be ready", lambda name=name: self._ready_count(name) > before[name])
 
-    def _ready(self, name: str) -> int:
+    def _ready_count(self, name: str) -> int:
         log = self.cluster.log(name)
         return log.read_text().count('"event": "ready"') if log.exists() else 0
 
@@ -81,7 +81,7 @@ class CrashCluster:
         for name in names:
             self.voters[name].kill()
         for name in names:
-            ended(self.voters[name], HANG_S)
+            wait_for_exit(self.voters[name], HANG_S)
 
     def signal(self, number: signal.Signals, *names: str) -> None:
         for name in names:
@@ -89,22 +89,22 @@ class CrashCluster:
             assert pid is not None
             os.kill(pid, number)
 
-    def ended(self, name: str) -> int | None:
+    def wait_for_exit(self, name: str) -> int | None:
         """Wait until a voter has ended; returns its exit code."""
-        return ended(self.voters[name], HANG_S)
+        return wait_for_exit(self.voters[name], HANG_S)
 
     def others(self, name: str) -> list[str]:
         """Return all voters but one."""
         return [each for each in self.cluster.voters if each != name]
 
-    def owner(self, *but: str) -> str:
-        """Wait for an owner that is not in `but` and return its name."""
-        return str(wait_for("an owner", lambda: next(iter(self._owning(but)), None)))
+    def owner(self, *excluded: str) -> str:
+        """Wait for an owner that is not in `excluded` and return its name."""
+        return str(wait_for("an owner", lambda: next(iter(self._owning(excluded)), None)))
 
-    def _owning(self, but: Container[str]) -> list[str]:
+    def _owning(self, excluded: Container[str]) -> list[str]:
         """Return the voters that report themselves as owner."""
-        asked = [name for name in self.cluster.voters if name not in but]
-        told = [self._asked("GET", "/v1/status", None, only=name)[1] for name in asked]
+        asked = [name for name in self.cluster.voters if name not in excluded]
+        told = [self._request("GET", "/v1/status", None, only=name)[1] for name in asked]
         return [each["node"] for each in told if each and each["owner"] == each["node"]]
 
     def admission_url(self, voter: str) -> str:
@@ -188,29 +188,29 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
 
     def get(self, path: str, only: str | None = None) -> Any:
         """Return the body of a successful, non-stale response, or None."""
-        return self._asked("GET", path, None, only=only)[1]
+        return self._request("GET", path, None, only=only)[1]
 
     def post(self, path: str, body: dict[str, Any]) -> Any:
         """Retry a mutation under one key until it succeeds; return the response body."""
         key = fresh_key()
-        return wait_for(f"POST {path}", lambda: self._asked("POST", path, body, key)[1])
+        return wait_for(f"POST {path}", lambda: self._request("POST", path, body, key)[1])
 
-    def once(self, path: str, body: dict[str, Any]) -> tuple[int, Any]:
+    def post_once(self, path: str, body: dict[str, Any]) -> tuple[int, Any]:
         """Ask each voter in turn for a change until one answers anything but `not done`; returns status and body."""
-        return self._asked("POST", path, body, fresh_key(), whole=True)
+        return self._request("POST", path, body, fresh_key(), return_errors=True)
 
     def ask(self, method: str, path: str, body: dict[str, Any], key: str, *, only: str) -> tuple[int, Any]:
         """Ask one voter, once; returns status and body, 0 and None if there was no answer."""
-        return self._asked(method, path, body, key, only=only, whole=True)
+        return self._request(method, path, body, key, only=only, return_errors=True)
 
-    def _asked(
+    def _request(
         self,
         method: str,
         path: str,
         body: dict[str, Any] | None,
         key: str = "",
         *,
-        whole: bool = False,
+        return_errors: bool = False,
         only: str | None = None,
     ) -> tuple[int, Any]:
         status, answer = 0, None
@@ -218,7 +218,7 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
             if only not in {None, name}:
                 continue
             connection = http.client.HTTPConnection(
-                "127.0.0.1", self.cluster.base + 200 + i, timeout=HANG_S if whole else LONGEST_S
+                "127.0.0.1", self.cluster.base + 200 + i, timeout=HANG_S if return_errors else REQUEST_TIMEOUT_S
             )
             headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
             try:
@@ -235,19 +235,19 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
             finally:
                 connection.close()
             answer = json.loads(raw)
-            if whole and answer.get("certainty") != "not_done":
+            if return_errors and answer.get("certainty") != "not_done":
                 return status, answer
             if status == 200 and stale is None:
                 return status, answer
-        return (status, answer) if whole else (status, None)
+        return (status, answer) if return_errors else (status, None)
 
     def close(self) -> None:
         """Kill all processes and close the proxies."""
         for worker in self.workers.values():
-            worker.let_go()
+            worker.release_jobs()
         for child in self.children:
             child.kill()
-            ended(child, HANG_S)
+            wait_for_exit(child, HANG_S)
         for worker in self.workers.values():
             worker.proxy.close()
         for service in self.services.values():

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from fencepost.worker.engine import host
 from tests.processes.crash_rows.admission_proxy import AdmissionProxy
-from tests.processes.crash_rows.fork_server import ended, start
+from tests.processes.crash_rows.fork_server import start, wait_for_exit
 from tests.rigs.processes import HANG_S, wait_for
 
 if TYPE_CHECKING:
@@ -36,13 +36,13 @@ class CrashWorker:
         self._harness = harness
         self.data = harness.cluster.dir / "data" / self.worker_name
         self._effects = harness.folder / f"{name}.effects"
-        self.config = self._written(self.worker_name, self.data)
+        self.config = self._write_config(self.worker_name, self.data)
 
-    def drops_grants_after(self, grant_expiry_s: float) -> None:
+    def set_permit_expiry(self, grant_expiry_s: float) -> None:
         """Set the permit expiry. Call before `start`."""
-        self.config = self._written(self.worker_name, self.data, grant_expiry_s)
+        self.config = self._write_config(self.worker_name, self.data, grant_expiry_s)
 
-    def _written(self, file: str, data: Path, grant_expiry_s: float = HANG_S) -> Path:
+    def _write_config(self, file: str, data: Path, grant_expiry_s: float = HANG_S) -> Path:
         path = self._harness.cluster.dir / f"{file}.{self.name}.toml"
         silent_s = 8.0 if self.name == "job-silent" else HANG_S  # only that scenario waits for this timeout
         path.write_text(
@@ -53,24 +53,24 @@ class CrashWorker:
         )
         return path
 
-    def start(self, special: str | None = None, *options: str) -> None:
-        """Start the worker; `special` names a hook from `PLACES` and `options` are CLI arguments."""
-        self.process = self._started(self.config, special, *options)
+    def start(self, hook: str | None = None, *options: str) -> None:
+        """Start the worker; `hook` is a key of `HOOKS` and `options` are CLI arguments."""
+        self.process = self._spawn(self.config, hook, *options)
 
-    def running(self, *options: str) -> str:
+    def start_with_job(self, *options: str) -> str:
         """Start the worker, trigger a run and return its ID once it is accepted and launched."""
         self.start(None, *options)
         run_id = self.trigger()
         self.until_attempt(run_id, "Accepted")
-        self.launched()
+        self.wait_for_launch()
         return run_id
 
     def start_twin(self) -> None:
         """Start a process with the same name and credential, and a ledger of its own."""
-        self._started(self._written("twin", self.data.with_name(f"{self.worker_name}.twin")))
+        self._spawn(self._write_config("twin", self.data.with_name(f"{self.worker_name}.twin")))
 
-    def _started(self, config: Path, special: str | None = None, *options: str) -> BaseProcess:
-        process = start("worker", config, self.log, special, self.mark, *options)
+    def _spawn(self, config: Path, hook: str | None = None, *options: str) -> BaseProcess:
+        process = start("worker", config, self.log, hook, self.mark, *options)
         self._harness.children.append(process)
         return process
 
@@ -91,12 +91,12 @@ class CrashWorker:
         """Kill it (SIGKILL), if it runs."""
         if self.process is not None:
             self.process.kill()
-            ended(self.process, HANG_S)
+            wait_for_exit(self.process, HANG_S)
 
-    def ended(self, within_s: float = HANG_S) -> int | None:
+    def wait_for_exit(self, within_s: float = HANG_S) -> int | None:
         """Wait until its process has ended; returns the exit code, or None if it has not in time."""
         assert self.process is not None
-        return ended(self.process, within_s)
+        return wait_for_exit(self.process, within_s)
 
     @property
     def log(self) -> Path:
@@ -112,7 +112,7 @@ class CrashWorker:
         workers = (self._harness.get("/v1/status") or {}).get("workers", ())
         return any(each["name"] == self.worker_name and each["last_contact_s"] > CONTACT_S + 1 for each in workers)
 
-    def halted(self) -> None:
+    def wait_until_halted(self) -> None:
         """Wait until the worker reaches its crash point."""
         wait_for(f"{self.name} to reach its crash point", self.mark.exists)
 
@@ -124,7 +124,7 @@ class CrashWorker:
 
     def command(self, run_id: str) -> int:
         """Return the command's PID as reported by the worker."""
-        (attempt,) = self.shown(run_id)["attempts"]
+        (attempt,) = self.fetch_run(run_id)["attempts"]
         return int(attempt["execution_id"].split("/")[1])
 
     def kill_keeper(self, run_id: str) -> None:
@@ -140,11 +140,11 @@ class CrashWorker:
     def cancel(self, run_id: str) -> None:
         self._harness.post("/v1/cancel", {"run_id": run_id})
 
-    def let_go(self) -> None:
+    def release_jobs(self) -> None:
         """Allow this scenario's jobs to finish."""
         (self._harness.folder / f"{self.name}.go").touch()
 
-    def ended_by_itself(self) -> bool:
+    def job_completed(self) -> bool:
         """Return whether a launched job ran to completion."""
         return (self._harness.folder / f"{self.name}.ended").exists()
 
@@ -175,20 +175,20 @@ class CrashWorker:
         """Return how many effects its webhooks had on the tenant's side."""
         return [path for path, _ in self._harness.hooks.effects()].count(f"/{self.name}")
 
-    def launched(self, count: int = 1) -> None:
+    def wait_for_launch(self, count: int = 1) -> None:
         wait_for(f"launch {count} of {self.name}", lambda: len(self.effects()) >= count)
 
-    def shown(self, run_id: str) -> dict[str, Any]:
+    def fetch_run(self, run_id: str) -> dict[str, Any]:
         """Fetch a run's details."""
         return dict(wait_for("an answer", lambda: self._harness.get(f"/v1/runs/{run_id}")))
 
-    def until(self, run_id: str, state: str, look: Callable[[dict[str, Any]], bool] = bool) -> dict[str, Any]:
-        """Wait until a run is in `state` and satisfies `look`; return its details."""
+    def until(self, run_id: str, state: str, condition: Callable[[dict[str, Any]], bool] = bool) -> dict[str, Any]:
+        """Wait until a run is in `state` and satisfies `condition`; return its details."""
         seen: dict[str, Any] = {}
 
         def found() -> dict[str, Any] | None:
-            seen.update(self.shown(run_id))
-            return seen if seen["state"] == state and look(seen) else None
+            seen.update(self.fetch_run(run_id))
+            return seen if seen["state"] == state and condition(seen) else None
 
         try:
             return dict(wait_for(f"{self.name} to be {state}", found))
@@ -199,7 +199,9 @@ class CrashWorker:
 
     def until_attempt(self, run_id: str, state: str) -> None:
         """Wait until the first attempt of a run is in a state."""
-        wait_for(f"{self.name}: {state}", lambda: [a["state"] for a in self.shown(run_id)["attempts"]][:1] == [state])
+        wait_for(
+            f"{self.name}: {state}", lambda: [a["state"] for a in self.fetch_run(run_id)["attempts"]][:1] == [state]
+        )
 
 
 def attempts(shown: dict[str, Any]) -> list[tuple[str, str | None]]:
@@ -207,6 +209,6 @@ def attempts(shown: dict[str, Any]) -> list[tuple[str, str | None]]:
     return [(each["state"], each["reason"]) for each in shown["attempts"]]
 
 
-def moves(shown: dict[str, Any], op: str) -> int:
+def count_events(shown: dict[str, Any], op: str) -> int:
     """Count the run's attempt events for operation `op`."""
     return sum(event["op"] == op and event["attempt"] is not None for event in shown["events"])

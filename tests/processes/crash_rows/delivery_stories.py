@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 def arrives(worker: CrashWorker, run_id: str, *tries: int) -> None:
     """Release the endpoint; assert that attempts `tries` arrived, identical, with one effect and no Unknown state."""
-    worker.let_go()
+    worker.release_jobs()
     shown = worker.until(run_id, "Succeeded")
     assert worker.effects() == list(tries), attempts(shown)
     requests = worker.requests()
@@ -22,38 +22,38 @@ def arrives(worker: CrashWorker, run_id: str, *tries: int) -> None:
 
 
 def dies_after_consuming(worker: CrashWorker) -> None:
-    worker.start(special="consumed")
+    worker.start(hook="consumed")
     run_id = worker.trigger()
-    worker.halted()
+    worker.wait_until_halted()
     worker.kill()
     worker.start()
     arrives(worker, run_id, 2)
 
 
 def dies_while_the_endpoint_has_it(worker: CrashWorker) -> None:
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     worker.kill()
     worker.start()
-    worker.launched(2)
+    worker.wait_for_launch(2)
     arrives(worker, run_id, 1, 2)
 
 
 def dies_after_the_answer(worker: CrashWorker) -> None:
     """C65: two failures, then a success that the worker dies before recording."""
     worker.refuse(500, 500)
-    worker.let_go()
-    worker.start(special="answered")
+    worker.release_jobs()
+    worker.start(hook="answered")
     run_id = worker.trigger()
-    worker.halted()
+    worker.wait_until_halted()
     worker.kill()
     worker.start()
     arrives(worker, run_id, 1, 2, 3, 4)
 
 
 def killed_before_it_reports(worker: CrashWorker) -> None:
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     worker.proxy.open = False
-    worker.let_go()
+    worker.release_jobs()
     wait_for("the ledger to record the outcome", lambda: worker.ledger_states() == ["ended"])
     worker.kill()
     worker.proxy.open = True
@@ -62,15 +62,15 @@ def killed_before_it_reports(worker: CrashWorker) -> None:
 
 
 def cancelled_while_the_endpoint_has_it(worker: CrashWorker) -> None:
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     worker.cancel(run_id)
     assert [state for state, _ in attempts(worker.until(run_id, "Cancelled"))] == ["Cancelled"]
-    worker.let_go()
+    worker.release_jobs()
     assert worker.effects() == [1]
 
 
 def owner_dies_while_the_endpoint_has_it(harness: "CrashCluster", worker: CrashWorker) -> None:
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     owner = harness.owner()
     harness.kill(owner)
     harness.owner(owner)

@@ -29,19 +29,19 @@ _one_at_a_time = threading.Lock()
 
 
 def start(
-    role: str, config: Path, log: Path, special: str | None = None, mark: Path | None = None, *options: str
+    role: str, config: Path, log: Path, hook: str | None = None, mark: Path | None = None, *options: str
 ) -> BaseProcess:
-    """Start `fencepost ROLE --config CONFIG`. `special` names a hook in `PLACES`, which creates `mark` on halting."""
+    """Start `fencepost ROLE --config CONFIG`. `hook` names a hook in `HOOKS`, which creates `mark` on halting."""
     with _one_at_a_time:
         _forks.set_forkserver_preload(
             [__name__, "fencepost.process.worker_process", "fencepost.process.runner_process"]
         )
-        process = _forks.Process(target=_run, args=(role, config, log, special, mark, *options))
+        process = _forks.Process(target=_run, args=(role, config, log, hook, mark, *options))
         process.start()
     return process
 
 
-def ended(process: BaseProcess, within_s: float) -> int | None:
+def wait_for_exit(process: BaseProcess, within_s: float) -> int | None:
     """Wait for a process to exit and return its exit code, or None on timeout.
 
     Starting a process polls all the others. The lock prevents two threads from reading the same exit code, which
@@ -53,13 +53,13 @@ def ended(process: BaseProcess, within_s: float) -> int | None:
         return process.exitcode
 
 
-def _run(role: str, config: Path, log: Path, special: str | None, mark: Path | None, *options: str) -> None:
+def _run(role: str, config: Path, log: Path, hook: str | None, mark: Path | None, *options: str) -> None:
     os.setsid()
     out = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     for stream in (1, 2):
         os.dup2(out, stream)
-    if special is not None and mark is not None:
-        PLACES[special](mark)
+    if hook is not None and mark is not None:
+        HOOKS[hook](mark)
     sys.exit(main([role, "--config", str(config), *options]))
 
 
@@ -130,7 +130,7 @@ def _rebooted(mark: Path) -> None:
     assert libc.mount(bytes(boot), b"/proc/sys/kernel/random/boot_id", None, _BIND, None) == 0
 
 
-PLACES: dict[str, Callable[[Path], None]] = {
+HOOKS: dict[str, Callable[[Path], None]] = {
     "consumed": _consumed,
     "submitting": _submitting,
     "submitted": _submitted,

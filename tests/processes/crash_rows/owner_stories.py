@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from tests.processes.crash_rows.admission_proxy import Gate, grants
 from tests.processes.crash_rows.crash_cluster import CrashCluster
-from tests.processes.crash_rows.crash_worker import CrashWorker, attempts, moves
+from tests.processes.crash_rows.crash_worker import CrashWorker, attempts, count_events
 from tests.rigs.processes import fresh_key, wait_for
 
 SUCCEEDED = ("Succeeded", None)
@@ -15,9 +15,9 @@ SUCCEEDED = ("Succeeded", None)
 
 def ends_once(worker: CrashWorker, run_id: str) -> None:
     """Let the job finish, and assert that it had one attempt, one permit and one launch."""
-    worker.let_go()
+    worker.release_jobs()
     shown = worker.until(run_id, "Succeeded")
-    assert (attempts(shown), moves(shown, "admit"), worker.effects()) == ([SUCCEEDED], 1, [1])
+    assert (attempts(shown), count_events(shown, "admit"), worker.effects()) == ([SUCCEEDED], 1, [1])
 
 
 def owner_dies_before_commit_1(harness: CrashCluster, worker: CrashWorker) -> None:
@@ -32,7 +32,7 @@ def owner_dies_before_commit_1(harness: CrashCluster, worker: CrashWorker) -> No
     harness.owner()
     harness.start(owner)
     worker.start()
-    worker.launched()
+    worker.wait_for_launch()
     (run,) = wait_for("its row", lambda: harness.get(f"/v1/runs?schedule=test/{worker.name}"))
     ends_once(worker, run["run_id"])
     assert len(wait_for("its rows", lambda: harness.get(f"/v1/runs?schedule=test/{worker.name}"))) == 1
@@ -47,7 +47,7 @@ def owner_dies_with_a_permit_s_reply(harness: CrashCluster, worker: CrashWorker)
     harness.kill(owner)
     harness.owner(owner)
     reply.drop()
-    worker.launched()
+    worker.wait_for_launch()
     first, *repeats = worker.proxy.answers("permits")
     assert {answer.get("token") for answer in repeats} == {first["token"]}, "the next owner knows of the same permit"
     ends_once(worker, run_id)
@@ -87,16 +87,16 @@ def _asked_of(harness: CrashCluster, worker: CrashWorker, owner: str) -> tuple[s
 
 
 def _refused_and_then_granted_once(harness: CrashCluster, worker: CrashWorker, run_id: str) -> None:
-    first = wait_for("the old owner's response", lambda: worker.proxy.of("permits"))[0]
+    first = wait_for("the old owner's response", lambda: worker.proxy.exchanges_for("permits"))[0]
     assert first.status in {421, 503}, "the old owner must not grant a permit"
     worker.proxy.urls = harness.admission_urls
-    worker.launched()
+    worker.wait_for_launch()
     assert [answer["kind"] for answer in worker.proxy.answers("permits")] == ["granted"]
     ends_once(worker, run_id)
 
 
 def quorum_is_lost(harness: CrashCluster, worker: CrashWorker) -> None:
-    running = worker.running()
+    running = worker.start_with_job()
     waiting = harness.trigger("quorum-2")
     second = harness.workers["quorum-2"]
     ask = second.proxy.gate("permits", "request")
@@ -105,13 +105,13 @@ def quorum_is_lost(harness: CrashCluster, worker: CrashWorker) -> None:
     owner = harness.owner()
     harness.kill(*harness.others(owner))
     ask.let_through()
-    told = wait_for("the answer", lambda: second.proxy.of("permits"))
+    told = wait_for("the answer", lambda: second.proxy.exchanges_for("permits"))
     # Usually "unknown", because the owner proposed it. Under load, the owner may step down before the request arrives.
     assert (told[0].status, told[0].reply.get("certainty")) in {(503, "unknown"), (503, "not_done"), (421, None)}
-    status, answer = harness.once("/v1/trigger", {"namespace": "test", "name": "quorum"})
+    status, answer = harness.post_once("/v1/trigger", {"namespace": "test", "name": "quorum"})
     assert (status, answer["certainty"]) in {(503, "unknown"), (503, "not_done")}
-    worker.let_go()
-    wait_for("running work to run on, to its end", worker.ended_by_itself)
+    worker.release_jobs()
+    wait_for("running work to run on, to its end", worker.job_completed)
     assert second.effects() == [], "no new permits"
     harness.start(*harness.others(owner))
     ends_once(worker, running)
@@ -119,13 +119,13 @@ def quorum_is_lost(harness: CrashCluster, worker: CrashWorker) -> None:
 
 
 def owner_is_told_to_end(harness: CrashCluster, worker: CrashWorker) -> None:
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     owner = harness.owner()
     harness.signal(signal.SIGTERM, owner)
     successor = harness.owner(owner)
-    assert harness.ended(owner) == 0
+    assert harness.wait_for_exit(owner) == 0
     assert successor in harness.others(owner)
-    assert worker.shown(run_id)["state"] == "Active"
+    assert worker.fetch_run(run_id)["state"] == "Active"
     ends_once(worker, run_id)
     harness.start(owner)
 
@@ -155,7 +155,7 @@ def trigger_s_reply_dies_with_the_owner(harness: CrashCluster, worker: CrashWork
 
 def cancel_meets_a_failover(harness: CrashCluster, worker: CrashWorker) -> None:
     """C54 (f): a cancel during failover reports its certainty, and a retry with the same key takes effect once."""
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     owner = harness.owner()
     follower = harness.others(owner)[0]
     key = fresh_key()
@@ -164,24 +164,24 @@ def cancel_meets_a_failover(harness: CrashCluster, worker: CrashWorker) -> None:
     assert status == 200 or answer["certainty"] in {"not_done", "unknown"}, answer
     wait_for("done", lambda: harness.ask("POST", "/v1/cancel", {"run_id": run_id}, key, only=follower)[0] == 200)
     shown = worker.until(run_id, "Cancelled")
-    assert (moves(shown, "cancel"), [state for state, _ in attempts(shown)]) == (1, ["Cancelled"])
-    assert not worker.ended_by_itself()
+    assert (count_events(shown, "cancel"), [state for state, _ in attempts(shown)]) == (1, ["Cancelled"])
+    assert not worker.job_completed()
     harness.start(owner)
 
 
 def last_owner_is_told_to_end(harness: CrashCluster, worker: CrashWorker) -> None:
     """An owner with no successor drains: it tracks running jobs and forwards cancellations, but starts no new jobs."""
-    run_id, stopped, late = worker.running(), harness.workers["stopped"], harness.workers["late"]
-    to_cancel, waiting = stopped.running(), late.trigger()
+    run_id, stopped, late = worker.start_with_job(), harness.workers["stopped"], harness.workers["late"]
+    to_cancel, waiting = stopped.start_with_job(), late.trigger()
     harness.signal(signal.SIGTERM, *harness.cluster.voters)
     wait_for("the owner to begin shutdown", lambda: '"stopping"' in harness.cluster.log("node1").read_text())
     late.start()
     stopped.cancel(to_cancel)
     stopped.until(to_cancel, "Cancelled")
-    polls = wait_for("a poll response for the waiting worker", lambda: late.proxy.of("poll"))
+    polls = wait_for("a poll response for the waiting worker", lambda: late.proxy.exchanges_for("poll"))
     assert not any(each.reply.get("claims") for each in polls)
-    worker.let_go()
-    assert harness.ended("node1") == 0
+    worker.release_jobs()
+    assert harness.wait_for_exit("node1") == 0
     assert late.effects() == [], "it waited for the next owner"
     harness.start("node1")
     ends_once(worker, run_id)
@@ -189,11 +189,11 @@ def last_owner_is_told_to_end(harness: CrashCluster, worker: CrashWorker) -> Non
 
 
 def last_owner_is_told_twice_to_end(harness: CrashCluster, worker: CrashWorker) -> None:
-    run_id = worker.running()
+    run_id = worker.start_with_job()
     while harness.voters["node1"].is_alive():
         with suppress(ProcessLookupError):  # it may have just exited
             harness.signal(signal.SIGTERM, "node1")
         harness.voters["node1"].join(0.1)
-    assert harness.ended("node1") == 1, "the first signal alone would have waited for the work"
+    assert harness.wait_for_exit("node1") == 1, "the first signal alone would have waited for the work"
     harness.start("node1")
     ends_once(worker, run_id)

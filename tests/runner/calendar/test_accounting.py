@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from fencepost.runner.calendar import Timing, plan, timing_of
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, NamedDates, ScheduleSpec, TriggerSpec
-from tests.explore.calendar.oracle import Text, planned
+from tests.explore.calendar.oracle import CronMatcher, planned
 from tests.rigs.rows import spec
 
 MINUTE_MS = 60_000
@@ -179,7 +179,7 @@ def _of(part: TriggerSpec, schedule: ScheduleSpec, timing: Timing, begin: dateti
         case Cron(expression=text):
             day = timedelta(days=1)
             seen = planned(
-                Text(text),
+                CronMatcher(text),
                 zone(schedule.timezone),
                 begin - day,
                 end + day,

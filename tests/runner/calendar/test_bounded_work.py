@@ -12,7 +12,7 @@ from fencepost.runner.calendar import fire_times, wall
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.wall import EPOCH_ORDINAL, SEARCH_DAYS, next_matching_day
 from fencepost.runner.schedule_spec import Cron
-from tests.explore.calendar.oracle import Text
+from tests.explore.calendar.oracle import CronMatcher
 from tests.rigs.calendar import next_after
 
 NOW_MS = 1_796_049_486_589
@@ -36,10 +36,10 @@ def test_the_search_by_months_finds_what_a_walk_by_days_finds(
         found = next_matching_day(parse(text), from_day)
     except ValueError:
         found = None
-    assert found == next(_walk(Text(text), from_day), None)
+    assert found == next(_walk(CronMatcher(text), from_day), None)
 
 
-def _walk(text: Text, from_day: int) -> Iterator[int]:
+def _walk(text: CronMatcher, from_day: int) -> Iterator[int]:
     dates = ((day, date.fromordinal(day + EPOCH_ORDINAL)) for day in range(from_day, from_day + SEARCH_DAYS + 1))
     yield from (day for day, each in dates if text.date_matches(each))
 

@@ -30,7 +30,7 @@ from fencepost.runner.calendar.exclusions import (
 )
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import Cron, Every
-from tests.explore.calendar.oracle import Text
+from tests.explore.calendar.oracle import CronMatcher
 
 NOON = int(datetime(2026, 12, 23, 12, tzinfo=UTC).timestamp() * 1000)
 DAY_MS = 86_400_000
@@ -205,7 +205,7 @@ def _excludes(text: str, local: datetime) -> bool:
     return False
 
 
-weekly = lru_cache(Text)
+weekly = lru_cache(CronMatcher)
 
 
 def _length(text: str) -> timedelta:

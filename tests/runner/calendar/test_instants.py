@@ -16,7 +16,7 @@ from fencepost.runner.calendar.zones import names, zone
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.explore.calendar.drawing import POLICIES, SINCE, UNTIL, disagreement
 from tests.explore.calendar.drawing import expression as drawn
-from tests.explore.calendar.oracle import changes
+from tests.explore.calendar.oracle import offset_transitions
 from tests.rigs.calendar import next_after
 
 CHANGES = {  # a zone and a day (UTC) in whose neighbourhood its clock changes
@@ -44,7 +44,9 @@ def test_agrees_with_the_oracle_around_every_kind_of_change(
 ) -> None:
     name, changed_on = change
     rng = random.Random(seed)
-    for centre in changes(zone(name), _utc(changed_on) - timedelta(days=3), _utc(changed_on) + timedelta(days=3)):
+    for centre in offset_transitions(
+        zone(name), _utc(changed_on) - timedelta(days=3), _utc(changed_on) + timedelta(days=3)
+    ):
         assert disagreement(drawn(rng), zone(name), centre, policy, rng) is None
 
 
@@ -54,7 +56,7 @@ def test_agrees_with_the_oracle_around_every_kind_of_change(
 def test_agrees_with_the_oracle_in_any_zone_at_any_time(name: str, policy: DstPolicy, seed: int) -> None:
     rng = random.Random(seed)
     centre = SINCE + timedelta(seconds=rng.randrange(int((UNTIL - SINCE).total_seconds())))
-    near = changes(zone(name), centre, centre + timedelta(days=200))
+    near = offset_transitions(zone(name), centre, centre + timedelta(days=200))
     for place in [centre, *near[:1]]:
         assert disagreement(drawn(rng), zone(name), place, policy, rng) is None
 
