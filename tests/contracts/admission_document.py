@@ -21,7 +21,15 @@ from fencepost.worker.protocol import (
     Reports,
     task_form,
 )
-from tests.contracts.openapi_parts import CHALLENGE, PROBLEM, RETRY_AFTER, described, problem, structs_of, yaml_text
+from tests.contracts.openapi_parts import (
+    CHALLENGE,
+    PROBLEM,
+    RETRY_AFTER,
+    problem,
+    structs_of,
+    with_descriptions,
+    yaml_text,
+)
 
 ABOUT: Final = (
     "The protocol between workers and the checkpoint owner. A worker may contact any voter; a non-owner "
@@ -124,7 +132,7 @@ def document() -> dict[str, Any]:
     refs, forms = msgspec.json.schema_components(kinds, ref_template="#/components/schemas/{name}")
     assert len(refs) == len(kinds)
     structs = structs_of((protocol, task_form))
-    schemas = {name: described(form, structs[name]) for name, form in sorted(forms.items())}
+    schemas = {name: with_descriptions(form, structs[name]) for name, form in sorted(forms.items())}
     return {
         "openapi": "3.1.0",
         "info": {"title": "Fencepost: admission", "version": "1", "description": ABOUT},

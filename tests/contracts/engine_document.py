@@ -89,7 +89,7 @@ def _submit() -> dict[str, Any]:
     )
     accepted = {
         "description": "The job is durably recorded and accepted.",
-        "headers": {"Location": {"description": place, "schema": {"type": "string"}}, "Retry-After": _wait()},
+        "headers": {"Location": {"description": place, "schema": {"type": "string"}}, "Retry-After": _retry_after()},
     }
     return {
         "operationId": "submit",
@@ -107,7 +107,7 @@ def _submit() -> dict[str, Any]:
     }
 
 
-def _wait() -> dict[str, Any]:
+def _retry_after() -> dict[str, Any]:
     return {
         "description": "Seconds or an HTTP date. Delays the next poll, by at most one hour.",
         "schema": {"type": "string"},
@@ -117,7 +117,7 @@ def _wait() -> dict[str, Any]:
 def _status(name: str, words: str, parameter: dict[str, Any]) -> dict[str, Any]:
     found = {
         "description": "Job status, at most 1 MiB.",
-        "headers": {"Retry-After": _wait()},
+        "headers": {"Retry-After": _retry_after()},
         "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Job"}}},
     }
     missing = "No such job. After one minute of 404 responses, the outcome is Unknown and needs attestation."

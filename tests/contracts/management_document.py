@@ -19,10 +19,10 @@ from tests.contracts.openapi_parts import (
     CHALLENGE,
     PROBLEM,
     RETRY_AFTER,
-    brief,
-    described,
     problem,
+    simplify_nullable,
     structs_of,
+    with_descriptions,
     yaml_text,
 )
 
@@ -169,7 +169,7 @@ def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
         **({"parameters": taken} if taken else {}),
         **({"requestBody": _body(operation.body)} if operation.body else {}),
         "responses": {
-            "200": _answer(operation, via_owner=(method, path) in _VIA_OWNER),
+            "200": _success_response(operation, via_owner=(method, path) in _VIA_OWNER),
             **{str(each): {"$ref": f"#/components/responses/{PROBLEMS[each][0]}"} for each in refused},
             **({"503": _not_ready()} if path == "/readyz" else {}),
         },
@@ -184,7 +184,7 @@ def _body(form: type) -> dict[str, Any]:
     }
 
 
-def _answer(operation: Operation, *, via_owner: bool) -> dict[str, Any]:
+def _success_response(operation: Operation, *, via_owner: bool) -> dict[str, Any]:
     headers = (STALE if operation.stale else {}) | (NEXT if operation.paged else {})
     if via_owner and (operation.body or not operation.stale):
         headers |= RELAYED
@@ -221,7 +221,9 @@ def _schemas() -> dict[str, Any]:
     _, forms = msgspec.json.schema_components((*kinds, cluster.NotReady), ref_template="#/components/schemas/{name}")
     structs = structs_of(_MODULES)
     schemas = {
-        name: _schema(brief(described(form, structs[name])), structs[name]) if "enum" not in form else form
+        name: _schema(simplify_nullable(with_descriptions(form, structs[name])), structs[name])
+        if "enum" not in form
+        else form
         for name, form in sorted(forms.items())
     }
     refusal = {**PROBLEM, "properties": PROBLEM["properties"] | REFUSED}

@@ -21,8 +21,8 @@ _INSTANT: Final = "RFC 3339 timestamp (UTC unless it has an offset), `now`, `tod
 _CURSOR: Final = "Pagination cursor from the previous page's `Fencepost-Next` header."
 
 
-def _number(most: int, default: int | None = None, least: int = 1) -> dict[str, Any]:
-    return {"type": "integer", "minimum": least, "maximum": most} | ({} if default is None else {"default": default})
+def _number(most: int, default: int | None = None, minimum: int = 1) -> dict[str, Any]:
+    return {"type": "integer", "minimum": minimum, "maximum": most} | ({} if default is None else {"default": default})
 
 
 PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
@@ -85,14 +85,14 @@ PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
     "recent": (
         "recent",
         "Number of recent occurrence states to include per schedule.",
-        _number(MAX_RECENT, 0, least=0),
+        _number(MAX_RECENT, 0, minimum=0),
     ),
     "run_id": ("run_id", "Filter by run.", _TEXT),
     "schedule": ("schedule", "NAMESPACE/NAME: only runs of this schedule.", _PAIR),
     "schedules": (
         "schedules",
         "Maximum number of schedules with their own series, unhealthy ones first.",
-        _number(MAX_SCHEDULE_LIMIT, DEFAULT_SCHEDULE_LIMIT, least=0),
+        _number(MAX_SCHEDULE_LIMIT, DEFAULT_SCHEDULE_LIMIT, minimum=0),
     ),
     "since": ("since", f"{_INSTANT}. Excludes earlier occurrences.", _TEXT),
     "span_s": ("span_s", "Bucket width in seconds.", _number(MAX_SPAN_S, DEFAULT_SPAN_S)),
@@ -135,15 +135,15 @@ KEYS: Final = {
 
 def parameters() -> dict[str, dict[str, Any]]:
     """Return every parameter as its component."""
-    places = (("path", IN_PATHS), ("query", PARAMETERS), ("header", KEYS))
+    locations = (("path", IN_PATHS), ("query", PARAMETERS), ("header", KEYS))
     return {
         component: {
             "name": name,
-            "in": place,
-            "required": place == "path" or component == "key" or component in REQUIRED,
-            "description": said,
+            "in": location,
+            "required": location == "path" or component == "key" or component in REQUIRED,
+            "description": description,
             "schema": schema,
         }
-        for place, group in places
-        for component, (name, said, schema) in group.items()
+        for location, group in locations
+        for component, (name, description, schema) in group.items()
     }

@@ -53,17 +53,23 @@ def structs_of(modules: Iterable[object]) -> dict[str, type]:
     }
 
 
-def described(form: Mapping[str, Any], struct: type) -> dict[str, Any]:
+def with_descriptions(form: Mapping[str, Any], struct: type) -> dict[str, Any]:
     """Return a form with each field's own words beside it, taken from the docstrings of the struct and its bases."""
-    said = {name: words for base in reversed(struct.__mro__) for name, words in _fields(base.__doc__ or "").items()}
+    descriptions = {
+        name: text
+        for base in reversed(struct.__mro__)
+        for name, text in _docstring_attributes(base.__doc__ or "").items()
+    }
     called = {each.encode_name: each.name for each in msgspec.structs.fields(struct)}
     properties = {
-        name: {"description": words, **each} if (words := said.get(called.get(name, name))) else each
+        name: {"description": text, **each} if (text := descriptions.get(called.get(name, name))) else each
         for name, each in form["properties"].items()
     }
     rest = {key: each for key, each in form.items() if key not in {"title", "description", "properties"}}
-    told: dict[str, Any] = portable({"description": _opening(struct.__doc__ or ""), **rest, "properties": properties})
-    return told
+    result: dict[str, Any] = portable(
+        {"description": _docstring_summary(struct.__doc__ or ""), **rest, "properties": properties}
+    )
+    return result
 
 
 def portable(part: Any) -> Any:
@@ -81,16 +87,16 @@ def portable(part: Any) -> Any:
             return part
 
 
-def brief(part: Any) -> Any:
+def simplify_nullable(part: Any) -> Any:
     """Return a part of a document in which what may be null says so in its type, and in JSON's word for it."""
     match part:
         case {"anyOf": [{"type": str(kind), **more}, {"type": "null"}], **rest} if "enum" not in more:
-            said = {key: each for key, each in rest.items() if key == "description"}
-            return brief(said | {"type": [kind, "null"], **more} | rest)
+            descriptions = {key: each for key, each in rest.items() if key == "description"}
+            return simplify_nullable(descriptions | {"type": [kind, "null"], **more} | rest)
         case dict():
-            return {key: brief(each) for key, each in part.items() if (key, each) != ("required", [])}
+            return {key: simplify_nullable(each) for key, each in part.items() if (key, each) != ("required", [])}
         case list():
-            return list(map(brief, part))
+            return list(map(simplify_nullable, part))
         case str():
             return re.sub(r"\bNone\b", "null", part)
         case _:
@@ -104,11 +110,11 @@ def problem(description: str, headers: Mapping[str, Any]) -> dict[str, Any]:
     return {"description": description, **({"headers": headers} if headers else {}), **content}
 
 
-def _opening(text: str) -> str:
+def _docstring_summary(text: str) -> str:
     return " ".join(inspect.cleandoc(text).partition("\nAttributes:")[0].split())
 
 
-def _fields(text: str) -> dict[str, str]:
+def _docstring_attributes(text: str) -> dict[str, str]:
     found: dict[str, str] = {}
     name = None
     for line in inspect.cleandoc(text).partition("\nAttributes:\n")[2].splitlines():

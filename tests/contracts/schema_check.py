@@ -18,7 +18,7 @@ def _ecma_pattern(validator, pattern, value, schema):
 Validator = validators.extend(Draft202012Validator, {"pattern": _ecma_pattern})
 
 
-def faults(schema, value, document):
+def validation_errors(schema, value, document):
     """Yield the validation errors of a value; references in the schema resolve against the document."""
     for error in Validator({**schema, "components": document.get("components", {})}).iter_errors(value):
         yield f"{error.json_path}: {error.message}"
@@ -46,7 +46,7 @@ def resolved(ref: str, document: Mapping[str, Any]) -> Mapping[str, Any]:
     return found
 
 
-def used(document: Mapping[str, Any]) -> set[str]:
+def referenced_components(document: Mapping[str, Any]) -> set[str]:
     """Return every component that a document refers to; fail if one is not there."""
     found: set[str] = set()
 
@@ -65,7 +65,7 @@ def used(document: Mapping[str, Any]) -> set[str]:
     return found
 
 
-def named(document: Mapping[str, Any]) -> set[str]:
+def defined_components(document: Mapping[str, Any]) -> set[str]:
     """Return every component that a document has, but for security schemes, which are not referred to."""
     parts = document["components"]
     return {f"#/components/{kind}/{name}" for kind in parts if kind != "securitySchemes" for name in parts[kind]}

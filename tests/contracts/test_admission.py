@@ -37,7 +37,7 @@ from fencepost.worker.protocol import (
 from fencepost.worker.protocol.slots import Places, Taken
 from tests.contracts.admission_document import OPERATIONS, document, text
 from tests.contracts.altered import altered
-from tests.contracts.schema_check import faults, named, resolved, used
+from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
 from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
 from tests.rigs.runner import Voter, running, tick, trigger_run, voter
 
@@ -61,7 +61,7 @@ def test_paths_methods_and_roles_are_those_of_the_routes() -> None:
 
 
 def test_every_reference_leads_somewhere_and_everything_named_is_used() -> None:
-    assert named(DOCUMENT) == used(DOCUMENT)
+    assert defined_components(DOCUMENT) == referenced_components(DOCUMENT)
 
 
 def test_every_field_that_a_worker_sends_has_its_limits() -> None:
@@ -165,7 +165,7 @@ def test_handler_and_document_agree_on_what_is_a_message(path: str) -> None:
             is_taken = True
         except msgspec.ValidationError:
             is_taken = False
-        found = next(faults(schema, message, DOCUMENT), None)
+        found = next(validation_errors(schema, message, DOCUMENT), None)
         assert is_taken == (not found), (message, found)
         taken, refused = taken + is_taken, refused + (not is_taken)
     assert taken > 2, "and some of what is altered is still one"
@@ -204,7 +204,7 @@ class Rig:
         stated = resolved(stated["$ref"], DOCUMENT) if "$ref" in stated else stated
         content_type = answer.headers["content-type"]
         codec = msgspec.msgpack if content_type.endswith("msgpack") else msgspec.json
-        found = faults(stated["content"][content_type]["schema"], codec.decode(answer.body), DOCUMENT)
+        found = validation_errors(stated["content"][content_type]["schema"], codec.decode(answer.body), DOCUMENT)
         assert list(found) == [], (path, answer)
         for name in stated.get("headers", {}):
             assert name.lower() in answer.headers, (path, answer)
@@ -341,5 +341,5 @@ async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatc
 def test_a_problem_of_any_kind_has_the_stated_form() -> None:
     problem = Problem(503, "Not Applied", "Nothing was applied.", "not_done", retry_after_s=1)
     schema = DOCUMENT["components"]["schemas"]["Problem"]
-    assert list(faults(schema, json.loads(problem.body()), DOCUMENT)) == []
-    assert list(faults(schema, {"type": "about:blank", "status": 200}, DOCUMENT)) != []
+    assert list(validation_errors(schema, json.loads(problem.body()), DOCUMENT)) == []
+    assert list(validation_errors(schema, {"type": "about:blank", "status": 200}, DOCUMENT)) != []

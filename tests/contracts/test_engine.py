@@ -11,7 +11,7 @@ import pytest
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.remote import PollSettings
 from tests.contracts.engine_document import HEADERS, OPTIONAL, document, text
-from tests.contracts.schema_check import faults, resolved
+from tests.contracts.schema_check import resolved, validation_errors
 from tests.rigs.receiver import receiver
 from tests.rigs.remote_engines import TOKEN, RemoteService, remote_claim, remote_engine
 
@@ -33,7 +33,7 @@ async def test_a_worker_submits_with_what_is_documented_and_no_other_header(tmp_
     assert set(request.names()) - OF_THE_CONNECTION == wanted | {"authorization"}
     for name, (_, schema) in HEADERS.items():
         if name not in {*OPTIONAL, "X-Idempotency-Key", "webhook-id"}:  # the rig's key is none
-            assert list(faults(schema, request[name], document())) == []
+            assert list(validation_errors(schema, request[name], document())) == []
     assert request["X-Fencing-Token"] == "7"
 
 
@@ -69,8 +69,8 @@ async def test_the_reference_engine_keeps_the_contract(service: RemoteService) -
         assert (await asked("GET", "?submission=c/b/1"))[0] == 404
         async with asyncio.timeout(20):
             while (job := json.loads((await asked("GET", "/1"))[1]))["state"] == "running":
-                assert list(faults(schema, job, document())) == []
-        assert list(faults(schema, job, document())) == []
+                assert list(validation_errors(schema, job, document())) == []
+        assert list(validation_errors(schema, job, document())) == []
         assert job["state"] == "succeeded"
         assert json.loads((await asked("GET", "?submission=c/a/1"))[1]) == job
         assert (await asked("DELETE", "/1"))[0] == 202

@@ -15,7 +15,7 @@ from fencepost.runner.management.api.routes import ENDPOINTS
 from tests.contracts.altered import altered
 from tests.contracts.management_document import document, text
 from tests.contracts.management_examples import BODIES
-from tests.contracts.schema_check import faults, named, resolved, used
+from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
 from tests.rigs.management import OPERATOR
 
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"
@@ -28,7 +28,7 @@ def test_the_page_is_the_document() -> None:
 
 
 def test_every_reference_leads_somewhere_and_everything_named_is_used() -> None:
-    assert named(DOCUMENT) == used(DOCUMENT)
+    assert defined_components(DOCUMENT) == referenced_components(DOCUMENT)
 
 
 def operations() -> Iterator[tuple[str, str, dict[str, Any]]]:
@@ -127,7 +127,7 @@ def test_program_and_document_agree_on_what_is_a_body(path: str) -> None:
     for body in [BODIES[path], *altered(BODIES[path])]:
         told = refusal("POST", path, {}, json.dumps(body).encode()) or ""
         is_taken = not told.startswith("Invalid request body: ")
-        found = next(faults(asked, canonical(body), DOCUMENT), None)
+        found = next(validation_errors(asked, canonical(body), DOCUMENT), None)
         assert is_taken == (not found), (body, told, found)
         refused += not is_taken
     assert refused > 10

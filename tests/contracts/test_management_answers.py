@@ -32,7 +32,7 @@ from fencepost.worker.protocol import CannotTell, OutputPiece, TaskTarget
 from tests.contracts.management_document import document
 from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED, PING, STATEMENT
 from tests.contracts.management_operations import OPERATIONS
-from tests.contracts.schema_check import faults, resolved
+from tests.contracts.schema_check import resolved, validation_errors
 from tests.rigs import occurrences
 from tests.rigs.incident import NOW_MS, BusyOwner, IncidentDriver, build_incident, voters
 from tests.rigs.live_management import change, live_cluster
@@ -117,7 +117,7 @@ class Rig:
         stated = resolved(stated["$ref"], STRICT) if "$ref" in stated else stated
         schema = stated["content"][answer.headers["content-type"].partition(";")[0]].get("schema", {})
         value = json.loads(answer.body) if "json" in answer.headers["content-type"] else answer.body.decode("latin-1")
-        assert list(faults(schema, value, STRICT)) == [], (path, answer)
+        assert list(validation_errors(schema, value, STRICT)) == [], (path, answer)
         self.members |= set(members(schema, value))
         said = {name.lower() for name in stated.get("headers", ())}
         told = {
@@ -151,7 +151,7 @@ def members(schema: Mapping[str, Any], value: Any) -> Iterator[str]:
             if member in value:
                 yield from members(each, value[member])
     for each in schema.get("anyOf", ()):
-        if not list(faults(each, value, STRICT)):
+        if not list(validation_errors(each, value, STRICT)):
             yield from members(each, value)
     if "items" in schema and isinstance(value, list):
         for each in value:

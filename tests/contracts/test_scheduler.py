@@ -12,7 +12,7 @@ from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import RESERVED_HEADERS, build_request
 from fencepost.worker.protocol import Endpoint, WebhookTarget
 from tests.contracts.scheduler_document import HEADERS, OPTIONAL, document, text
-from tests.contracts.schema_check import faults
+from tests.contracts.schema_check import validation_errors
 from tests.rigs.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
 from tests.rigs.worker import claim
 
@@ -79,5 +79,5 @@ async def test_a_worker_sends_what_is_documented_and_no_other_header(tmp_path: P
     assert set(signed.names()) - OF_THE_CONNECTION == {name.lower() for name in HEADERS}
     assert set(signed.names()) - set(unsigned.names()) == {name.lower() for name in OPTIONAL}
     for name, (_, schema) in HEADERS.items():
-        assert list(faults(schema, signed[name], document())) == []
+        assert list(validation_errors(schema, signed[name], document())) == []
     assert set(RESERVED_HEADERS) == set(HEADERS)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.contracts.schema_check import Validator, faults, subschemas, unknown_keywords
+from tests.contracts.schema_check import Validator, subschemas, unknown_keywords, validation_errors
 
 OPENAPI = Path(__file__).parents[2] / "contracts" / "openapi"
 
@@ -44,5 +44,5 @@ def test_nested_misspelled_keyword_is_reported():
 
 
 def test_pattern_rejects_a_trailing_newline():
-    assert not any(faults({"pattern": "^a$"}, "a", {}))
-    assert any(faults({"pattern": "^a$"}, "a\n", {}))
+    assert not any(validation_errors({"pattern": "^a$"}, "a", {}))
+    assert any(validation_errors({"pattern": "^a$"}, "a\n", {}))

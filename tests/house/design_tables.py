@@ -21,7 +21,7 @@ State = AttemptState | RunState
 Line = tuple[str, State | None, tuple[str, ...]]
 
 
-def renewed(page: str) -> str:
+def regenerate_tables(page: str) -> str:
     """Return the page with each of its printed tables as the code has it now."""
     tables = {"attempts": attempts(), "runs": runs(), "access": access()}
     return TABLE.sub(lambda found: f"{found[1]}\n{tables[found[2]]}\n\n", page)
@@ -58,15 +58,15 @@ def access() -> str:
             may = (*(role in who.roles or who.anyone for role in ROLES), who.stdin, who.anyone, who.remote)
             marks = ("yes" if each else "" for each in may)
             rows.append((listener, f"`{method.replace('*', 'any')} {path}`", *marks, who.scope.value))
-    return _printed(heads, rows)
+    return _markdown_table(heads, rows)
 
 
 def _outcome(state: State | None, row: attempt.Rule) -> tuple[str, str]:
     match row:
         case attempt.Transition(to, unless):
-            return _becomes(state, to), _words(unless)
+            return _becomes(state, to), _format_reasons(unless)
         case attempt.Regrant(unless):
-            return "unchanged: returns the same permit", _words(unless)
+            return "unchanged: returns the same permit", _format_reasons(unless)
         case attempt.FixedDecision(Denied(reason)):
             return f"unchanged: denied, `{reason.value}`", ""
         case attempt.FixedDecision():
@@ -79,7 +79,7 @@ def _becomes(state: State | None, to: tuple[State, ...]) -> str:
     return "keeps its state" if to == (state,) else " / ".join(each.value for each in to)
 
 
-def _words(reasons: Iterable[Reason]) -> str:
+def _format_reasons(reasons: Iterable[Reason]) -> str:
     return ", ".join(f"`{reason.value}`" for reason in reasons)
 
 
@@ -88,14 +88,16 @@ def _table(heads: tuple[str, ...], lines: Iterable[Line]) -> str:
     shared: dict[tuple[str, ...], list[str]] = {}
     for command, state, outcome in lines:
         shared.setdefault((command, *outcome), []).append("none" if state is None else state.value)
-    return _printed(heads, ((command, ", ".join(states), *outcome) for (command, *outcome), states in shared.items()))
+    return _markdown_table(
+        heads, ((command, ", ".join(states), *outcome) for (command, *outcome), states in shared.items())
+    )
 
 
-def _printed(heads: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
+def _markdown_table(heads: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
     head, *rest = (f"| {' | '.join(cells)} |".replace("  ", " ") for cells in (heads, *rows))
     return "\n".join((head, "|---" * len(heads) + "|", *rest))
 
 
 if __name__ == "__main__":
     for page in PAGES:
-        page.write_text(renewed(page.read_text()))
+        page.write_text(regenerate_tables(page.read_text()))

@@ -7,7 +7,7 @@ from pathlib import Path
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.runner.settings import Timing as OwnerTiming
 from fencepost.worker.timing import Timing as WorkerTiming
-from tests.house.design_tables import DOCS, PAGES, TABLE, renewed
+from tests.house.design_tables import DOCS, PAGES, TABLE, regenerate_tables
 
 GLOSSARY = Path(__file__).parents[2] / "docs" / "reference" / "glossary.md"
 
@@ -16,7 +16,7 @@ def test_the_printed_tables_are_those_of_the_code() -> None:
     for path, tables in PAGES.items():
         page = path.read_text()
         assert [found[2] for found in TABLE.finditer(page)] == tables
-        assert renewed(page) == page, "renew them: python -m tests.house.design_tables"
+        assert regenerate_tables(page) == page, "renew them: python -m tests.house.design_tables"
 
 
 def test_a_deadline_has_the_default_that_the_page_states() -> None:
