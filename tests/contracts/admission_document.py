@@ -156,6 +156,7 @@ def document() -> dict[str, Any]:
 
 
 def _operation(path: str) -> dict[str, Any]:
+    """Return the OpenAPI operation for a path in `OPERATIONS`."""
     asked, answered, summary, description = OPERATIONS[path]
     statuses = {status: name for status, (name, _, _) in PROBLEMS.items()}
     refs = {
@@ -203,6 +204,7 @@ def _credential_paths():
 
 
 def _content(name: str) -> dict[str, Any]:
+    """Return an OpenAPI content map that offers the named schema as JSON and MessagePack."""
     schema = {"schema": {"$ref": f"#/components/schemas/{name}"}}
     return {"application/json": schema, "application/msgpack": schema}
 

@@ -1,10 +1,10 @@
-"""Messages that are nearly right."""
+"""Slightly invalid messages."""
 
 from typing import Any
 
 
 def altered(value: Any) -> list[Any]:
-    """Return what a careless or hostile program might send in place of a value."""
+    """Return replacements for a JSON value: other types, extremes, and copies with one nested change."""
     others: list[Any] = [None, True, -1, 0, 1.5, 2**53, "", "x" * 2_000, [], {}, "accept", "reserved"]
     if isinstance(value, list):
         others += [value[:1] * 1_001, [None]]

@@ -83,6 +83,7 @@ def document() -> dict[str, Any]:
 
 
 def _submit() -> dict[str, Any]:
+    """Return the OpenAPI operation that submits a job."""
     place = (
         "URL of the status resource: same host, at most 256 characters, and no secrets, because operators can "
         "see it. If omitted, the worker looks up the job by its submission key."
@@ -108,6 +109,7 @@ def _submit() -> dict[str, Any]:
 
 
 def _retry_after() -> dict[str, Any]:
+    """Return the OpenAPI definition of the Retry-After header."""
     return {
         "description": "Seconds or an HTTP date. Delays the next poll, by at most one hour.",
         "schema": {"type": "string"},
@@ -115,6 +117,7 @@ def _retry_after() -> dict[str, Any]:
 
 
 def _status(name: str, words: str, parameter: dict[str, Any]) -> dict[str, Any]:
+    """Return an OpenAPI operation that reads the status of the job identified by `parameter`."""
     found = {
         "description": "Job status, at most 1 MiB.",
         "headers": {"Retry-After": _retry_after()},
@@ -134,6 +137,7 @@ def _status(name: str, words: str, parameter: dict[str, Any]) -> dict[str, Any]:
 
 
 def _stop(name: str, parameter: dict[str, Any]) -> dict[str, Any]:
+    """Return an OpenAPI operation that stops the job identified by `parameter`."""
     return {
         "operationId": name,
         "description": STOP,
@@ -143,6 +147,7 @@ def _stop(name: str, parameter: dict[str, Any]) -> dict[str, Any]:
 
 
 def _job() -> dict[str, Any]:
+    """Return the JSON Schema of a job's status."""
     states = get_args(get_type_hints(Job)["state"])
     says = " ".join(f"`{state}`: {STATES[state]}" for state in states)
     message = "Human-readable status. The first 1024 bytes are shown."

@@ -1,6 +1,6 @@
-"""How schemathesis asks a voter (`test_fuzzing.py` starts it): by who may, with fresh keys, and with what is nearly right.
+"""Schemathesis hooks for `test_fuzzing.py`, which mix valid values into generated requests.
 
-What it makes up alone would name nothing that is there, and be answered 404.
+Purely generated requests would name no existing resource and only get 404.
 """
 
 import json
@@ -14,12 +14,13 @@ import schemathesis
 from tests.rigs.processes import fresh_key
 
 SETTING: dict[str, Any] = json.loads(os.environ["FUZZING"])
-"""`tokens` by role; `bodies` that are right, by path; `parameters` that are, by name; `seen`: where answers are counted."""
+"""`tokens` by role, valid `bodies` by path, valid `parameters` by name, and `seen`, the response log's path."""
 MADE_UP = 0.3
 
 
 @schemathesis.hook
 def before_call(_: schemathesis.HookContext, case: schemathesis.Case, __: dict[str, Any]) -> None:
+    """Add an allowed role's token, and replace most keys, parameters and body fields with valid ones."""
     chance = Random(f"{case.method} {case.path} {case.query} {case.body!r}")
     roles = {role for way in case.operation.definition.raw["security"] for role in way["bearer"]}
     case.headers["Authorization"] = f"Bearer {SETTING['tokens'].get(chance.choice(sorted(roles - {'viewer'})))}"
@@ -36,5 +37,6 @@ def before_call(_: schemathesis.HookContext, case: schemathesis.Case, __: dict[s
 
 @schemathesis.hook
 def after_call(_: schemathesis.HookContext, case: schemathesis.Case, response: schemathesis.Response) -> None:
+    """Append the method, path and status to the response log."""
     with Path(SETTING["seen"]).open("a", encoding="utf-8") as file:
         file.write(f"{case.method} {case.operation.path} {response.status_code}\n")

@@ -153,6 +153,7 @@ def document() -> dict[str, Any]:
 
 
 def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
+    """Return a route's OpenAPI operation, with its roles from the access table."""
     access = MANAGEMENT[method, path]
     description = " ".join(filter(None, (operation.description, REACH[access.scope])))
     refused = sorted({*ALWAYS, *operation.refusals, *((415,) if operation.body else ())})
@@ -177,6 +178,7 @@ def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
 
 
 def _body(form: type) -> dict[str, Any]:
+    """Return the OpenAPI request body for a struct."""
     return {
         "description": f"At most {MAX_BODY_BYTES} bytes.",
         "required": True,
@@ -185,6 +187,7 @@ def _body(form: type) -> dict[str, Any]:
 
 
 def _success_response(operation: Operation, *, via_owner: bool) -> dict[str, Any]:
+    """Return an operation's OpenAPI 200 response, with its staleness, paging and relay headers."""
     headers = (STALE if operation.stale else {}) | (NEXT if operation.paged else {})
     if via_owner and (operation.body or not operation.stale):
         headers |= RELAYED
@@ -206,7 +209,7 @@ def _success_response(operation: Operation, *, via_owner: bool) -> dict[str, Any
 
 
 def _not_ready() -> dict[str, Any]:
-    """Return the one 503 that is an answer."""
+    """Return the 503 response of `/readyz`, which is either `NotReady` or a problem."""
     _, said, headers = PROBLEMS[503]
     content = {"application/json": {"schema": _ref(cluster.NotReady)}, **problem(said, headers)["content"]}
     return {"description": f"The voter is not ready. Or: {said}", "headers": headers, "content": content}
@@ -217,6 +220,7 @@ def _ref(form: type) -> dict[str, Any]:
 
 
 def _schemas() -> dict[str, Any]:
+    """Return the component schemas of all request, response and error bodies."""
     kinds = {each for one in OPERATIONS.values() for each in (one.body, *(one.answer or ())) if each}
     _, forms = msgspec.json.schema_components((*kinds, cluster.NotReady), ref_template="#/components/schemas/{name}")
     structs = structs_of(_MODULES)
@@ -231,7 +235,7 @@ def _schemas() -> dict[str, Any]:
 
 
 def _schema(form: dict[str, Any], struct: type) -> dict[str, Any]:
-    """Return the schema of what is sent, or of what is answered: there every member stands that has a value."""
+    """Adjust a struct's `required` list: a request's tag is optional, and a response requires all it always sends."""
     if struct.__name__ in _REQUEST_SCHEMAS:
         tag = struct.__struct_config__.tag_field  # type: ignore[attr-defined] -- every struct has one
         return {

@@ -1,4 +1,4 @@
-"""A body of each change that is as it should be, over the bad night of `rigs/incident.py`."""
+"""A valid body for each mutation, in the scenario of `rigs/incident.py`."""
 
 from hashlib import sha256
 from typing import Any, Final

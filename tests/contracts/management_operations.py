@@ -15,11 +15,11 @@ class Operation:
 
     Attributes:
         name: what a generated client calls it.
-        answer: the forms of a 200, one of them; None for text.
+        answer: the possible types of a 200 body; None for text.
         takes: its parameters, by component.
-        body: what it is told; then it is a change, and takes an Idempotency-Key.
-        refusals: statuses beside those that every operation has.
-        listed: the answer is a list of such forms.
+        body: the request type. An operation with one is a mutation and takes an Idempotency-Key.
+        refusals: error statuses in addition to the common ones.
+        listed: the response is a list of such objects.
         file: the media type of a 200 that is a file.
         stale: a voter that cannot ask the owner answers from its own checkpoint, and says so.
     """
@@ -46,14 +46,17 @@ class Operation:
 
 
 def _read(name: str, summary: str, **more: object) -> Operation:
+    """Describe a read, which by default may be answered from stale state."""
     return Operation(name, summary, **{"stale": True, **more})  # type: ignore[arg-type]
 
 
 def _list(name: str, summary: str, **more: object) -> Operation:
+    """Describe a read that returns a list."""
     return _read(name, summary, listed=True, **more)
 
 
 def _change(name: str, summary: str, refusals: str = "404 409 422", **more: object) -> Operation:
+    """Describe a mutation. `refusals` lists its additional error statuses, separated by spaces."""
     refused = tuple(map(int, refusals.split()))
     return Operation(name, summary, refusals=refused, **more)  # type: ignore[arg-type]
 

@@ -22,6 +22,7 @@ _CURSOR: Final = "Pagination cursor from the previous page's `Fencepost-Next` he
 
 
 def _number(most: int, default: int | None = None, minimum: int = 1) -> dict[str, Any]:
+    """Return the JSON Schema of a bounded integer."""
     return {"type": "integer", "minimum": minimum, "maximum": most} | ({} if default is None else {"default": default})
 
 
@@ -134,7 +135,7 @@ KEYS: Final = {
 
 
 def parameters() -> dict[str, dict[str, Any]]:
-    """Return every parameter as its component."""
+    """Return the OpenAPI parameter objects by component name."""
     locations = (("path", IN_PATHS), ("query", PARAMETERS), ("header", KEYS))
     return {
         component: {

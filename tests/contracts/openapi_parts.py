@@ -44,7 +44,7 @@ def yaml_text(document):
 
 
 def structs_of(modules: Iterable[object]) -> dict[str, type]:
-    """Return every struct that modules name."""
+    """Return the msgspec structs that these modules define or import, by name."""
     return {
         name: kind
         for module in modules
@@ -54,7 +54,7 @@ def structs_of(modules: Iterable[object]) -> dict[str, type]:
 
 
 def with_descriptions(form: Mapping[str, Any], struct: type) -> dict[str, Any]:
-    """Return a form with each field's own words beside it, taken from the docstrings of the struct and its bases."""
+    """Return a portable schema with descriptions from the docstrings of the struct and its bases."""
     descriptions = {
         name: text
         for base in reversed(struct.__mro__)
@@ -88,7 +88,7 @@ def portable(part: Any) -> Any:
 
 
 def simplify_nullable(part: Any) -> Any:
-    """Return a part of a document in which what may be null says so in its type, and in JSON's word for it."""
+    """Recursively rewrite nullable unions as type lists and "None" as "null", dropping empty `required` lists."""
     match part:
         case {"anyOf": [{"type": str(kind), **more}, {"type": "null"}], **rest} if "enum" not in more:
             descriptions = {key: each for key, each in rest.items() if key == "description"}
@@ -104,17 +104,19 @@ def simplify_nullable(part: Any) -> Any:
 
 
 def problem(description: str, headers: Mapping[str, Any]) -> dict[str, Any]:
-    """Return an answer that is a problem."""
+    """Return an OpenAPI response object with a `Problem` body."""
     schema = {"schema": {"$ref": "#/components/schemas/Problem"}}
     content = {"content": {"application/problem+json": schema}}
     return {"description": description, **({"headers": headers} if headers else {}), **content}
 
 
 def _docstring_summary(text: str) -> str:
+    """Return a docstring's text before `Attributes:`, on one line."""
     return " ".join(inspect.cleandoc(text).partition("\nAttributes:")[0].split())
 
 
 def _docstring_attributes(text: str) -> dict[str, str]:
+    """Return the descriptions in a docstring's `Attributes:` section, by name."""
     found: dict[str, str] = {}
     name = None
     for line in inspect.cleandoc(text).partition("\nAttributes:\n")[2].splitlines():

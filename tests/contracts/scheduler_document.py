@@ -105,6 +105,7 @@ def document() -> dict[str, Any]:
 
 
 def _operation() -> dict[str, Any]:
+    """Return the OpenAPI operation for a scheduled webhook delivery."""
     wait = {
         "description": "Seconds or an HTTP date. Delays this occurrence's next attempt, by at most one hour.",
         "schema": {"type": "string"},
@@ -130,6 +131,7 @@ def _operation() -> dict[str, Any]:
 
 
 def _notice() -> dict[str, Any]:
+    """Return the OpenAPI operation for a notification."""
     event = {
         "type": "object",
         "required": ["type", "at", "namespace", "text"],

@@ -38,7 +38,7 @@ def unknown_keywords(schema):
 
 
 def resolved(ref: str, document: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return what a local reference names."""
+    """Return the object that a local `$ref` points to."""
     found: Any = document
     for part in ref.removeprefix("#/").split("/"):
         found = found[part]
@@ -47,7 +47,7 @@ def resolved(ref: str, document: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def referenced_components(document: Mapping[str, Any]) -> set[str]:
-    """Return every component that a document refers to; fail if one is not there."""
+    """Return every `$ref` in a document; raise if one does not resolve."""
     found: set[str] = set()
 
     def walk(part: Any) -> None:
@@ -66,6 +66,6 @@ def referenced_components(document: Mapping[str, Any]) -> set[str]:
 
 
 def defined_components(document: Mapping[str, Any]) -> set[str]:
-    """Return every component that a document has, but for security schemes, which are not referred to."""
+    """Return a `$ref` for each component except security schemes, which are referenced by name."""
     parts = document["components"]
     return {f"#/components/{kind}/{name}" for kind in parts if kind != "securitySchemes" for name in parts[kind]}

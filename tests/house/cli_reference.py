@@ -46,6 +46,7 @@ def arguments(command):
 
 
 def _placeholder(action):
+    """Return an argument's value placeholder, such as `[RUN...]`; empty for a flag."""
     if action.nargs == 0:
         return ""
     value = action.metavar or "|".join(map(str, action.choices or [action.dest.upper()]))
@@ -53,12 +54,14 @@ def _placeholder(action):
 
 
 def _item(action):
+    """Return the Markdown list item for an argument."""
     name = f"{', '.join(action.option_strings)} {_placeholder(action)}".strip()
     required = " (required)" if action.option_strings and action.required else ""
     return f"- `{name}`{required}: {action.help}"
 
 
 def _section(command, common):
+    """Return a command's Markdown blocks, listing the `common` options by name only."""
     actions = arguments(command)
     if command.commands and not actions:
         return []

@@ -22,13 +22,13 @@ Line = tuple[str, State | None, tuple[str, ...]]
 
 
 def regenerate_tables(page: str) -> str:
-    """Return the page with each of its printed tables as the code has it now."""
+    """Return a page's text with its marked tables regenerated from the code."""
     tables = {"attempts": attempts(), "runs": runs(), "access": access()}
     return TABLE.sub(lambda found: f"{found[1]}\n{tables[found[2]]}\n\n", page)
 
 
 def attempts() -> str:
-    """Return what each command does to an attempt."""
+    """Return the Markdown table of attempt transitions."""
     pairs = ((state, command) for command in attempt_commands.COMMANDS for state in (None, *AttemptState))
     lines = (
         (to.__name__, state, _outcome(state, attempt.MOVES[state, to]))
@@ -39,7 +39,7 @@ def attempts() -> str:
 
 
 def runs() -> str:
-    """Return which states a run may go to, and why."""
+    """Return the Markdown table of run transitions."""
     pairs = ((state, command) for command in run.COMMANDS for state in RunState)
     lines = (
         (to.__name__, state, (_becomes(state, run.MOVES[state, to]),))
@@ -50,7 +50,7 @@ def runs() -> str:
 
 
 def access() -> str:
-    """Return who may ask for what."""
+    """Return the Markdown table of permissions by route."""
     heads = ("listener", "request", *ROLES, "standard input", "anyone", "remote", "for some namespaces")
     rows = []
     for listener, paths in LISTENERS.items():
@@ -62,6 +62,7 @@ def access() -> str:
 
 
 def _outcome(state: State | None, row: attempt.Rule) -> tuple[str, str]:
+    """Return the "To" and "Unless" cells for an attempt rule."""
     match row:
         case attempt.Transition(to, unless):
             return _becomes(state, to), _format_reasons(unless)
@@ -76,6 +77,7 @@ def _outcome(state: State | None, row: attempt.Rule) -> tuple[str, str]:
 
 
 def _becomes(state: State | None, to: tuple[State, ...]) -> str:
+    """Return the "To" cell for a transition from `state`."""
     return "keeps its state" if to == (state,) else " / ".join(each.value for each in to)
 
 

@@ -1,4 +1,4 @@
-"""The program texts of `docs/how-to/receive-webhooks.md`."""
+"""The code examples in `docs/how-to/receive-webhooks.md`."""
 
 import re
 from pathlib import Path
@@ -8,4 +8,5 @@ PAGE: Final = Path(__file__).parents[2] / "docs" / "how-to" / "receive-webhooks.
 
 
 def blocks(language: str) -> list[str]:
+    """Return the page's fenced code blocks in one language."""
     return re.findall(rf"^```{language}\n(.*?)^```$", PAGE.read_text(), re.MULTILINE | re.DOTALL)

@@ -70,6 +70,7 @@ def expression(rng: random.Random) -> str:
 
 
 def _minutes(rng: random.Random) -> str:
+    """Draw a cron minute field."""
     drawn = (
         f"{rng.randrange(60)}",
         "0",
@@ -82,12 +83,14 @@ def _minutes(rng: random.Random) -> str:
 
 
 def _hours(rng: random.Random) -> str:
+    """Draw a cron hour field."""
     return rng.choice(
         (*HOURS, f"{rng.randrange(24)}", f"*/{rng.randint(1, 24)}", f"{rng.randrange(12)}-{rng.randint(12, 23)}")
     )
 
 
 def _months(rng: random.Random) -> str:
+    """Draw a cron month field, usually `*`."""
     return rng.choice(("*",) * 6 + ("*/2", "JAN-jun", "3,4,10,11", "1/3"))
 
 

@@ -1,8 +1,7 @@
 """A brute-force cron oracle that shares only the pinned time zone files with the product.
 
-It reads the text of an expression for itself, one date or time at a time, and walks real time with `zoneinfo`.
-Every change of an offset from 1990 to 2040 falls on a whole minute (`offset_transitions` checks it), so seconds are looked at within
-the minutes that match.
+It parses expressions itself and tests every minute with `zoneinfo`. All offset transitions from 1990 to 2040 fall on
+whole minutes, which `offset_transitions` asserts, so seconds are expanded only within matching minutes.
 """
 
 import calendar
@@ -28,7 +27,7 @@ class OracleOccurrence:
 
 
 class CronMatcher:
-    """A cron expression, asked about one date or time at a time."""
+    """Tests individual dates and times against a cron expression."""
 
     def __init__(self, text: str) -> None:
         parts = text.lower().split()
@@ -44,6 +43,7 @@ class CronMatcher:
         return (wall.hour, wall.minute) in self.times and self.date_matches(wall.date())
 
     def _date_matches(self, day: date) -> bool:
+        """Return whether a date matches. Either day field suffices, unless one of them starts with `*`."""
         if not number_matches(self.month, "month", day.month):
             return False
         by_day = any(_day_item(item, day) for item in self.day.split(","))
@@ -55,6 +55,7 @@ class CronMatcher:
 
 @lru_cache(maxsize=1024)
 def times(hour_field: str, minute_field: str) -> frozenset[tuple[int, int]]:
+    """Return every (hour, minute) that the two fields match."""
     hours = [hour for hour in range(24) if number_matches(hour_field, "hour", hour)]
     minutes = [minute for minute in range(60) if number_matches(minute_field, "minute", minute)]
     return frozenset((hour, minute) for hour in hours for minute in minutes)
@@ -62,11 +63,13 @@ def times(hour_field: str, minute_field: str) -> frozenset[tuple[int, int]]:
 
 @lru_cache(maxsize=65536)
 def number_matches(field: str, kind: str, value: int) -> bool:
+    """Return whether a comma-separated cron field matches a value. Sunday is both 0 and 7."""
     names = (value, 7) if kind == "weekday" and value == 0 else (value,)
     return any(_item_matches(item, kind, name) for item in field.split(",") for name in names)
 
 
 def _item_matches(item: str, kind: str, value: int) -> bool:
+    """Return whether one number, range or `*`, with an optional step, matches a value."""
     low, high = BOUNDS[kind]
     span, _, step = item.partition("/")
     first, _, last = span.partition("-")
@@ -79,11 +82,13 @@ def _item_matches(item: str, kind: str, value: int) -> bool:
 
 
 def _number(text: str, kind: str) -> int:
+    """Parse a number, or the name of a month or weekday."""
     words = {"month": MONTHS, "weekday": WEEKDAYS}.get(kind, [])
     return words.index(text) + (kind == "month") if text in words else int(text)
 
 
 def _day_item(item: str, day: date) -> bool:
+    """Return whether one day-of-month item, including the `L` and `W` forms, matches a date."""
     length = calendar.monthrange(day.year, day.month)[1]
     if not item.endswith("w") and not item.startswith("l"):
         return number_matches(item, "day", day.day)
@@ -98,6 +103,7 @@ def _day_item(item: str, day: date) -> bool:
 
 
 def _weekday_item(item: str, day: date) -> bool:
+    """Return whether one day-of-week item, including the `#` and `L` forms, matches a date."""
     weekday = day.isoweekday() % 7
     length = calendar.monthrange(day.year, day.month)[1]
     if "#" in item:
@@ -143,7 +149,7 @@ def planned(
 
 @lru_cache(maxsize=4)
 def local_minutes(where: ZoneInfo, start: datetime, end: datetime) -> list[tuple[datetime, datetime, timedelta]]:
-    """Return each minute in `[start, end)`, what the clock on the wall shows at it, and the offset."""
+    """Return (UTC time, naive local time, offset) for each minute in `[start, end)`."""
     found = []
     for i in range((end - start) // MINUTE):
         at = start + MINUTE * i
@@ -153,7 +159,7 @@ def local_minutes(where: ZoneInfo, start: datetime, end: datetime) -> list[tuple
 
 
 def offset_transitions(where: ZoneInfo, since: datetime, until: datetime) -> list[datetime]:
-    """Return the instants at which a zone's offset changes; none that lasted for less than four days is found."""
+    """Return the times at which a zone's offset changes. May miss an offset that lasts under four days."""
     found, at = [], since
     while at < until:
         to = at + timedelta(days=4)

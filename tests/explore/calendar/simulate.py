@@ -15,14 +15,14 @@ from tests.explore.calendar.oracle import offset_transitions
 
 
 def all_transitions() -> list[tuple[str, datetime]]:
-    """Return every change of every zone, shuffled."""
+    """Return (zone name, time) for every offset transition, in a fixed shuffled order."""
     found = [(name, at) for name in sorted(names()) for at in offset_transitions(zone(name), SINCE, UNTIL)]
     random.Random(0).shuffle(found)
     return found
 
 
 def check_seed(seed: int, transition: tuple[str, datetime]) -> str | None:
-    """Return a mismatch for one seed, or None."""
+    """Compare random expressions around a transition and a random time; return the first mismatch, or None."""
     rng = random.Random(f"explore/calendar/{seed}")
     name, changed = transition
     elsewhere = SINCE + timedelta(seconds=rng.randrange(int((UNTIL - SINCE).total_seconds())))

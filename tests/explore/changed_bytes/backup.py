@@ -36,7 +36,7 @@ class BackupFolder:
         copy()
 
     def resume(self, folder: Path) -> int:
-        """Read it as a whole, and return how many records it has."""
+        """Read the whole backup and return its number of records."""
         return sum(1 for _ in image.read(io.BytesIO((folder / NAME).read_bytes())))
 
     def classify(self, folder: Path, baseline: int) -> Verdict:

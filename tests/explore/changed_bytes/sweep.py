@@ -92,17 +92,19 @@ class Sweep:
                 yield Byte(self.name, name, random.randrange(len(self.files[name])), mask)
 
     def classify(self, byte: Byte) -> Verdict:
+        """Run on a copy of the folder with one byte corrupted. An unexpected exception counts as harm."""
         content = bytearray(self.files[byte.file])
         content[byte.offset] ^= byte.mask
         with self._folder({byte.file: bytes(content)}) as folder:
             try:
                 return self._kind.classify(folder, self._baseline)
-            except Exception as error:  # noqa: BLE001 - whatever it is, no process should end that way
+            except Exception as error:  # noqa: BLE001 - any unexpected error is harmful
                 where = traceback.extract_tb(error.__traceback__)[-1]
                 return Verdict(Fate.HARM, f"it ends by {error!r} at {where.filename}:{where.lineno}")
 
     @contextmanager
     def _folder(self, changed: Mapping[str, bytes]) -> Iterator[Path]:
+        """Yield a temporary copy of the data folder with the `changed` files replaced."""
         folder = self._home / "tried"
         for name, content in {**self.files, **changed}.items():
             path = folder / name
@@ -115,6 +117,7 @@ class Sweep:
 
 
 def _copy(folder: Path, to: Path) -> None:
+    """Copy a folder without SQLite's shared-memory files."""
     shutil.copytree(folder, to, ignore=shutil.ignore_patterns("*-shm"))
 
 

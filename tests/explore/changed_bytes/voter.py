@@ -71,11 +71,12 @@ def workload() -> tuple[bytes, ...]:
 
 
 def _id(n: int) -> str:
+    """Return the `n`th schedule ID."""
     return f"0190a0a0-0000-7000-8000-{n:012x}"
 
 
 def all_rows(db: sqlite3.Connection) -> Rows:
-    """Read each table, and whether its indexes are those of its rows."""
+    """Return each table's sorted rows, and SQLite's integrity check under "indexes"."""
     named = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite_%' ORDER BY name"
     found = {name: sorted(db.execute(f"SELECT * FROM {name}").fetchall(), key=repr) for (name,) in db.execute(named)}
     return {**found, "indexes": db.execute("PRAGMA integrity_check(1)").fetchall()}
@@ -120,6 +121,7 @@ class Voter:
             self.replica.connected(self._link)
 
     def wait(self, condition: Callable[[], bool]) -> bool:
+        """Tick for up to four virtual seconds; return whether the condition came to hold."""
         for _ in range(200):
             if condition():
                 return True
@@ -154,6 +156,7 @@ class Voter:
             self.executor.run_all()
 
     def state(self) -> VoterState:
+        """Commit the checkpoint and return the voter's comparable state."""
         log, status = self.replica._log, self.replica.status()
         self.replica._checkpoint.commit()
         kept = {entry.index: (entry.term, entry.command) for entry in log.entries[1:]}
@@ -174,7 +177,7 @@ class VoterFolder:
 
     Attributes:
         voters: of its cluster.
-        killed: kill -9, so that the newest pages stand in the WALs; else it has ended by itself.
+        killed: copy the files while open, with the newest pages still in the WALs.
         compacted: its log no longer holds everything.
     """
 
@@ -184,6 +187,7 @@ class VoterFolder:
 
     @contextmanager
     def started(self, folder: Path) -> Iterator[Voter]:
+        """Open a voter on `folder` and close it on exit."""
         bounds = Bounds(every_entries=20, keep_entries=LATER_COMMANDS) if self.compacted else Bounds()
         voter = Voter(folder, self.voters, bounds)
         try:
@@ -192,6 +196,7 @@ class VoterFolder:
             voter.close()
 
     def make(self, folder: Path, copy: Callable[[], None]) -> None:
+        """Apply all but the last `LATER_COMMANDS` to a new voter. Call `copy` before closing if `killed`, else after."""
         create_disk(folder, identity(voters=self.voters))
         with self.started(folder) as voter:
             assert voter.commit_commands(workload()[: -LATER_COMMANDS - 3], 1)

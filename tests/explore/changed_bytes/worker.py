@@ -16,7 +16,7 @@ RUNS = 12
 OUT_OF_REACH_S = 3.0
 KILLED_S = 8.0
 REMEMBERED = ("owner", "submitted", "alive", "ends_after_s", "ends_at_s", "stopping", "ended_late")
-"""Of a world: what outlives the worker's process."""
+"""The attributes of `World` that outlive the worker process."""
 
 States = dict[Key, str]
 
@@ -26,7 +26,7 @@ class WorkerFolder:
     """The data directory of a dead worker with running, finished and reported attempts.
 
     Attributes:
-        killed: by kill -9, so that its newest commits stand in the WAL; else its ledger was closed.
+        killed: copy the ledger while open, with its newest commits still in the WAL.
     """
 
     killed: bool
@@ -44,6 +44,7 @@ class WorkerFolder:
         world.stop_takes_s = 100.0
 
         def inject_faults() -> bool:
+            """When due, cancel two runs, and later snapshot the world and arm the crash. Always return False."""
             if loop.time() > OUT_OF_REACH_S / 2 and world.owner.attempts["r9", 1].state != "Cancelling":
                 for run_id in ("r9", "r10"):
                     world.owner.cancel((run_id, 1))
@@ -88,6 +89,7 @@ class WorkerFolder:
         return Verdict(Fate.NOTICED, f"the cluster hears of {odd}") if odd else Verdict(Fate.HARMLESS)
 
     def _world(self, loop: VirtualLoop, folder: Path, seed: int = 1) -> World:
+        """Return a worker environment whose jobs can be reattached."""
         world = World(loop, folder, seed=seed)
         world.crashes, world.addressable = CrashInjector(), True
         return world

@@ -52,7 +52,7 @@ class Cell:
                 return state + amount, state + amount
 
     def observes(self, call: Call, result: object) -> bool:
-        """Whether it is a read, or was refused."""
+        """Return whether the call is a read or a failed compare-and-set."""
         return isinstance(call, Read) or (isinstance(call, CompareAndSet) and result is False)
 
 
@@ -65,5 +65,5 @@ def to_words(call: Call) -> list[str | int]:
 
 
 def from_words(words: Sequence[str | int]) -> Call:
-    """Return what `to_words` was given."""
+    """Parse the output of `to_words`."""
     return _KINDS[str(words[0])](*map(int, words[1:]))

@@ -1,10 +1,11 @@
 """Linearizability checker for client histories.
 
-The search goes from answer to answer in the order of time. Before each it lets open calls happen, one after the other,
-until the answered one has; it never comes twice to where it was. A call that only observes happens as soon as its
-result fits, since it disturbs nobody. One of unknown outcome may happen at any time after its call, or never.
-Sources: Wing and Gong, "Testing and verifying concurrent objects", JPDC 1993; Lowe, "Testing for linearizability",
-CCPE 2017 (just-in-time linearization, memoisation); Porcupine (each key by itself).
+The search visits responses in time order. Before each, it linearizes pending calls until the answered one is included,
+never revisiting a state. A read-only call is linearized as soon as its result matches. A call with an unknown outcome
+may take effect at any time after it was sent, or never.
+
+Sources: Wing and Gong, "Testing and verifying concurrent objects", JPDC 1993; Lowe, "Testing for linearizability", CCPE
+2017 (just-in-time linearization, memoisation); Porcupine (partitioning by key).
 """
 
 import heapq
@@ -48,11 +49,11 @@ def check(history: Iterable[Operation], model: Model, max_states: int = MAX_STAT
 
     Args:
         history: in any order.
-        model: what every key is.
-        max_states: how far to search in each key.
+        model: the sequential specification of each key.
+        max_states: the search limit per key.
 
     Raises:
-        Undecided: the search of one key was longer.
+        Undecided: a key's search exceeded the limit.
     """
     by_key: dict[Hashable, list[Operation]] = defaultdict(list)
     for operation in history:
@@ -124,7 +125,7 @@ class _Visited:
 
 
 class _Search:
-    """The search in one key."""
+    """The search for a linearization of one key's operations."""
 
     def __init__(self, operations: Sequence[Operation], model: Model, max_states: int) -> None:
         self._operations, self._model = operations, model
@@ -137,6 +138,7 @@ class _Search:
         self._pushed = 0
 
     def violation(self) -> Violation | None:
+        """Run the search; return the first response that no order explains, or None. May raise `Undecided`."""
         if not self._moments:
             return None
         furthest, states = 0, {self._model.initial}
@@ -231,6 +233,7 @@ def _unknown(operations: Iterable[Operation]) -> list[Operation]:
 
 
 def _done(operation: Operation) -> Done:
+    """Return an operation's outcome, asserting that it is `Done`."""
     assert isinstance(operation.outcome, Done)
     return operation.outcome
 

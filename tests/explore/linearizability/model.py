@@ -18,5 +18,5 @@ class Model(Protocol):
         ...
 
     def observes(self, call: Any, result: object) -> bool:
-        """Whether a call with this result leaves every state as it is, as a read does; False where in doubt."""
+        """Return whether a call with this result never changes the state. False is always safe."""
         ...

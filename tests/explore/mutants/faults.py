@@ -62,6 +62,7 @@ def _fault(
     test: str | None = None,
     **edit: str,
 ) -> Fault:
+    """Build a mutant from one `[[fault]]` table."""
     return Fault(hazard, name, story, tuple(Edit(**each) for each in (edit, *also)), walk, seed, left, test)
 
 
@@ -94,6 +95,7 @@ def mutated(fault: Fault, home: Path) -> Iterator[None]:
 
 
 def _rewrite(path: Path, text: str) -> None:
+    """Overwrite a source file and delete its cached bytecode."""
     path.write_text(text)
     # Python would reuse the bytecode after an edit of the same size within the same second.
     Path(cache_from_source(str(path))).unlink(missing_ok=True)

@@ -61,6 +61,7 @@ def run_mutant(package: str, fault: Fault, *, every_check: bool = False) -> Verd
 
 
 def _run_check(check: Check, fault: Fault, home: Path) -> Verdict:
+    """Run a check against the mutated copy. A failing test kills the mutant only if it passes without it."""
     with mutated(fault, home):
         done = _run_module(check.command, home)
     if done.returncode == 0:
@@ -74,6 +75,7 @@ def _run_check(check: Check, fault: Fault, home: Path) -> Verdict:
 
 
 def _run_module(command: tuple[str, ...], home: Path) -> subprocess.CompletedProcess[str]:
+    """Run `python -m` on the copy at `home`, with a fixed hash seed, and capture its output."""
     path = os.pathsep.join([str(home), *filter(None, [os.environ.get("PYTHONPATH")])])
     env = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "", "PYTHONPATH": path}
     return subprocess.run(
@@ -82,6 +84,7 @@ def _run_module(command: tuple[str, ...], home: Path) -> subprocess.CompletedPro
 
 
 def _matches(word: str, fault: Fault) -> bool:
+    """Return whether `word` is a mutant's hazard number, or else part of its hazard or name."""
     return int(word) == fault.story if word.isdigit() else word in f"{fault.hazard} {fault.name}"
 
 

@@ -35,7 +35,7 @@ class Clients:
         self._over = False
 
     async def run(self) -> None:
-        """Use the cells until `end`."""
+        """Run all clients and readers until `end` is called."""
         async with asyncio.TaskGroup() as group:
             for _ in range(CLIENTS):
                 group.create_task(self._client())
@@ -47,10 +47,11 @@ class Clients:
         self._over = True
 
     def counts(self) -> Counter[str]:
-        """Return how many calls ended in which way."""
+        """Count the recorded calls by outcome: Done, NotDone or Unknown."""
         return Counter(type(operation.outcome).__name__ for operation in self.history)
 
     async def _client(self) -> None:
+        """Send random calls until stopped, switching voters after a failure."""
         connection: Connection | None = None
         while not self._over:
             await asyncio.sleep(self._rng.uniform(0, PAUSE_S))  # the pace of the load
@@ -78,6 +79,7 @@ class Clients:
             await asyncio.sleep(self._rng.uniform(0, PAUSE_S))
 
     async def _connect_to_any(self) -> Connection | None:
+        """Connect to the likely leader or a random voter; return None if it is unreachable."""
         name = self._rig.latest if self._rng.random() < 0.5 else self._rng.choice(NAMES)
         try:
             return await self._rig.connect(name)
@@ -85,6 +87,7 @@ class Clients:
             return None
 
     def _draw_call(self) -> tuple[str, Call]:
+        """Draw a key and a call. Every value written to a register is unique."""
         if self._rng.random() < 0.25:
             return self._rng.choice(COUNTERS), self._rng.choice((Read(), Add(1)))
         key = self._rng.choice(REGISTERS)
@@ -120,6 +123,7 @@ class Clients:
                 return False
 
     def _note_value(self, key: str, call: Call, result: object) -> None:
+        """Remember the register value that a successful call revealed, for later compare-and-set calls."""
         match call:
             case Read() if key in self._seen:
                 assert isinstance(result, int)

@@ -42,6 +42,7 @@ class Nemesis:
             await voter.start()
 
     async def _processes(self, rng: random.Random) -> None:
+        """Keep killing or suspending random voters until cancelled."""
         while True:
             await asyncio.sleep(rng.uniform(0.02, 0.35))  # the pace of the faults
             one = rng.choice(NAMES)
@@ -63,6 +64,7 @@ class Nemesis:
             await (self._kill(rng, names) if what.startswith("kill") else self._stop(rng, names))
 
     async def _kill(self, rng: random.Random, names: list[str]) -> None:
+        """Kill voters and restart them in random order, sometimes after a delay."""
         voters = [self._rig.voters[name] for name in names]
         await asyncio.gather(*(voter.kill() for voter in voters))
         if rng.random() < 0.4:
@@ -71,6 +73,7 @@ class Nemesis:
             await voter.start()
 
     async def _stop(self, rng: random.Random, names: list[str]) -> None:
+        """Suspend voters for longer than the election timeout, then resume them."""
         for name in names:
             self._rig.voters[name].stop()
         await asyncio.sleep(rng.uniform(1.2, 3.5) * TIMING.raft_max_s)  # suspension time
@@ -78,6 +81,7 @@ class Nemesis:
             self._rig.voters[name].resume()
 
     async def _networks(self, rng: random.Random) -> None:
+        """Keep creating and healing random partitions until cancelled."""
         network = self._rig.network
         while True:
             await asyncio.sleep(rng.uniform(0.05, 0.5))  # the pace of the faults

@@ -102,6 +102,7 @@ class Proxied(Loopback):
             proxy.heal()
 
     def _between(self, one: str, other: str) -> tuple[Proxy, Proxy]:
+        """Return the two proxies between a pair of voters, one for each dialler."""
         return self.proxies[one, other], self.proxies[other, one]
 
 
@@ -162,7 +163,7 @@ def ip(*words: str) -> None:
     """Run iproute2.
 
     Raises:
-        Unavailable: it cannot; the text is its own.
+        Unavailable: the command failed.
     """
     done = subprocess.run(["ip", *words], capture_output=True, text=True, check=False)
     if done.returncode != 0:
@@ -182,6 +183,7 @@ async def loopback() -> AsyncIterator[Network]:
 
 @asynccontextmanager
 async def proxied() -> AsyncIterator[Network]:
+    """Yield a `Proxied` network with its proxies running."""
     network = Proxied()
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(proxy.run()) for proxy in network.proxies.values()]
@@ -194,6 +196,7 @@ async def proxied() -> AsyncIterator[Network]:
 
 @asynccontextmanager
 async def namespaces() -> AsyncIterator[Network]:
+    """Create and yield a `Namespaces` network, deleting it on exit. Raise `Unavailable` without root or `ip`."""
     if os.geteuid() != 0 or shutil.which("ip") is None:
         raise Unavailable("network namespaces need root and the program `ip` (iproute2)")
     network = Namespaces()

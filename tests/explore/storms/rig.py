@@ -45,14 +45,14 @@ class Voter:
         self._changed.set()
 
     async def start(self) -> None:
-        """Start it, if it does not run or start already."""
+        """Request a start unless the voter is running or starting, and wait for its PID."""
         if not self._asked_for:
             self._asked_for, self._to_be_killed = True, False
             self._request_start(self.name)
         await self._until(lambda: self.pid is not None)
 
     async def kill(self) -> None:
-        """Kill it (SIGKILL), if it runs."""
+        """Send SIGKILL, if the voter is running, and wait for its exit."""
         if self.pid is not None:
             self._to_be_killed = True
             os.kill(self.pid, signal.SIGKILL)
@@ -69,6 +69,7 @@ class Voter:
             os.kill(self.pid, signal.SIGCONT)
 
     async def _until(self, condition: Callable[[], bool]) -> None:
+        """Wait for start or exit events until the condition holds, for at most `HANG_S`."""
         async with asyncio.timeout(HANG_S):
             while not condition():
                 self._changed.clear()
@@ -111,18 +112,20 @@ class StormCluster:
         await asyncio.gather(*(voter.start() for voter in self.voters.values()))
 
     def _request_start(self, name: str) -> None:
+        """Tell the fork server to start a voter, without waiting."""
         assert self._fork_server is not None
         assert self._fork_server.stdin is not None
         self._fork_server.stdin.write(f"{name}\n".encode())
 
     async def _watch(self, fork_server: asyncio.subprocess.Process) -> None:
+        """Pass the fork server's start and exit events to the voter handles until EOF."""
         assert fork_server.stdout is not None
         while line := await fork_server.stdout.readline():
             name, what, number = line.decode().split()
             self.voters[name].on_event(what, number)
 
     async def end(self) -> None:
-        """Leave no process behind."""
+        """Kill all voters and wait for the fork server to exit."""
         if self._fork_server is not None:
             for voter in self.voters.values():
                 await voter.kill()
@@ -142,7 +145,7 @@ class StormCluster:
         """Connect to a voter's front.
 
         Raises:
-            Away: nobody is there.
+            Away: the connection failed.
         """
         try:
             reader, writer = await asyncio.open_unix_connection(plan.front(self._folder, name))
@@ -166,11 +169,7 @@ class StormCluster:
         return answer[1] if answer else None
 
     async def wait_for(self, what: str, probe: Callable[[], Awaitable[T | None]]) -> T:
-        """Return the first true answer of `probe`.
-
-        Raises:
-            AssertionError: none came in time.
-        """
+        """Poll `probe` and return its first truthy result. After `HANG_S`, fail with every voter's status."""
         deadline_s = asyncio.get_running_loop().time() + HANG_S
         while not (found := await probe()):
             if asyncio.get_running_loop().time() > deadline_s:
@@ -180,7 +179,7 @@ class StormCluster:
         return found
 
     async def settled(self) -> str | None:
-        """Return the leader, once all voters are linked, stand at one index and have equal digests."""
+        """Return the leader if all voters are linked and agree on leader, term, applied index and digest, else None."""
         views = [await self.status(name) for name in plan.NAMES]
         up = [view for view in views if view is not None]
         if len(up) < len(views) or not all(peer["connected"] for view in up for peer in view["voters"]):
@@ -197,7 +196,7 @@ class Connection:
         self._reader, self._writer = reader, writer
 
     async def ask(self, request: list[Any]) -> list[Any] | None:
-        """Return the answer, or None if the connection ended before it came."""
+        """Send a request and return the parsed response, or None if the connection closes first."""
         try:
             self._writer.write(json.dumps(request).encode() + b"\n")
             line = await self._reader.readline()

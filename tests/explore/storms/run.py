@@ -1,7 +1,7 @@
 """Long storms: `python -m tests.explore.storms.run SECONDS SEED NETWORK [FAULT]` (`make storm`).
 
-Rounds of 15 s, each a cluster of its own with the next seed. NETWORK is loopback, proxy, namespaces, or all for one
-after the other. FAULT takes away a guard of the process around the voter, to see that a storm finds it.
+Each 15 s round uses a new cluster and the next seed. NETWORK is loopback, proxy, namespaces, or all to cycle through
+them. FAULT enables one of the deliberate bugs in `voter.FAULTS`, to confirm that a storm detects it.
 """
 
 import asyncio

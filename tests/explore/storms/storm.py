@@ -21,7 +21,7 @@ from tests.explore.storms.rig import Connection, StormCluster, Unreachable
 MEMORY = Path("/dev/shm")
 MEMORY_BYTES = 512 << 20
 MIN_FAULTS, MIN_DONE = 5, 50
-"""On a machine that is too busy for that a storm goes on: a shorter one would show nothing."""
+"""A storm is extended until it has this many faults and successful calls."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ async def storm(network: str, seed: int, seconds: float, fault: str = "") -> Rep
 
     Raises:
         Unavailable: this machine cannot have such a network.
-        AssertionError: the voters did not come to rest or go on after healing.
+        AssertionError: the voters did not converge or make progress after healing.
     """
     with _folder() as folder:
         async with open_network(network) as between, _running(StormCluster(folder, between, fault)) as rig:
@@ -72,6 +72,7 @@ async def storm(network: str, seed: int, seconds: float, fault: str = "") -> Rep
 
 @asynccontextmanager
 async def _running(rig: StormCluster) -> AsyncIterator[StormCluster]:
+    """Start the cluster, yield it once it has a leader, and kill it on exit."""
     async with asyncio.TaskGroup() as group:
         try:
             await rig.start(group)
@@ -99,6 +100,7 @@ async def _call_any_voter(rig: StormCluster, clients: Clients, key: str, call: A
 
 
 async def _commit_new_command(rig: StormCluster, clients: Clients) -> bool:
+    """Try to increment a separate counter; return whether it succeeded."""
     return await _call_any_voter(rig, clients, "afterwards", Add(1))
 
 

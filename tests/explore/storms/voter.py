@@ -35,7 +35,7 @@ from tests.explore.storms import plan as plans
 
 CLONE_NEWNET = 0x40000000
 FAULTS = ("", "read without barrier", "acknowledge before commit", "deny what is unknown")
-"""Ways in which a front can lie; a storm must find each of them."""
+"""Deliberate frontend bugs, each of which a storm must detect."""
 
 
 class Cells:
@@ -71,7 +71,7 @@ def value_of(db: sqlite3.Connection, key: str) -> int:
 
 
 class ClientFrontend:
-    """Answers clients."""
+    """Serves the storm's JSON-lines client protocol, optionally with one of `FAULTS`."""
 
     def __init__(self, node: Node, fault: str, group: asyncio.TaskGroup) -> None:
         assert fault in FAULTS
@@ -83,6 +83,7 @@ class ClientFrontend:
         writer.close()
 
     async def _answer(self, words: list[Any]) -> list[Any]:
+        """Execute a request and return a `done`, `not_done` or `unknown` response."""
         if words == ["status"]:
             return ["done", asdict(self._node.status())]
         _, key, call, within_s = words
@@ -94,6 +95,7 @@ class ClientFrontend:
             return ["not_done", str(fault)] if self._fault == "deny what is unknown" else ["unknown"]
 
     async def _call(self, key: str, words: list[Any], within_s: float) -> object:
+        """Read a cell after a barrier, or propose a change, and return the result. An enabled fault skips the wait."""
         if isinstance(from_words(words), Read):
             if not (self._fault == "read without barrier" and self._leads()):
                 await self._node.barrier()
@@ -112,6 +114,7 @@ class ClientFrontend:
 
 
 async def _ignored(proposal: Awaitable[object]) -> None:
+    """Await a proposal, discarding its outcome."""
     try:
         await proposal
     except (NotApplied, OutcomeUnknown):
@@ -183,7 +186,7 @@ def enter_network_namespace(space: str) -> None:
 
 
 def supervise(folder: Path, plan: plans.Plan, name: str) -> None:
-    """Fork one voter again and again: at each byte on standard input, which comes once the one before has ended."""
+    """Set up a voter's log and network, then fork it and await its exit for each byte on standard input."""
     log = os.open(folder / f"{name}.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     os.dup2(log, 2)
     if plan.spaces:
@@ -195,6 +198,7 @@ def supervise(folder: Path, plan: plans.Plan, name: str) -> None:
 
 
 def main(path: str) -> None:
+    """Fork a supervisor per voter and relay start requests. At EOF, kill the whole process group."""
     assert os.getpgrp() == os.getpid(), "it ends its process group, so it must have one of its own"
     plan, folder = plans.read(Path(path)), Path(path).parent
     nurseries: dict[str, int] = {}

@@ -145,6 +145,7 @@ class AdmissionProxy:
             await runner.cleanup()
 
     async def _serve(self, request: web.Request) -> web.StreamResponse:
+        """Forward and record an exchange, resetting the connection if the proxy is closed or a gate drops it."""
         raw = await request.read()
         asked = msgspec.json.decode(raw)
         if not self.open or not await self._passes(request.path, "request", asked, {}):
@@ -160,6 +161,7 @@ class AdmissionProxy:
         return web.Response(status=status, headers=headers, body=answer)
 
     async def _passes(self, path: str, side: Side, asked: Body, reply: Body) -> bool:
+        """Consume the first matching gate, if any, and wait for its decision; return whether to deliver the message."""
         for gate in self._gates:
             if (gate.path, gate.side) == (path, side) and gate.about(asked, reply):
                 self._gates.remove(gate)
@@ -186,6 +188,7 @@ class AdmissionProxy:
 
     @staticmethod
     def _cut(request: web.Request) -> web.Response:
+        """Abort a request's connection and return a placeholder response."""
         if request.transport is not None:
             request.transport.abort()
         return web.Response(status=500)

@@ -73,6 +73,7 @@ class CrashCluster:
             wait_for(f"{name} to be ready", lambda name=name: self._ready_count(name) > before[name])
 
     def _ready_count(self, name: str) -> int:
+        """Return how often a voter has logged `ready`, across restarts."""
         log = self.cluster.log(name)
         return log.read_text().count('"event": "ready"') if log.exists() else 0
 
@@ -90,7 +91,7 @@ class CrashCluster:
             os.kill(pid, number)
 
     def wait_for_exit(self, name: str) -> int | None:
-        """Wait until a voter has ended; returns its exit code."""
+        """Wait for a voter to exit; return its exit code, or None on timeout."""
         return wait_for_exit(self.voters[name], HANG_S)
 
     def others(self, name: str) -> list[str]:
@@ -213,6 +214,10 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
         return_errors: bool = False,
         only: str | None = None,
     ) -> tuple[int, Any]:
+        """Try each voter, or `only` one, until a non-stale 200; return the last status and the body, or None for it.
+
+        With `return_errors`, also stop at any response that is not `not_done`, and return error bodies.
+        """
         status, answer = 0, None
         for i, name in enumerate(self.cluster.voters, 1):
             if only not in {None, name}:

@@ -43,6 +43,7 @@ class CrashWorker:
         self.config = self._write_config(self.worker_name, self.data, grant_expiry_s)
 
     def _write_config(self, file: str, data: Path, grant_expiry_s: float = HANG_S) -> Path:
+        """Write a worker configuration that connects through the proxy, and return its path."""
         path = self._harness.cluster.dir / f"{file}.{self.name}.toml"
         silent_s = 8.0 if self.name == "job-silent" else HANG_S  # only that scenario waits for this timeout
         path.write_text(
@@ -70,6 +71,7 @@ class CrashWorker:
         self._spawn(self._write_config("twin", self.data.with_name(f"{self.worker_name}.twin")))
 
     def _spawn(self, config: Path, hook: str | None = None, *options: str) -> BaseProcess:
+        """Start a worker process and register it for cleanup."""
         process = start("worker", config, self.log, hook, self.mark, *options)
         self._harness.children.append(process)
         return process
@@ -94,7 +96,7 @@ class CrashWorker:
             wait_for_exit(self.process, HANG_S)
 
     def wait_for_exit(self, within_s: float = HANG_S) -> int | None:
-        """Wait until its process has ended; returns the exit code, or None if it has not in time."""
+        """Wait for the worker to exit; return its exit code, or None on timeout."""
         assert self.process is not None
         return wait_for_exit(self.process, within_s)
 
@@ -176,6 +178,7 @@ class CrashWorker:
         return [path for path, _ in self._harness.hooks.effects()].count(f"/{self.name}")
 
     def wait_for_launch(self, count: int = 1) -> None:
+        """Wait until this scenario's jobs have recorded at least `count` launches."""
         wait_for(f"launch {count} of {self.name}", lambda: len(self.effects()) >= count)
 
     def fetch_run(self, run_id: str) -> dict[str, Any]:

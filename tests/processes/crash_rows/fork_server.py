@@ -54,6 +54,7 @@ def wait_for_exit(process: BaseProcess, within_s: float) -> int | None:
 
 
 def _run(role: str, config: Path, log: Path, hook: str | None, mark: Path | None, *options: str) -> None:
+    """In the child: start a session, redirect output to `log`, install the hook and run `fencepost` until exit."""
     os.setsid()
     out = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     for stream in (1, 2):
@@ -64,6 +65,7 @@ def _run(role: str, config: Path, log: Path, hook: str | None, mark: Path | None
 
 
 def _halt(mark: Path) -> None:
+    """Create `mark` and block forever."""
     mark.touch()
     while True:
         signal.pause()

@@ -50,6 +50,7 @@ class Links:
         self._loop.close()
 
     def _of(self, name: str) -> list[Proxy]:
+        """Return the proxies to and from a voter."""
         return [proxy for ends, proxy in self._proxies.items() if name in ends]
 
     async def _run(self) -> None:
@@ -62,7 +63,7 @@ class Links:
 
 
 def _rewrite(config: Path, target: str, port: int, instead: int) -> None:
-    """Let one voter dial another through a proxy."""
+    """Change a voter's configuration to dial `target` at the port `instead`."""
     text = config.read_text()
     line = f'{target} = "http://127.0.0.1:{port}"'
     assert line in text
