@@ -75,8 +75,8 @@ def _consumed(mark: Path) -> None:
     """Halt after consuming the permit, before submitting."""
     consume = Ledger.consume
 
-    async def halting(self: Ledger, *given: Any) -> Any:
-        found = await consume(self, *given)
+    async def halting(self: Ledger, *given: Any, **options: Any) -> Any:
+        found = await consume(self, *given, **options)
         _halt(mark)
         return found
 
