@@ -24,7 +24,7 @@ ATTEMPT_FIELDS = ("state", "reason", "worker", "incarnation", "exit_code", "tail
 
 def saved_cluster(folder, release):
     """Return a stopped cluster with the release's data folders, and its runs as the release showed them."""
-    cluster = Cluster(folder)
+    cluster = Cluster(folder).set_timing(sweep_s=3_600)  # retention would prune the saved runs
     shutil.rmtree(cluster.dir / "data")
     with tarfile.open(RELEASES / release / "folders.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none

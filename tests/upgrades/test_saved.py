@@ -134,7 +134,7 @@ def test_an_image_holds_what_the_tables_held(tmp_path: Path) -> None:
 @pytest.mark.processes
 @pytest.mark.timeout(120)
 def test_a_voter_and_a_worker_go_on_from_the_folders_of_that_version(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, voters=1)
+    cluster = Cluster(tmp_path, voters=1).set_timing(sweep_s=3_600)  # retention would prune the saved runs
     unpacked(tmp_path / "saved")
     for name in DATA:
         shutil.rmtree(cluster.dir / "data" / name, ignore_errors=True)
@@ -144,7 +144,17 @@ def test_a_voter_and_a_worker_go_on_from_the_folders_of_that_version(tmp_path: P
         path.write_text(re.sub(r'(?m)^cluster_id = ".*"', f'cluster_id = "{of_it}"', path.read_text()))
     with running_cluster(tmp_path, made=cluster):
         cluster.wait_for_owner()
-        assert {"Succeeded", "Failed", "Pending"} <= {run["state"] for run in cluster.runs()}
+
+        def saved_runs():
+            """Return the state and reason of the manually triggered runs; the others are today's catch-up."""
+            return {run["schedule"]: (run["state"], run["reason"]) for run in cluster.runs() if run.get("triggered_at")}
+
+        wait_for("the saved delivery to expire", lambda: saved_runs()["waits"][0] != "Pending")
+        assert saved_runs() == {
+            "well": ("Succeeded", None),
+            "unwell": ("Failed", "exit"),
+            "waits": ("Failed", "refused"),  # the reason of its saved attempt
+        }
         # An instant that has come since then may run at the same time.
         done = cluster.cli("trigger", "demo/well", "--wait", "--overlap", "allow")
         assert done.returncode == 0, done.stderr
