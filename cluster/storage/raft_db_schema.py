@@ -36,10 +36,12 @@ State = tuple[int, str | None, int, int, str | None]
 
 
 def entry_checksum(index: int, term: int, command: bytes) -> int:
+    """Return the CRC-32 of a log entry's index, term and command."""
     return zlib.crc32(command, zlib.crc32(b"%d/%d" % (index, term)))
 
 
 def state_checksum(state: State) -> int:
+    """Return the CRC-32 that is stored with the term, vote and counters in the `raft_state` row."""
     return zlib.crc32(repr(state).encode())
 
 
@@ -115,7 +117,7 @@ def read_raft_state(path: Path, db: sqlite3.Connection) -> State:
 
 
 def read_log(path: Path, db: sqlite3.Connection, term: int, commit_index: int) -> tuple[list[Row], frozenset[int]]:
-    """Return the log rows and the indices of corrupt entries.
+    """Return the log rows and the indices of corrupt entries, whose rows are replaced by no-ops of term 0.
 
     Raises:
         Unfit: the file is unreadable, or the log is inconsistent with the term and commit index.

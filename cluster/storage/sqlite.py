@@ -90,4 +90,5 @@ def unusable_file_error(path: Path, error: Exception) -> Unfit:
 
 
 def _uri(path: Path, mode: str) -> str:
+    """Return the absolute `file:` URI that makes SQLite open `path` in `mode`, such as `ro`."""
     return f"{path.absolute().as_uri()}?mode={mode}"

@@ -71,7 +71,7 @@ class Voter(Protocol):
         ...
 
     def hello(self, nonce: bytes, life: str) -> bytes:
-        """Return this voter's first frame for a new link."""
+        """Return this voter's first frame for a new link; `life` is the random ID of this process."""
         ...
 
     def hello_rejection(self, hello: messages.Hello) -> str | None:
@@ -120,7 +120,10 @@ class LinkTiming:
 
 
 class HandshakeRejected(Exception):
-    """The handshake was rejected, by this side if `here` is set."""
+    """The handshake was rejected, by this side if `here` is set.
+
+    `why` is the reason, and `peer` the other voter's name, or "?" if it is not yet known.
+    """
 
     def __init__(self, why: str, *, here: bool, peer: str = "?") -> None:
         super().__init__(why)
@@ -163,7 +166,10 @@ class PeerLinks:
         self._open = False
 
     async def run(self) -> None:
-        """Dial the peers and accept their links, until cancelled; then end every link."""
+        """Dial the peers whose names sort earlier and accept the others, until cancelled; then close every link.
+
+        Also probes peers that disconnect, and enables redaction of aiohttp's logs.
+        """
         redact_aiohttp_logs()
         own = self._node.identity.name
         self._open = True
@@ -255,7 +261,10 @@ class PeerLinks:
         return linked
 
     async def _handshake_outgoing(self, socket: Socket, peer: str) -> PeerLink:
-        """Exchange hellos on an outgoing connection; raise `HandshakeRejected` if either side rejects the other."""
+        """Exchange hellos on an outgoing connection; raise `HandshakeRejected` if either side rejects the other.
+
+        This side rejects an unacceptable hello, a copied disk, or a voter other than `peer`.
+        """
         nonce = self._new_nonce()
         await socket.send_bytes(self._node.hello(nonce, self._process_id))
         hello = await _receive_hello(socket, peer)
@@ -267,7 +276,11 @@ class PeerLinks:
         return self._make_link(socket, hello, messages.derive_session_id(nonce, hello.nonce))
 
     async def _handshake_incoming(self, socket: Socket) -> PeerLink:
-        """Exchange hellos on an incoming connection; raise `HandshakeRejected` if either side rejects the other."""
+        """Exchange hellos on an incoming connection; raise `HandshakeRejected` if either side rejects the other.
+
+        This side rejects an unacceptable hello, a copied disk, another holder's certificate, a peer that should
+        wait to be dialled, and any peer while `run` is not active.
+        """
         hello = await _receive_hello(socket, "?")
         own, why = self._node.identity, self._node.hello_rejection(hello) or self._duplicate_disk_error(hello)
         peer_cert = socket.get_extra_info("peercert")

@@ -93,4 +93,5 @@ def rename_into_place(draft: Path, target: Path, command: str) -> None:
 
 
 def _exists_error(target: Path, command: str) -> Failure:
+    """Return, without raising it, the error that `target` is in use and `command` will not overwrite it."""
     return Failure(f"{target}: already exists and is not an empty folder; {command} overwrites nothing")

@@ -118,7 +118,10 @@ def _os_errors_as_failure(advice: str) -> Iterator[None]:
 
 
 def _place_voters(node: NodeConfig, hosts: Sequence[tuple[str, str]], host: Host) -> dict[str, Placement]:
-    """Name the new voters, and choose a host and a non-overlapping port offset for each of the three."""
+    """Name the new voters, and choose a host and a non-overlapping port offset for each of the three.
+
+    Without `hosts`, it probes this machine for free ports. Raises InputError unless `hosts` names all or none.
+    """
     names = [node.name, *islice((name for n in count(1) if (name := f"node{n}") != node.name), VOTERS - 1)]
     if hosts and sorted(name for name, _ in hosts) != sorted(names):
         raise InputError(f"--host: name each of {', '.join(names)} once, or none if all stay on this machine")
@@ -140,7 +143,10 @@ def _place_voters(node: NodeConfig, hosts: Sequence[tuple[str, str]], host: Host
 
 
 def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, Placement], host: Host) -> None:
-    """Stage all new files in the old voter's data folder, then commit, which retires that folder permanently."""
+    """Stage all new files in the old voter's data folder, then commit, which retires that folder permanently.
+
+    It stages three data folders, the configuration files and any new certificates. One rename is the commit.
+    """
     identity = read_identity(node.data_dir)
     check_identity(identity, node.data_dir, name=node.name, cluster_id=node.cluster_id, members=node.voters.keys())
     others = placements.keys() - {node.name}
@@ -190,7 +196,10 @@ def _config_texts(growth: GrownConfig, files: Iterable[TomlFile]) -> dict[str, s
 
 
 def _install_staged(grown: Path, folder: Path, data_dir: Path) -> None:
-    """Move the staged files into place, the original voter's new data folder last. Idempotent."""
+    """Move the staged files into place, the original voter's new data folder last. Idempotent.
+
+    It overwrites the configuration files in `folder`, and keeps the old data folder as `NAME.old-N`.
+    """
     sync_folder(grown.parent)
     for part in sorted(grown.iterdir()):
         if part.name not in {_OWN, _FILES}:

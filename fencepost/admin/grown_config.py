@@ -51,7 +51,7 @@ class GrownConfig:
         return is_multi_host and not {"tls", "insecure_network"} & self.file.table.keys()
 
     def voter_text(self, name: str) -> str:
-        """Return a voter's configuration, derived from the original voter's."""
+        """Return the original voter's TOML with `name`'s data folder, listeners, all voter URLs and any new TLS."""
         file = self.file
         placement, listen = self.placements[name], self.node.listen
         own_url = self.node.voters[self.node.name]
@@ -109,7 +109,10 @@ class GrownConfig:
 
 
 def _listen_value(address: Address, placement: Placement, *, change_host: bool) -> str:
-    """Return a voter's listen address as a TOML string. The host changes only with `change_host`, and never a wildcard."""
+    """Return a listen address as a TOML string, with its port shifted by the placement's offset.
+
+    With `change_host`, the placement's host, if it has one, replaces any host but a wildcard.
+    """
     host = (
         placement.host if change_host and placement.host is not None and address.host not in _ANY_HOST else address.host
     )

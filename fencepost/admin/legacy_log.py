@@ -39,7 +39,9 @@ def replay(
     digests: TargetDigests,
     keys: set[tuple[str, str]],
 ) -> None:
-    """Apply entries to converted tables, inside the caller's transaction.
+    """Translate legacy log entries and apply them to converted tables, inside the caller's transaction.
+
+    Skips commands with a stale epoch or revision. An attestation also retires the attempt's incarnation.
 
     Args:
         keys: principal and key of each request so far; updated in place.

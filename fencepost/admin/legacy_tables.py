@@ -60,13 +60,15 @@ class TargetDigests:
 
 
 def convert_spec(spec: Row) -> Row:
-    """Return a schedule definition in the current form. That release could only schedule commands."""
+    """Return a legacy schedule definition with its target tagged as a command and without `delivery_deadline_s`."""
     kept = {name: value for name, value in spec.items() if name != "delivery_deadline_s"}
     return kept | {"target": {"kind": "command", **spec["target"]}}
 
 
 def convert_tables(old: sqlite3.Connection, new: sqlite3.Connection, digests: TargetDigests) -> None:
-    """Copy all rows into newly created tables, inside the caller's transaction.
+    """Convert the rows of release 052dd86 into newly created tables, inside the caller's transaction.
+
+    Every stored target is also added to `digests`.
 
     Raises:
         sqlite3.Error, ValueError, KeyError, TypeError: the old tables are damaged, or the new ones cannot be written.
@@ -129,7 +131,7 @@ def _convert_schedule(row: Row) -> Row:
 
 
 def _new_attempt_columns(row: Row) -> Row:
-    """Return the columns that a legacy attempt row lacks."""
+    """Return the values that a legacy attempt row lacks: not released, kind `command`, and its last worker report."""
     return {"released": 0, "kind": "command", "last_word": _last_worker_report(row["evidence"])}
 
 

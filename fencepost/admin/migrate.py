@@ -76,6 +76,8 @@ class _Voter:
 def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], is_reachable: Callable[[str], bool]) -> str:
     """Migrate the cluster whose configuration is in a folder, and return a report for the operator. Idempotent.
 
+    It converts every voter's data from release 052dd86, and keeps each old folder as `NAME.052dd86`.
+
     Args:
         now_ms: time of the audit event, milliseconds since the epoch.
         token_hex: returns that many random bytes as hex.
@@ -170,7 +172,10 @@ def _source_folder(voter: _Voter) -> Path:
 def _build_drafts(
     voters: Sequence[_Voter], disks: Sequence[LegacyDisk], now_ms: int, token_hex: Callable[[int], str]
 ) -> str:
-    """Build and sync each voter's converted data folder, replacing leftover drafts; return a summary."""
+    """Build and sync each voter's converted data folder, replacing leftover drafts; return a summary.
+
+    A failure removes all drafts. When run as root, each draft gets the owner of the old folder.
+    """
     identity = disks[0].identity
     scratch = voters[0].draft.with_suffix(".converting")
     drafts = {voter.name: voter.draft for voter in voters}

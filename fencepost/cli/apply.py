@@ -107,6 +107,8 @@ def _confirm_prune(names: Sequence[str], shell: Shell) -> None:
 def _prune(names: Sequence[str], key: str, shell: Shell) -> Exit:
     """Delete schedules and rules and print each result, in rounds because dependents must be deleted first.
 
+    Returns REFUSED, with a warning for each name, if some cannot be deleted.
+
     Raises:
         Uncertain: with the `key` of the apply, so that repeating the command resumes the pruning.
     """

@@ -30,7 +30,10 @@ _SKIPPED: Final = {
 
 
 def format_outcome(result: Result[Struct]) -> Page:
-    """Format a committed change: a status line, then `field: value` lines, including fields from newer servers."""
+    """Format a committed change: a status line, then `field: value` lines, including fields from newer servers.
+
+    An attestation or backfill also gets hints on how to run the skipped occurrences.
+    """
     value = result.value_or_none
     status: str = Good("done")
     if is_skipped(value):
@@ -115,7 +118,7 @@ def backfill_preview(preview: BackfillForm) -> Page:
 
 
 def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
-    """Name the options that would run the omitted occurrences."""
+    """Yield hints that count the omitted occurrences which --include-skipped and --force would each run."""
     for reasons, hint in (
         (REPLAYABLE, "skipped; add --include-skipped to run"),
         (MAY_HAVE_RUN_REASONS, "may already have run; check the job's effects before you add --force to run"),

@@ -130,7 +130,7 @@ def _parse_params(assignments: list[str]) -> dict[str, ParamValue]:
 
 
 def _sleep_for_wait(arguments: Namespace, shell: Shell) -> Callable[[float], None] | None:
-    """Return the sleep function if `--wait` is set.
+    """Return the shell's sleep function, without calling it, if `--wait` is set; otherwise None.
 
     Raises:
         InputError: waiting is not possible here. Call this before sending the change.

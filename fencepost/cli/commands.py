@@ -106,6 +106,7 @@ def _add_tasks_option(command: Parser) -> None:
 
 
 def _add_init(commands: Commands) -> None:
+    """Register the `init` command, which creates a cluster directory."""
     init = add_command(commands, "init", "Create the configuration and credentials of a new cluster.", Group.CLUSTER)
     init.add_argument("folder", metavar="DIR", type=Path, help="cluster directory; must be new or empty")
     init.add_argument("--voters", type=int, choices=VOTERS, default=3, help="number of voters (default: 3)")
@@ -166,6 +167,7 @@ def _add_runner_and_worker(commands: Commands) -> None:
 
 
 def _add_console(commands: Commands) -> None:
+    """Register the `console` command, which serves the web console."""
     description = "Serve the web console. Users sign in with their own credentials."
     console = add_command(commands, "console", description, Group.MONITOR)
     console.add_argument(
@@ -174,6 +176,7 @@ def _add_console(commands: Commands) -> None:
 
 
 def _add_join(commands: Commands) -> None:
+    """Register the `join` command, which redeems an invitation."""
     join = add_command(
         commands, "join", "Redeem an invitation on this host. Reads the invitation from standard input.", Group.ACCESS
     )
@@ -183,6 +186,7 @@ def _add_join(commands: Commands) -> None:
 
 
 def _add_import(commands: Commands) -> None:
+    """Register the `import` command, which converts another scheduler's jobs."""
     description = "Convert cron, systemd, Kubernetes or dkron jobs. Prints a schedule file. Works offline."
     command = add_command(commands, "import", description, Group.START)
     sources = "output of `crontab -l`, `systemctl cat A.timer A.service`, `kubectl get cronjobs -A -o yaml` or dkron's /v1/jobs"
@@ -228,6 +232,7 @@ def _add_import(commands: Commands) -> None:
 
 
 def _add_completion(commands: Commands) -> None:
+    """Register the `completion` command, which prints a shell completion script."""
     description = "Print a shell completion script. Completes commands, options, files and schedule names."
     completion = add_command(commands, "completion", description, Group.START)
     completion.add_argument("shell", choices=("bash", "zsh", "fish"), help="shell to generate the script for")
@@ -276,6 +281,7 @@ def _add_restore(commands: Commands) -> None:
 
 
 def _add_grow(commands: Commands) -> None:
+    """Register the `grow` command, which converts one voter into three."""
     description = (
         "Convert a stopped single voter into a three-voter cluster. Keeps all data. Safe to repeat if interrupted."
     )
@@ -287,6 +293,7 @@ def _add_grow(commands: Commands) -> None:
 
 
 def _add_migrate(commands: Commands) -> None:
+    """Register the `migrate` command, which converts the data of release 052dd86."""
     description = (
         "Convert the data of a stopped cluster from release 052dd86. Needs the data directory of every voter and keeps"
         " the old ones. Safe to repeat if interrupted. See docs/how-to/upgrade-from-052dd86.md."

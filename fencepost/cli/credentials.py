@@ -145,7 +145,7 @@ def _add_credential(arguments: Namespace, shell: Shell) -> Exit:
     """Register a new credential with the cluster and print its invitation."""
 
     def build_request(digest: str) -> Change[Invited]:
-        """Build, without sending, the request that adds the credential with this digest."""
+        """Build, without sending, the request that adds the credential; `digest` hashes the invitation's secret."""
         pools = arguments.pools if arguments.role == "worker" else None
         return ADD_CREDENTIAL.call(
             AddCredentialBody(
@@ -170,7 +170,7 @@ def _rotate(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], Change[Invited]]) -> Exit:
-    """Create an invitation and print only that on standard output, so that it can be piped to the new host.
+    """Send the request built from a secret's digest, and print only the invitation on standard output, for piping.
 
     Its secret is derived from the caller's token and the idempotency key, so a retry prints the same invitation.
     """

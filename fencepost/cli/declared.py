@@ -33,7 +33,7 @@ _POSITIONALS: Final = {
 
 
 def add_declared(commands: Commands, parent: str = "") -> None:
-    """Register the declared subcommands of `parent`, or by default the declared top-level commands."""
+    """Register the mutating commands in `COMMANDS` that belong to `parent`, or by default the top-level ones."""
     for command in COMMANDS:
         prefix, _, name = command.name.rpartition(" ")
         if prefix != parent:

@@ -62,7 +62,7 @@ def commands_by_group(root: Parser) -> dict[Group, list[str]]:
 
 
 def add_examples(root: Parser) -> None:
-    """Attach each example to the command or subcommand that it invokes."""
+    """Append each line of `EXAMPLES` to the help of the command or subcommand that it invokes."""
     for example in EXAMPLES:
         command = root
         for word in example.split()[:2]:

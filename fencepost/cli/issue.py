@@ -55,7 +55,10 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
     invited = http_client(ClientConfig(management_urls=tuple(client.voters), token=secret.encode()), client.retry)
 
     def register(digest: str) -> None:
-        """Add the credential and activate its token. This runs only once the files are safely on disk."""
+        """Add the credential and activate its token. This runs only once the files are safely on disk.
+
+        Raises Uncertain if the credential was added but its activation is unconfirmed.
+        """
         client.change(ADD_CREDENTIAL.call(body), key, arguments.because)
         try:
             invited.change(JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname())), shell.new_key())

@@ -31,7 +31,7 @@ def add_jobs(commands: Commands) -> None:
 
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
-    """Print all matching jobs."""
+    """Fetch and print all one-off jobs that match --namespace, --prefix and --state."""
     call = api.jobs(namespace=arguments.namespace, prefix=arguments.prefix, state=arguments.state, limit=1_000)
     return shell.show_all(arguments, call, _job_table)
 

@@ -79,7 +79,10 @@ def _listen(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _forward_new_deliveries(shell: Shell, schedule: str | None, url: str) -> None:
-    """Print a temporary signing secret, then forward a copy of each new delivery to `url` until interrupted."""
+    """Print a temporary signing secret, then forward a copy of each new delivery to `url` until interrupted.
+
+    It polls the latest `RUNS_PER_POLL` runs, so it can miss deliveries in a burst.
+    """
     assert shell.sleep is not None
     seen = {run.run_id for run in _fetch_latest_runs(shell, schedule)}
     secret = _TemporarySecret()
@@ -102,7 +105,10 @@ def _fetch_latest_runs(shell: Shell, schedule: str | None) -> list[RunForm]:
 
 
 def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
-    """If the run is a webhook delivery, send a copy to `url`, signed with `secret`, and print the response status."""
+    """If the run is a webhook delivery, send a copy to `url`, signed with `secret`, and print the response status.
+
+    The copy is built from the schedule's current definition, which is fetched from the cluster.
+    """
     name, at = schedule_of(run), first_due(run)
     target = next((each.webhook for each in shell.client.read(api.definition(name)).value.schedules), None)
     if target is None:

@@ -51,7 +51,7 @@ def watch(
     *,
     local: bool,
 ) -> None:
-    """Redraw the screen until q or Ctrl-C, then restore the terminal.
+    """Redraw the screen until q or Ctrl-C, calling `fetch` in a background thread; then restore the terminal.
 
     Args:
         fetch: returns new data, given the previous data; may block or raise Failure.

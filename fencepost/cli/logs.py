@@ -189,7 +189,7 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _show_stored_tail(attempt: "_Attempt") -> None:
-    """Print the failure tail and log link from the cluster. Standard output is left to the job's real output."""
+    """Fetch the run and print the attempt's stored failure output and any log link on standard error."""
     run = _fetch_run(attempt)
     if run is None:
         return
@@ -201,7 +201,7 @@ def _show_stored_tail(attempt: "_Attempt") -> None:
 
 
 def _fetch_run(attempt: "_Attempt") -> ShowForm | None:
-    """Return the attempt's run, or None on failure: it only adds detail to the output."""
+    """Fetch the attempt's run from the cluster; return None on failure, since it only adds detail to the output."""
     with suppress(Failure):
         return attempt.shell.client.read(api.run(attempt.run_id)).value
     return None

@@ -38,7 +38,7 @@ def parse_timing(
 
 
 def next_occurrences(timing: Timing, after_ms: int, count: int) -> list[PlannedForm]:
-    """Return the occurrences that run strictly after `after_ms`; raises InputError if none ever does."""
+    """Return up to `count` occurrences that run strictly after `after_ms`; raises InputError if none ever does."""
     rows = list(islice(occurrence_lists.planned_forms(timing, after_ms), count))
     if not rows:
         with _as_input_error():
@@ -73,7 +73,11 @@ def parse_time_ms(text: str, option: str) -> int:
 
 
 def query_time_ms(text: str, now_ms: int, option: str) -> int:
-    """Like `parse_time_ms`, but also accept relative times. Changes do not, so that a retry repeats the same request."""
+    """Parse a query's ISO 8601 or relative time to Unix milliseconds; raises InputError.
+
+    For --since and --from, a bare duration means that long ago. Changes use `parse_time_ms` instead, so that a
+    retry repeats the same request.
+    """
     at_ms = parse_relative_ms(text, now_ms, implies_ago=option in {"--since", "--from"})
     try:
         return parse_time_ms(text, option) if at_ms is None else at_ms

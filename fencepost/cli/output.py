@@ -75,7 +75,7 @@ class Table:
     continues: Sequence[str] = ()
 
     def widest_cells(self) -> list[str]:
-        """Return the longest text in each column, including the rows that this table continues."""
+        """Return each column's longest text, including the headings or earlier pages' widest cells (`continues`)."""
         rows = [self.continues or self.headings, *self.rows]
         return [max(map(cell, dict.fromkeys(column)), key=len) for column in zip(*rows, strict=True)]
 

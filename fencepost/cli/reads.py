@@ -99,6 +99,7 @@ def _add_unknown(commands: Commands) -> None:
 
 
 def _add_why(commands: Commands) -> None:
+    """Register the `why` command, which explains the outcomes of a schedule's occurrences."""
     description = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
     why = add_read(commands, "why", description, _explain_outcomes, Group.RUNS)
     why.add_argument("schedule", metavar="NS/NAME", help="schedule name")
@@ -206,6 +207,7 @@ def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _add_next(commands: Commands) -> None:
+    """Register the `next` command, which lists upcoming occurrences."""
     description = "List the next occurrences of a schedule or cron expression. A cron expression is evaluated offline."
     upcoming = add_read(commands, "next", description, _list_next_occurrences, Group.SCHEDULES)
     upcoming.add_argument("schedule", metavar="NS/NAME|CRON", help="schedule name or cron expression")

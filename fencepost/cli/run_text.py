@@ -29,7 +29,7 @@ _INCARNATION_LOST: Final = frozenset({"worker_out_of_contact", "incarnation_repl
 
 
 def runs(rows: Sequence[AnyRun], *, is_filtered: bool = True) -> Page:
-    """Format a table of runs and skipped ranges."""
+    """Format a table of runs and skipped ranges; `is_filtered` only selects the message for an empty one."""
     return [Table(RUN_HEADINGS, list(map(run_row, rows)), empty="No matching runs." if is_filtered else "No runs.")]
 
 
@@ -87,7 +87,7 @@ def events(rows: Sequence[EventForm]) -> Page:
 
 
 def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None) -> Page:
-    """Format the unconfirmed attempts and the commands that attest them."""
+    """Format a table of unconfirmed attempts, recovery advice and up to `MAX_COMMANDS` commands that attest them."""
     cells = [
         (
             *(f"{row.namespace}/{row.schedule}", row.run_id, row.attempt),
@@ -134,7 +134,7 @@ def _attest_command_hint(selector: str, recovery_config: str | None) -> ShellCom
 
 
 def run(details: ShowForm, recovery_config: str | None = None) -> Page:
-    """Format a run's state, any uncertainty, its attempts and the next command."""
+    """Format a run's state, any uncertainty, and its attempts with their evidence, output and `attest` commands."""
     page: list[Part] = [Table((), list(_properties(details)))]
     if details.waits_for:
         page += ["", f"Waiting for: {details.waits_for}"]

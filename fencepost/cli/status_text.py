@@ -51,7 +51,7 @@ def headline(view: StatusForm) -> list[Part]:
 
 
 def _voting_cell(voter: VoterForm) -> str | None:
-    """Return the table cell that shows whether the voter votes; a full disk overrides its suffrage."""
+    """Return the table cell for a voter's voting rights; a full disk always gives "no, disk full"."""
     return "no, disk full" if voter.disk_full else _SUFFRAGE.get(voter.suffrage or "", voter.suffrage)
 
 
@@ -72,7 +72,10 @@ def _version_warnings(view: StatusForm) -> Iterator[Warn]:
 
 
 def _workers_section(view: StatusForm) -> Iterator[Part]:
-    """Yield the workers table and a line about workers that the owner has not seen."""
+    """Yield the workers table and a line about workers that the owner has not seen.
+
+    Instances of one credential beyond `MAX_INSTANCES` are only counted. Without worker data, it yields one note.
+    """
     if view.workers is None:
         yield "Workers: unknown, because no owner is reachable."
         return

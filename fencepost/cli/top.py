@@ -66,7 +66,10 @@ def _top(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def fetch_snapshot(client: Client, now_ms: int, previous: Snapshot | None) -> Snapshot:
-    """Fetch current data, reusing the previous schedule list while it is fresh; raises Failure."""
+    """Fetch the status, active and latest runs, and one page of schedules; raises Failure.
+
+    The schedules of `previous` are reused until they are `SCHEDULES_MS` old.
+    """
     status = client.full_status().value
     active = client.read(api.runs(state="Active", limit=_RUNS)).value
     latest = client.read(api.runs(limit=_RUNS)).value

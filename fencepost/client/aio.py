@@ -80,7 +80,7 @@ class AsyncClient:
 async def send_request(
     http: aiohttp.ClientSession, token: bytes, request: Request, limits: aiohttp.ClientTimeout
 ) -> Response | None:
-    """Send one request; return None if the address is unreachable.
+    """Send one request and read up to `MAX_RESPONSE_BYTES` of response; return None if the address is unreachable.
 
     Raises:
         ClientSSLError: the TLS handshake failed, so nothing was sent.

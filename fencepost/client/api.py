@@ -66,7 +66,10 @@ def schedules(
     recent: int | None = None,
     limit: int | None = None,
 ) -> Read[list[ScheduleForm]]:
-    """Build the request that lists schedules by name, each with the states of its last `recent` occurrences."""
+    """Build the request that lists schedules by name, each with the states of its last `recent` occurrences.
+
+    `match` is a substring of the name, `only` a condition such as "disabled", and `after` the page cursor.
+    """
     query = {"schedule": schedule, "match": match, "only": only, "after": after, "recent": recent, "limit": limit}
     return Read("/v1/schedules", list[ScheduleForm], query)
 
@@ -197,7 +200,10 @@ def why(schedule: str, *, first: str | None, last: str) -> Read[list[WhyForm]]:
 
 
 def apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Change[Applied]:
-    """Build the request that creates or updates definitions atomically. Only the server validates a raw body."""
+    """Build the request that creates or updates definitions atomically. Only the server validates a raw body.
+
+    `force` runs a past `at` even if another schedule already ran the same target at that time.
+    """
     return Change(APPLY.path, APPLY.model, {"force": force}, msgspec.json.encode(body))
 
 

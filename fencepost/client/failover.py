@@ -105,7 +105,7 @@ request may have been sent, it throws `ResponseLost` or the interrupting excepti
 
 
 def read_steps(voters: Sequence[str], call: Read[T], key: str | None = None) -> Steps[Result[T]]:
-    """Try the voters in order until one gives a definite response.
+    """Yield a request for each voter in turn, for the caller to send, until one gives a definite response.
 
     Raises:
         StaleNotFound: no owner is reachable, and the last voter's local state lacks the object.
@@ -138,7 +138,7 @@ def change_steps(
     total_s: float = RETRY_TIMEOUT_S,
     step_s: float = RETRY_DELAY_S,
 ) -> Steps[Result[T]]:
-    """Send a change under an idempotency key, retrying transient refusals for up to `total_s`.
+    """Yield the requests and delays that send a change under `key`, retrying transient refusals for up to `total_s`.
 
     Raises:
         Failure: definitely not done: it was refused, or no voter accepted a connection.
@@ -187,6 +187,7 @@ def _try_each_voter(voters: Sequence[str], call: Change[T], key: str) -> Steps[R
 
 
 def _unreachable_message(voters: Sequence[str]) -> str:
+    """Return the error text for when no voter accepts a connection: their URLs and what to check."""
     return (
         f"cannot connect to any voter at {', '.join(voters)}; check that one is running and reachable from this host."
         " If all disks are lost, see docs/how-to/disaster-recovery.md"

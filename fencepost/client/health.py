@@ -53,7 +53,7 @@ class WorkerState(Enum):
 
 
 def can_vote(*, connected: bool, suffrage: str | None, disk_full: bool) -> bool:
-    """Return whether a voter counts toward the quorum."""
+    """Return whether a voter counts toward the quorum: connected, with voting rights, and its disk not full."""
     return connected and suffrage == "voter" and not disk_full
 
 
@@ -88,7 +88,10 @@ def is_out_of_contact(worker: WorkerForm, status: StatusForm) -> bool:
 
 
 def worker_state(worker: WorkerForm, status: StatusForm) -> WorkerState:
-    """Classify a worker. Drained comes first, because a drained worker may be stopped on purpose."""
+    """Return the first state that applies: drained, out of contact, without capacity, or ready.
+
+    Drained comes first, because a drained worker may be stopped on purpose.
+    """
     if worker.drained:
         return WorkerState.DRAINED
     if is_out_of_contact(worker, status):

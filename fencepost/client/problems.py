@@ -23,7 +23,7 @@ class HealthProblem(NamedTuple):
 
 
 def cluster_problems(status: StatusForm) -> Iterator[HealthProblem]:
-    """Yield the problems of voters, certificates, clocks, workers and load."""
+    """Yield a problem for a freeze and those of voters, disks, certificates, clocks, workers, pools, tasks and load."""
     if frozen := status.frozen:
         reason = f" ({frozen.because})" if frozen.because else ""
         yield HealthProblem(

@@ -246,7 +246,10 @@ def open_connection(url: str, tls: ssl.SSLContext | None, timeout_s: float) -> h
 def send_request(
     connection: http.client.HTTPConnection, token: bytes, request: Request, sink: FileSink | None = None
 ) -> Response:
-    """Send one request and read its response, into `sink` if it succeeds. Raises ResponseLost on any I/O failure."""
+    """Send one request and read its response, into `sink` if it succeeds. Raises ResponseLost on any I/O failure.
+
+    With `sink`, the returned body is the headers as JSON. Otherwise a body over `MAX_RESPONSE_BYTES` counts as lost.
+    """
     bearer = {"Authorization": f"Bearer {token.decode('ascii')}", "Content-Type": "application/json"}
     try:
         connection.request(request.method, request.target, request.body or None, {**request.headers, **bearer})

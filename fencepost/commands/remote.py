@@ -30,7 +30,7 @@ SWITCH_INTERVAL_S = 0.0001
 
 
 def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
-    """Run an API command with this process's streams, clock and configuration."""
+    """Call the parsed command's `do` handler with a `Shell` on this process's streams, clock and configuration."""
     shell = Shell(
         connect=cache(lambda: _client_from_config(find_config(arguments, environ))),
         write=lambda text, _: write_stdout(text),
@@ -77,7 +77,7 @@ def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
 
 
 def _suggest_config() -> str | None:
-    """Return a shell-quoted configuration path to suggest, from the usual locations."""
+    """Return the first readable client configuration in the usual locations, as a shell-quoted path, or None."""
     folders = (Path(FOLDER), Path(), Path("~/fencepost").expanduser(), ETC[0])
     files = (folder / f"{role}.toml" for folder in folders for role in ("operator", "viewer", "recovery"))
     return next((shlex.quote(str(file)) for file in files if os.access(file, os.R_OK)), None)

@@ -30,7 +30,7 @@ def is_terminal() -> bool:
 
 
 def ask_yes_no(question: str) -> bool:
-    """Ask a yes/no question; the default is no."""
+    """Print the question and read a line from standard input; return True only for "y" or "yes", in any case."""
     write_stdout(question)
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 

@@ -410,7 +410,10 @@ def _check_unique_principals(
     cluster_tokens: Iterable[bytes],
     principals: Iterable[tuple[Principal, Iterable[bytes]]],
 ) -> None:
-    """Reject duplicate principal names and tokens, which would make a request's sender ambiguous."""
+    """Raise InputError if two principals share a name, or one shares a token with another or with the cluster.
+
+    Either would make a request's sender ambiguous.
+    """
     names: set[str] = set()
     holders = {hashlib.sha256(token).digest(): "the cluster" for token in cluster_tokens}
     for i, (principal, tokens) in enumerate(principals):

@@ -38,7 +38,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
         return f"Invitation(name={self.name!r}, role={self.role!r})"
 
     def encode(self) -> str:
-        """Encode the invitation as one word; the inverse of `decode`."""
+        """Return the invitation, including its secret, as `PREFIX` and URL-safe base64; the inverse of `decode`."""
         return PREFIX + base64.urlsafe_b64encode(msgspec.msgpack.encode(self)).decode("ascii").rstrip("=")
 
     @classmethod

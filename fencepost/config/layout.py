@@ -53,7 +53,7 @@ class Layout:
         return tuple(f"worker{i}" for i in range(1, self.workers + 1))
 
     def credentials(self) -> tuple[str, ...]:
-        """Return the holders of a credential, each in `credentials/NAME.token`."""
+        """Return the names that get a `credentials/NAME.token`: cluster, operator, recovery and each worker."""
         return ("cluster", "operator", "recovery", *self.worker_names())
 
     def data_folders(self) -> tuple[str, ...]:

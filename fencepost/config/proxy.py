@@ -26,7 +26,10 @@ class ProxyForm(Struct, forbid_unknown_fields=True):
 
 
 def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
-    """Validate the table and read its credential. Raises InputError."""
+    """Validate a worker's [proxy] table and return its settings, with any credential read into the URL.
+
+    Raises InputError.
+    """
     try:
         url = split_url(form.url)
     except Unsendable as error:

@@ -73,7 +73,7 @@ class TomlFile:
 
     @cached_property
     def lines(self) -> LineIndex:
-        """The positions of the file's keys."""
+        """The index from key paths to line numbers, built on first use."""
         return LineIndex(self._text)
 
     def line_of(self, keys: Keys) -> int | None:

@@ -111,7 +111,7 @@ def _statements(text: str) -> Iterator[tuple[int, int, str]]:
 
 
 def _header_path(header: Any) -> list[str]:  # noqa: ANN401  # any TOML value
-    """Return the keys of a header that was parsed alone, so that each level has exactly one."""
+    """Return the key path of a table header that was parsed alone: `{"a": {"b": {}}}` gives `["a", "b"]`."""
     path: list[str] = []
     while isinstance(header, dict) and header:
         (key,) = header

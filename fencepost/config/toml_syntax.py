@@ -25,7 +25,10 @@ _POSITION: Final = re.compile(r"(?P<message>.*) \(at (?:line (?P<line>\d+), colu
 
 
 def exceeded_limit(text: str) -> tuple[int | None, str] | None:
-    """Return the line and description of a limit that the text exceeds, if any. The text need not be valid TOML."""
+    """Return the line and description of a limit that the text exceeds, if any. The text need not be valid TOML.
+
+    The limits cover the parts of a dotted key, integer digits, nesting depth and the number of containers.
+    """
     skeleton = re.sub(STRING_OR_COMMENT, lambda match: "_" + "\n" * match[0].count("\n"), text)
     if key := _LONG_KEY.search(skeleton):
         return skeleton.count("\n", 0, key.start()) + 1, f"a dotted key has more than {MAX_DEPTH} parts"

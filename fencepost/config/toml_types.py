@@ -142,7 +142,7 @@ def _main_member(info: inspect.Type) -> inspect.Type:
 
 
 def _header(keys: Sequence[str | int]) -> str:
-    """Return a table's header; a path that ends in an index is an array of tables."""
+    """Return the TOML header of a key path: `[a.b]`, or `[[a.b]]` if the path ends in an index."""
     name = ".".join(each for each in keys if isinstance(each, str))
     return f"[[{name}]]" if isinstance(keys[-1], int) else f"[{name}]"
 

@@ -25,7 +25,7 @@ class SlotsForm(Struct, forbid_unknown_fields=True):
 def parse_slots(
     file: TomlFile, slots: int | SlotsForm, pools: Collection[str], serves: Collection[Kind] | None
 ) -> Places:
-    """Return the slot limits.
+    """Convert a worker's `slots` setting, a total or a table by job kind and pool, into its slot limits.
 
     Raises InputError unless they fit the worker's pools and kinds (`serves`, None for all).
     """

@@ -103,7 +103,10 @@ async def _load_rerunnable(ctx: PageContext) -> DialogData:
 
 
 async def _load_matching_runs(ctx: PageContext, states: Sequence[str], *, with_deliveries: bool) -> DialogData:
-    """List the IDs of matching runs now, so that the action affects exactly the runs that the dialog counted."""
+    """Fetch a bulk dialog's data: the IDs of up to `MAX_BULK` runs in `states` that match the URL's filter.
+
+    They are listed now, so that the action affects exactly the runs that the dialog counted.
+    """
     query, run_ids, more = run_filter(ctx.params), list[str](), False
     for state in [query["state"]] if query.get("state") in states else states:
         fetched = await ctx.fetch(api.runs(limit=MAX_BULK + 1).with_query(**query | {"state": state}))
@@ -184,7 +187,7 @@ async def _load_freeze(ctx: PageContext) -> DialogData:
 
 
 async def _load_unfreeze(ctx: PageContext) -> DialogData:
-    """Find the occurrences and Pending runs that unfreezing now would start."""
+    """Fetch the unfreeze dialog's data: up to 50 overdue schedules, those that would start, and the Pending count."""
     upcoming = api.upcoming(until=f"{ctx.now:%Y-%m-%dT%H:%M:%SZ}", limit=50)
     status, due = await asyncio.gather(ctx.fetch(api.status()), ctx.fetch(upcoming))
     waiting = status.value and status.value.runs.get("Pending", 0)
@@ -228,6 +231,7 @@ def _disable_body(form: Form) -> DisableBody:
 
 
 def _cancel_body(form: Form) -> CancelBody:
+    """Build the request to cancel the run in the form's `run_id`."""
     return CancelBody(form["run_id"])
 
 
@@ -242,7 +246,7 @@ def _redeliver_all_body(form: Form) -> RedeliverBody:
 
 
 def _attest_body(form: Form) -> AttestBody:
-    """Build an attestation from the form, prefixing the evidence with the selected `ground`."""
+    """Build an attestation from the form, prefixing the evidence with the selected kind of proof (`ground`)."""
     return AttestBody(
         run_id=form["run_id"],
         attempt=int(form["attempt"]),

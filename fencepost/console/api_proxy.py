@@ -152,4 +152,5 @@ def _another_voter_may_accept(response: Response) -> bool:
 
 
 def _error_response(problem: Problem) -> web.Response:
+    """Convert a `Problem` to an HTTP response with its status, headers and JSON body."""
     return web.Response(status=problem.status, body=problem.body(), headers=problem.headers, content_type=CONTENT_TYPE)

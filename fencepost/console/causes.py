@@ -37,9 +37,9 @@ class Cause:
 
 
 def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
-    """Group runs and skipped ranges. Failures come first, so that frequent skips cannot hide one.
+    """Summarize runs and skipped ranges by state, schedule and skip reason; missed windows are grouped by hour.
 
-    Intentional skips are omitted.
+    Failures come first, so that frequent skips cannot hide one. Intentional skips are omitted.
     """
     groups: dict[tuple[object, ...], list[AnyRun]] = {}
     for row in sorted(rows, key=last_due, reverse=True):

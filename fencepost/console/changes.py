@@ -62,7 +62,7 @@ class Change:
 
 
 def group_changes(rows: Iterable[EventForm]) -> list[Change]:
-    """Merge consecutive events with the same revision, actor and operation."""
+    """Return one display row per series of consecutive audit events with the same revision, actor and operation."""
     groups = groupby(rows, key=lambda row: (row.revision, actor_name(row), row.op))
     return [_summarize_change(list(group)) for _, group in groups]
 

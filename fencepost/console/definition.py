@@ -36,7 +36,7 @@ class Edit:
 
 
 def edits(events: Sequence[EventForm], run_events: Sequence[EventForm] = ()) -> list[Edit]:
-    """Merge the events of a schedule's definition and of its runs, newest first."""
+    """Return a schedule's history rows, newest first, from the audit events of its definition and of its runs."""
     found = [Edit(each.at, each.actor, _describe_edit(each), each.evidence) for each in events]
     for each in group_changes(run_events):
         what = f"its run of {run_time(each.run_id)}" if each.run_id else each.what
@@ -45,7 +45,10 @@ def edits(events: Sequence[EventForm], run_events: Sequence[EventForm] = ()) -> 
 
 
 def settings(schedule: ScheduleForm, definition: ScheduleBody | None) -> Iterator[tuple[str, str, bool]]:
-    """Yield each setting's label, value and whether it is code. `definition` is None if the user may not read it."""
+    """Yield (label, value, show as code) for each of a schedule's settings.
+
+    `definition` is None if the user may not read it, which omits the command and timeout.
+    """
     if definition and definition.command:
         yield "Command", shlex.join(definition.command.argv), True
     if schedule.endpoint:

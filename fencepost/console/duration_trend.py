@@ -22,7 +22,10 @@ class Trend:
 
 
 def duration_trend(newest_first: Sequence[RunRow]) -> Trend | None:
-    """Return the trend of succeeded and failed runs, or None if there are too few."""
+    """Return a bar chart of succeeded and failed runs' durations, oldest first, with the median and the longest.
+
+    Heights are percentages of the longest. Returns None for fewer than `MIN_RUNS` timed runs.
+    """
     finished = (row for row in reversed(newest_first) if row.state in {"Succeeded", "Failed"})
     timed = [(row, row.duration_s) for row in finished if row.duration_s is not None]
     if len(timed) < MIN_RUNS:

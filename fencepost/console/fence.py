@@ -40,7 +40,7 @@ class Post:
 
 
 def history_posts(spans: Sequence[SpanForm]) -> list[Post]:
-    """Draw each time bucket: low if healthy, full height for failures, split in two for Unknown runs."""
+    """Return the history chart's rectangles: low for a healthy bucket, tall for failures, split for Unknown runs."""
     max_healthy = max((_healthy_count(span) for span in spans), default=0) or 1
     return [
         post

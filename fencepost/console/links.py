@@ -17,7 +17,10 @@ class SignInLinks:
     _unused: dict[str, tuple[str, float]] = field(default_factory=dict, repr=False)
 
     def create_code(self, token: str) -> str:
-        """Create a code that can be exchanged for a verified `token` once. Drops expired and surplus codes."""
+        """Create a code that can be exchanged for a verified `token` once. Drops expired and surplus codes.
+
+        Codes are held in memory for `LIFETIME_S`, at most `MAX_LINKS` per token.
+        """
         now_s = self.mono_s()
         self._unused = {code: link for code, link in self._unused.items() if now_s - link[1] <= LIFETIME_S}
         code = self.token_hex(16)

@@ -75,7 +75,7 @@ def worker_rows(status: StatusForm) -> list[WorkerRow]:
 
 
 def _voter_row(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
-    """Build the display row of a voter that is `lag` log entries behind."""
+    """Build the display row of a voter that is `lag` log entries behind, with its role, clock skew and warnings."""
     if not voter.connected:
         return VoterRow(voter.name, "Unreachable", "unknown", "unknown")
     clock = "" if voter.name == status.node else "unknown"

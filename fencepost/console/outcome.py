@@ -51,7 +51,7 @@ def derive_key(key: str, value: str) -> str:
 
 
 def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:
-    """Summarize a bulk action. One unknown outcome makes the whole unknown."""
+    """Summarize a bulk action: unknown if any item is unknown, else done if any is done, else not done."""
     kinds = Counter(each.kind for each in outcomes)
     reasons = Counter(each.detail for each in outcomes if each.kind == "not_done").most_common(MAX_REASONS)
     detail = " ".join(f"{count} not done: {reason}" for reason, count in reasons)

@@ -47,7 +47,10 @@ class Excerpt:
 
 
 def read_backward(chunk: OutputForm, before: int, max_lines: int) -> Excerpt:
-    """Return the last complete lines of a chunk that was requested with `before`."""
+    """Return the last `max_lines` lines of an output chunk that ends at byte `before`, with offsets and any gap.
+
+    The first of several lines is dropped as possibly partial, unless the chunk starts at offset 0.
+    """
     offset, data = chunk.offset, b64decode(chunk.data)
     lines, rest = _split_lines(data, may_grow=before == END and chunk.may_grow)
     cut = 1 if offset and len(lines) > 1 else 0  # the first line may be partial
@@ -77,7 +80,10 @@ def read_forward(chunk: OutputForm, offset: int) -> Excerpt:
 
 
 async def download(ctx: PageContext) -> AsyncIterator[bytes]:
-    """Yield all retained output as raw bytes; raises Failure if a chunk is unavailable."""
+    """Fetch and yield all retained output of the run, attempt and stream in the page's URL, as raw bytes.
+
+    Gaps get a marker line. Raises Failure if a chunk is unavailable.
+    """
     offset = 0
     while True:
         fetched = await ctx.fetch(output_call(ctx, offset=offset))
@@ -117,7 +123,10 @@ def last_line(tail: str) -> str:
 
 
 def _split_lines(data: bytes, *, may_grow: bool) -> tuple[list[bytes], bytes]:
-    """Return the complete lines with their terminators, and the partial last line if it may still grow."""
+    """Return the complete lines with their terminators, and the partial last line if it may still grow.
+
+    A partial line longer than `MAX_PARTIAL_LINE_BYTES` counts as complete.
+    """
     lines = _LINE.findall(data)
     is_partial = may_grow and lines and not lines[-1].endswith(b"\n") and len(lines[-1]) <= MAX_PARTIAL_LINE_BYTES
     return (lines[:-1], lines[-1]) if is_partial else (lines, b"")

@@ -18,7 +18,7 @@ STATES: Final = ("", "Pending", "Failed", "Skipped", "Succeeded")
 
 
 async def deliveries(ctx: PageContext) -> Mapping[str, object]:
-    """Load the endpoints and one page of deliveries."""
+    """Load the deliveries page's data: up to `MAX_ENDPOINTS` endpoints, totals and a page of filtered deliveries."""
     params = ctx.params
     filters = {name: params[name].strip() for name in FILTERS if params.get(name, "").strip()}
     endpoints, fetched = await asyncio.gather(

@@ -111,7 +111,10 @@ async def _load_failures(ctx: PageContext, since: str) -> PageData:
 
 
 async def _load_successes(ctx: PageContext, since: str) -> PageData:
-    """Find the successes of infrequent schedules, such as backups. Each pass excludes the frequent ones seen so far."""
+    """Fetch the overview's data on successes: the newest one, and those of infrequent schedules, such as backups.
+
+    One-off jobs and schedules with over `INFREQUENT_RUNS` successes on a page count as frequent.
+    """
     newest = await ctx.read(api.runs(state="Succeeded", since=since, limit=1), fresh_s=SLOW_REFRESH_S)
     frequent: set[str] = set()
     for _ in range(INFREQUENT_PASSES):

@@ -55,7 +55,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
 
 
 async def run_output(ctx: PageContext) -> Mapping[str, object]:
-    """Load the last lines of output, those `before` a byte, or those from `offset` on."""
+    """Load the output panel's data: a run's last lines, or those selected by the URL's byte `before` or `offset`."""
     before, offset = _parse_number(ctx.param("before")), _parse_number(ctx.param("offset"))
     end, max_lines = (output.END, TAIL_LINES) if before is None else (before, EARLIER_LINES)
     call = output.output_call(ctx, offset=offset, before=end if offset is None else None)
