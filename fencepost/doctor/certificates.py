@@ -23,7 +23,7 @@ def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
     tls = asyncio.run(load_voter_tls(config, now_ms))
     if tls is None:
         return None, {}
-    return tls.contexts.client, {"the authority": (tls.expiry_times_ms()["authority"] - now_ms()) // DAY_MS}
+    return tls.contexts.client, {"the CA": (tls.expiry_times_ms()["authority"] - now_ms()) // DAY_MS}
 
 
 def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:

@@ -241,11 +241,11 @@ No problems found.
 
 def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
     def lines(days: int) -> list[str]:
-        said = told(node(ALL, certificates={"the authority": days})).split("\n")
+        said = told(node(ALL, certificates={"the CA": days})).split("\n")
         return [line for line in said if "certificate" in line]
 
-    assert "the certificate of the authority is valid for 7,299 days" in lines(7_299)[0]
-    assert "the certificate of the authority expires in 59 days: see docs/how-to/tls.md" in lines(59)[0]
+    assert "the certificate of the CA is valid for 7,299 days" in lines(7_299)[0]
+    assert "the certificate of the CA expires in 59 days: see docs/how-to/tls.md" in lines(59)[0]
     foreign = Probe(outcome="broken", tls_error="its certificate is of another authority: take ca.pem")
     assert "node2 at http://10.0.0.2:7101: its certificate is of another authority" in told(
         node(ALL | {"node2": foreign})
