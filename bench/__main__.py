@@ -138,7 +138,7 @@ def measure(options: Namespace, folder: Path) -> None:
 
 
 def _measure_end_to_end(options: Namespace, folder: Path) -> None:
-    """Run the requested end-to-end scenarios that use no-op jobs."""
+    """Run those requested of path, overload, listing, submissions, cold-start, tls, run-cost and consoles."""
     scenarios = options.scenarios
     if "path" in scenarios:
         print_line("\n## End to end: median (min-max) of alternating rounds")
@@ -174,7 +174,7 @@ def _measure_end_to_end(options: Namespace, folder: Path) -> None:
 
 
 def _measure_components(options: Namespace, folder: Path) -> None:
-    """Run the other optional scenarios that were requested."""
+    """Run the requested optional scenarios that `_measure_end_to_end` does not, printing a heading for each."""
     scenarios = options.scenarios
     if "commands" in scenarios:
         print_line(f"\n## Commands: median (min-max) of {options.rounds} rounds, alternating\n")

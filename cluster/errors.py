@@ -47,7 +47,10 @@ class NotAppliedReason(Enum):
 
 
 class NotApplied(Exception):
-    """The command is in no log, and this call will never append it. Retrying is safe."""
+    """The command is in no log, and this call will never append it. Retrying is safe.
+
+    `why` is the reason code; the message is its value, followed by any `detail`.
+    """
 
     def __init__(self, why: NotAppliedReason, detail: str = "") -> None:
         super().__init__(f"{why.value}: {detail}" if detail else why.value)

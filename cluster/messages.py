@@ -233,7 +233,7 @@ def decode_hello(frame: bytes) -> Hello:
 
 
 def check_hello(identity: Identity, hello: Hello) -> str | None:
-    """Return why the sender is rejected, for both voters' logs, or None.
+    """Return why the sender's protocol version, cluster, generation or name is rejected, or None. Both voters log it.
 
     `VotingRights.retired_disk_error` checks the sender's disk separately.
     """
@@ -262,7 +262,10 @@ def derive_session_id(dialer_nonce: bytes, listener_nonce: bytes) -> str:
 
 
 def encode_goodbye(session: str, why: str) -> bytes:
-    """Encode a link's closing frame, with term 0. `session` is empty before the handshake completes."""
+    """Encode a link's closing frame, with term 0. `session` is empty before the handshake completes.
+
+    `why` is truncated to 200 characters.
+    """
     return encode_frame(Frame(session=session, term=0, wall_ms=0, applied_index=1, message=Goodbye(why[:200])))
 
 

@@ -43,7 +43,7 @@ _log = structlog.get_logger("cluster.node")
 
 
 class Node:
-    """One voter. Call all methods from its event loop's thread."""
+    """A voter's asyncio interface: runs its `Replica` and serves proposals and reads. Use it from the loop's thread."""
 
     def __init__(self, replica: Replica, lock: FolderLock, executor: Executor, clock: Clock) -> None:
         """Take ownership of an open replica, its executor and its directory lock. Most callers want `open()`."""
@@ -162,7 +162,7 @@ class Node:
             self._notify_waiters()
 
     def _notify_waiters(self) -> None:
-        """Wake every task that waits for a change."""
+        """Wake all tasks waiting in `read`, `leadership` or `transfer`, so that they recheck their conditions."""
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
@@ -211,7 +211,10 @@ class Node:
         self._wake.set()
 
     def on_connection_refused(self, peer: str) -> None:
-        """Report that a disconnected peer refused a new TCP connection, which suggests that its process is dead."""
+        """Report that a disconnected peer refused a new TCP connection, which suggests that its process is dead.
+
+        If the peer is the leader, the next tick starts a fast failover.
+        """
         self._replica.on_connection_refused(peer)
         self._wake.set()
 
@@ -385,7 +388,7 @@ class Node:
         return None if leader == self.identity.name else leader
 
     def _awaits_successor(self) -> bool:
-        """Whether this voter still leads, or the voters that are linked and can vote may yet elect another leader."""
+        """Whether this voter still leads, or none does but a connected majority with disk space can elect one."""
         status = self._replica.status()
         available = sum(voter.connected and not voter.full for voter in status.voters)  # this one included
         electable = 1 < available > len(status.voters) // 2

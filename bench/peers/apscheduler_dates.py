@@ -15,12 +15,15 @@ start_times_s: list[float] = []
 
 
 def record_start() -> None:
-    """Record the job's start time."""
+    """Append the current Unix time to the global `start_times_s`. This is the benchmark job."""
     start_times_s.append(time.time())
 
 
 def start_paused_scheduler(socket_folder: str, options: str = "") -> BackgroundScheduler:
-    """Start and return a paused scheduler with a PostgreSQL job store and the default ten job threads."""
+    """Start and return a paused scheduler with a PostgreSQL job store and the default ten job threads.
+
+    `options` is appended to the database URL.
+    """
     store = SQLAlchemyJobStore(f"postgresql+psycopg://postgres@/postgres?host={socket_folder}{options}")
     scheduler = BackgroundScheduler(jobstores={"default": store}, timezone=UTC)
     scheduler.start(paused=True)

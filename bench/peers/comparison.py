@@ -45,7 +45,7 @@ class PeerResults(msgspec.Struct, frozen=True):
 
 
 class Peers:
-    """Measures the peers. The first round selects Procrastinate's fastest worker configuration."""
+    """Benchmarks other job queues on PostgreSQL. The first round selects Procrastinate's fastest configuration."""
 
     def __init__(self, names: Collection[str], timeout_s: float) -> None:
         """Locate PostgreSQL and install the packages, or raise `MissingPrerequisite`.
@@ -77,7 +77,11 @@ class Peers:
         return PeerResults(procrastinate, burst_per_s, apscheduler_s)
 
     def _run_peer(self, heading: str, folder: Path, measure: Callable[[Postgres], T]) -> T | None:
-        """Call `measure` with a temporary PostgreSQL server; on failure or timeout, print the reason and return None."""
+        """Call `measure` with a temporary PostgreSQL server; on failure or timeout, print the reason and return None.
+
+        The timeout is --peer-timeout or the rest of --budget, whichever is shorter; with no time left, nothing runs.
+        Also stores the server's description for `print_settings`.
+        """
         limit_s = min(self._timeout_s, remaining_s() - CLEANUP_S)
         advice = f"raise {'--budget' if limit_s < self._timeout_s else '--peer-timeout'}"
         if limit_s <= 0:

@@ -27,7 +27,7 @@ def version() -> str | None:
 
 
 class Members:
-    """An etcd cluster."""
+    """A local three-member etcd cluster, as a `member.Cluster`: its ports, processes and test write."""
 
     title = "etcd"
 

@@ -44,7 +44,7 @@ def versions() -> dict[str, str]:
 
 
 def _run_install_step(argv: list[str]) -> None:
-    """Run a command; raise Missing if it fails or exceeds INSTALL_S."""
+    """Run a command; raise `MissingPrerequisite` if it fails or exceeds INSTALL_S."""
     try:
         process = subprocess.run(argv, capture_output=True, text=True, timeout=INSTALL_S, check=False)
     except subprocess.TimeoutExpired:

@@ -16,13 +16,13 @@ USER: Final = "postgres"
 
 
 def find_bin_directory() -> Path | None:
-    """Return the newest installed version's bin directory, or None."""
+    """Return the bin directory of the newest version under /usr/lib/postgresql, or None."""
     binaries = Path("/usr/lib/postgresql").glob("*/bin/postgres")
     return max((path.parent for path in binaries), key=lambda path: float(path.parent.name), default=None)
 
 
 class Postgres:
-    """A server with trust authentication."""
+    """A temporary PostgreSQL server with trust authentication; its data, log and Unix socket are in `folder`."""
 
     def __init__(self, folder: Path) -> None:
         """Run initdb in an empty directory. PostgreSQL refuses root, so root chowns it to `USER` and runs as that."""

@@ -108,7 +108,7 @@ class Procrastinate:
         ]
 
     def burst_s(self, jobs: int) -> float:
-        """Start the `config` and insert jobs due at once; return the seconds until the last success is recorded."""
+        """Start workers as in `config`, insert jobs due at once, and return the seconds until the last succeeds."""
         self._start_workers(self.config)
         due_s = math.ceil(time.time() + 1 + jobs / 2_000)
         self._insert_ahead(jobs, due_s, 1)
@@ -119,7 +119,7 @@ class Procrastinate:
         return float(self._database.query(last)) - start_s
 
     def steady(self, offered_per_s: int, window_s: float) -> Steady:
-        """Start the `config`, insert `offered_per_s` jobs per second ahead, and measure rate and CPU for `window_s`."""
+        """Start workers as in `config`, queue `offered_per_s` jobs per second; measure rate and CPU for `window_s`."""
         self._start_workers(self.config)
         first_s = math.ceil(time.time() + offered_per_s / 500)
         self._insert_ahead(offered_per_s, first_s, math.ceil(SETTLE_S + window_s) + 1)
@@ -139,7 +139,10 @@ class Procrastinate:
         self._database.query("VACUUM ANALYZE procrastinate_jobs")
 
     def _start_workers(self, config: WorkerConfig) -> None:
-        """Replace the running workers, unless they already match, and wait until the new ones register."""
+        """Replace the running workers, unless they already match, and wait until the new ones register.
+
+        The old workers' registrations are deleted from the database.
+        """
         if config == self._running_config:
             return
         self.stop()
@@ -156,7 +159,7 @@ class Procrastinate:
         self._running_config = config
 
     def _reading(self) -> Reading:
-        """Sample the finished job count and CPU times."""
+        """Return the time, the number of succeeded jobs, and the CPU seconds of PostgreSQL and of all workers."""
         at, done = self._database.query(COUNT_SUCCEEDED).split("|")
         workers = sum(self._processes.cpu_s(f"worker{n}") for n in range(self.config.workers))
         return Reading(

@@ -58,7 +58,7 @@ async def _compare_rates(folder: Path, rounds: int, commands: int) -> tuple[list
 
 
 async def _commands_per_s(commands: int, run_command: Callable[[int], Awaitable[None]]) -> float:
-    """Await `run_command(n)` for each command number, AT_ONCE at a time, and return the rate."""
+    """Await `run_command(n)` for each command number, `CONCURRENCY` at a time, and return the rate."""
     semaphore = asyncio.Semaphore(CONCURRENCY)
 
     async def run_limited(number: int) -> None:

@@ -23,7 +23,7 @@ FORM_HEADERS: Final = {"Content-Type": "application/x-www-form-urlencoded", "Sec
 
 
 def run(folder: Path, rounds: int, jobs_per_s: int) -> None:
-    """Measure one steady load alternately without and with viewers, and print the table."""
+    """Start a cluster and console; print throughput and CPU cost at `jobs_per_s` without and with open pages."""
     by_viewers: dict[bool, list[Steady]] = {False: [], True: []}
     with runners.running(folder / "consoles") as voters:
         cluster = product.Product(voters, slots=1_000, worker=product.STUB_WORKER)

@@ -34,7 +34,7 @@ class Fault(Enum):
 
 
 def run(folder: Path, repeats: int, *, with_etcd: bool) -> None:
-    """Inject each fault `repeats` times per system, and print the table."""
+    """Kill or suspend the leader of a new cluster, and optionally etcd's, `repeats` times; print failover times."""
     systems: list[Callable[[Path], AbstractContextManager[Cluster]]] = [runners.running]
     if with_etcd:
         systems.append(etcd.running)
@@ -51,7 +51,7 @@ def run(folder: Path, repeats: int, *, with_etcd: bool) -> None:
 
 
 def time_failover(cluster: Cluster, fault: Fault) -> float:
-    """Fail the owner, return the seconds until the next accepted change, and restart it."""
+    """Kill or suspend the owner, per `fault`; return the seconds until a survivor accepts a change, and restart it."""
     owner = leader_of(cluster)
     time.sleep(SETTLE_S)
     owner = leader_of(cluster)  # it may have changed meanwhile

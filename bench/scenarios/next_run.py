@@ -20,7 +20,7 @@ ZONE: Final = "Europe/Berlin"
 
 
 def schedules() -> Iterator[tuple[str, Timing]]:
-    """Yield each case's label and timing."""
+    """Yield a label and `Timing` for each benchmark case, from typical triggers to ones that rarely or never fire."""
     for text in (
         "* * * * *",
         "0 3 * * *",

@@ -47,7 +47,7 @@ def run(folder: Path, loads: Sequence[int], seconds: int, slots: int) -> None:
 
 
 def format_column(result: Result, seconds: int, peak_per_s: float) -> dict[str, str]:
-    """Return the cells for one load, by row heading."""
+    """Format one load's results by row heading. `peak_per_s` is the best rate of all loads, shown as 100%."""
     delays_ms = result.canary_ms or [math.inf]
     return {
         "runs/s": f"{result.steady.jobs_per_s:,.0f}",
@@ -62,7 +62,10 @@ def format_column(result: Result, seconds: int, peak_per_s: float) -> dict[str, 
 
 
 def _measure(folder: Path, schedules: int, seconds: int, slots: int) -> Result:
-    """Start a cluster with a canary, load it for `WARM_S` plus `seconds`, and wait for it to recover."""
+    """Start a cluster with a canary, load it for `WARM_S` plus `seconds`, and wait for it to recover.
+
+    Returns throughput and canary delays after the warm-up, recovery time, peak memory and whether the owner changed.
+    """
     with runners.running(folder, with_canary=True) as voters:
         cluster = Product(voters, slots, noop_tasks.WORKER, target=noop_tasks.TARGET)
         canary = Canary(voters)
@@ -77,7 +80,7 @@ def _measure(folder: Path, schedules: int, seconds: int, slots: int) -> Result:
 
 
 def _wait_for_recovery(cluster: Product, canary: Canary, occurrences: int) -> float:
-    """Return the Unix time when the load's `occurrences` and the canary's had all run or been skipped, or inf."""
+    """Poll until the load's `occurrences` and the canary's are finished; return that Unix time, or inf on timeout."""
     deadline_s = time.monotonic() + RECOVERY_TIMEOUT_S
     while time.monotonic() < deadline_s:
         counts = cluster.run_counts()

@@ -18,7 +18,10 @@ SHAPE = Shape(64, 1)
 
 
 def run(folder: Path, rows: int, repeats: int, warm_s: float, window_s: float) -> None:
-    """Fill a cluster through its log, restart it `repeats` times, and print the table."""
+    """Fill a new cluster with `rows` rows; print throughput and memory before and after, and restart times.
+
+    Restarts of all voters and of one follower are each timed `repeats` times.
+    """
     load = Load(SHAPE, warm_s, window_s)
     with voters.running(folder / "filled") as cluster:
         empty_rss, empty = _rss(cluster), [cluster.load_inside(load).ops_per_s for _ in range(repeats)]

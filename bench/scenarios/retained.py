@@ -74,11 +74,11 @@ class CheckpointDriver:
         return result.results[0]
 
     def operation(self) -> Operation:
-        """Return a fresh operation key."""
+        """Return an `Operation` of the caller `bench` with the next unused operation key."""
         return Operation("bench", f"key-{next(self.keys)}", "d")
 
     def read_turn(self) -> None:
-        """Run one turn's reads, for a worker with a free slot."""
+        """Run the queries of one owner turn, with one available worker, and discard the results."""
         no_edits = frozenset[tuple[str, str]]()
         query = TurnQuery(
             self.now_ms,

@@ -87,7 +87,7 @@ class Replicas:
 
 
 def run(folder: Path, rounds: int) -> None:
-    """Run every schedule twice per round, then print the CPU time and file size per run."""
+    """Apply two runs per schedule and round to a leader's and a follower's checkpoint; print CPU and bytes per run."""
     specs = [_spec(n) for n in range(SCHEDULES)]
     batches = [specs[first : first + BATCH] for first in range(0, SCHEDULES, BATCH)]
     with closing(Replicas(folder)) as replicas:

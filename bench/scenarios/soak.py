@@ -18,7 +18,7 @@ BUSY_LOOP: Final = "while True: pass"
 
 
 def run(folder: Path, minutes: float) -> None:
-    """Load the leader alongside CPU-bound processes, and print the number of elections."""
+    """Load a new cluster's leader for `minutes` alongside CPU-bound processes; print elections, rate and latency."""
     cpu_hogs = Processes(folder)
     with voters.running(folder / "soak") as cluster:
         leader_of(cluster)

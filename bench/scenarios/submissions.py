@@ -41,13 +41,13 @@ def run(folder: Path, jobs: int) -> None:
 
 
 async def _submit_concurrently(port: int, token: str, orders: Iterator[int]) -> list[float]:
-    """Submit a job per order from `CLIENTS` clients, and return every latency in milliseconds."""
+    """Submit a one-off job per number in `orders`, shared by `CLIENTS` clients; return all latencies in ms."""
     by_client = await asyncio.gather(*(_submit_in_sequence(port, token, orders) for _ in range(CLIENTS)))
     return [ms for elapsed_ms in by_client for ms in elapsed_ms]
 
 
 async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> list[float]:
-    """Submit a job for each order over one persistent connection, and return the latencies in milliseconds.
+    """Submit a job, due in a day, per number in `orders` over one connection; return the latencies in milliseconds.
 
     Raises `Failed` if a job is not created.
     """

@@ -29,7 +29,10 @@ Driver = Callable[[Load], Measurement]
 
 
 def run(folder: Path, repeats: int, warm_s: float, window_s: float, *, with_etcd: bool) -> None:
-    """Measure each load shape `repeats` times per system, interleaved, and print the tables."""
+    """Start benchmark voters, and optionally etcd; print compare-and-set rates and latencies for each of `SHAPES`.
+
+    The systems alternate for `repeats` rounds. The voters are loaded both in process and over HTTP.
+    """
     with ExitStack() as stack:
         ours = stack.enter_context(voters.running(folder / "voters"))
         drivers: dict[str, Driver] = {

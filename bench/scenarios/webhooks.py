@@ -83,7 +83,7 @@ def run(folder: Path, rounds: int, deliveries: int, slots: int, latency_window_s
 
 
 def endpoint(name: str, url: str, concurrency: int) -> str:
-    """Return an endpoint as TOML."""
+    """Return the TOML table of an endpoint in namespace `bench`, with no signing and a 10 s timeout."""
     settings = f'sign_with = []\ntimeout = "10s"\nplaces = {concurrency}'
     return f'[[endpoint]]\nnamespace = "bench"\nname = "{name}"\nurl = "{url}"\n{settings}\n'
 
@@ -104,7 +104,10 @@ def _measure_latencies(folder: Path, url: str, slots: int, latency_window_s: int
 
 
 def _take_latencies(url: str, query: str = "") -> list[float]:
-    """Fetch and clear the delivery latencies, in milliseconds, that the receiver has recorded."""
+    """Fetch and clear the delivery latencies, in milliseconds, that the receiver has recorded.
+
+    A `query` of `?dead=PATH` also makes later deliveries to that path hang.
+    """
     with urlopen(f"{url}/late{query}") as response:  # noqa: S310 - our own process
         latencies_ms: list[float] = json.load(response)
     return latencies_ms
@@ -147,7 +150,7 @@ async def _compare_rates(url: str, rounds: int, deliveries: int) -> tuple[list[f
 
 
 async def _deliveries_per_s(deliveries: int, deliver: Callable[[int], Awaitable[None]]) -> float:
-    """Await `deliver(n)` for each delivery number, AT_ONCE at a time, and return the rate."""
+    """Await `deliver(n)` for each delivery number, `CONCURRENCY` at a time, and return the rate."""
     semaphore = asyncio.Semaphore(CONCURRENCY)
 
     async def run_limited(number: int) -> None:

@@ -15,7 +15,9 @@ LEAD_S: Final = 2
 
 
 class Canary:
-    """The canary's worker and schedule. Its task records its own start times, so reading them costs the voters nothing.
+    """A one-second schedule with its own pool and worker, which shows whether other load delays its runs.
+
+    Its task logs its start times to a file, so reading them costs the voters nothing.
 
     Attributes:
         first_s: Unix time of the first occurrence.

@@ -82,7 +82,7 @@ class Window:
         )
 
     def _cpu_share(self) -> float:
-        """Return this process's share of one core since the warm-up began."""
+        """Return this process's CPU time since the warm-up began, divided by the planned warm-up plus window."""
         return (time.process_time() - self._cpu_s) / (self._load.warm_s + self._load.window_s)
 
 

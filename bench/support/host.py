@@ -129,7 +129,7 @@ def _memory_gib() -> float:
 
 
 def _output_of(*argv: str) -> str:
-    """Return a command's output, or "unknown"."""
+    """Run a command in the repository root; return its stripped output, or "unknown" if it has none or cannot start."""
     try:
         process = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=False, cwd=ROOT)
     except OSError as error:

@@ -17,7 +17,7 @@ FILL_OPS: Final = 100  # rows per command
 
 
 async def measure(node: Node, load: Load) -> Measurement:
-    """Run a load to completion. Client CPU covers the whole process, including the voter."""
+    """Propose directly to `node` from the load's clients; return rate, latency and CPU use, including the voter's."""
     window, creations = Window(load), ops.creations()
     async with asyncio.TaskGroup() as group:
         for _ in range(load.shape.clients):
@@ -35,7 +35,7 @@ async def _client(node: Node, window: Window, creations: Iterator[CompareAndSet]
 
 
 async def fill(node: Node, rows: int) -> float:
-    """Create rows through the log and return the elapsed seconds."""
+    """Create `rows` cells with `FILL_CLIENTS` concurrent proposers, and return the elapsed seconds."""
     start_s, creations = time.perf_counter(), ops.creations()
     commands = iter([FILL_OPS] * (rows // FILL_OPS) + [rows % FILL_OPS] * (rows % FILL_OPS > 0))
 

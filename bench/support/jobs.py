@@ -118,7 +118,7 @@ def report_burst(jobs: int, elapsed_s: float) -> float:
 
 
 def _find_peak_rate(system: System, first_per_s: float) -> Steady:
-    """Raise the load until the system falls behind, printing each step; return the best one."""
+    """Raise the load until the system falls behind or for `MAX_STEPS` steps, printing each; return the fastest."""
     steps: list[Steady] = []
     for step in range(MAX_STEPS):
         offered_per_s = math.ceil(first_per_s * LOAD_GROWTH**step)

@@ -18,7 +18,10 @@ from bench.support.figures import Load, Measurement, Window
 
 
 class Client(asyncio.Protocol):
-    """A keep-alive connection with one request in flight, until the window closes."""
+    """A keep-alive connection with one request in flight, until the window closes.
+
+    Each request creates the next `size` cells of `creations`. Latencies go to `window`; `closed` is set at the end.
+    """
 
     def __init__(self, codec: Codec, window: Window, creations: Iterator[CompareAndSet], size: int) -> None:
         self._codec, self._window, self._creations, self._size = codec, window, creations, size

@@ -37,7 +37,7 @@ class NoopWork:
 
 
 class StubEngine(HostEngine):
-    """Starts no process."""
+    """Replaces `CommandEngine` in benchmarks: every job succeeds immediately, and no process starts."""
 
     def __init__(self, *_: object, clock: Clock, **__: object) -> None:
         """Accept a command engine's arguments, and use only the clock."""

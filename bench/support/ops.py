@@ -14,6 +14,6 @@ VALUE: Final = b"worker-1" + bytes(range(32)) + b"\x01"
 
 
 def creations() -> Iterator[CompareAndSet]:
-    """Yield operations that create cells with unique keys."""
+    """Endlessly yield operations that each create a new cell; keys count up from the current time in nanoseconds."""
     for n in count(time.time_ns()):
         yield CompareAndSet(b"permit/" + n.to_bytes(8, "big") + b"/1", ABSENT, VALUE)

@@ -23,7 +23,7 @@ class Failed(Exception):
 
 
 class Processes:
-    """The processes of one cluster."""
+    """Starts, measures and stops a benchmark's child processes, which it tracks by name."""
 
     def __init__(self, folder: Path) -> None:
         """Use `folder` for the logs and as the working directory of processes started later."""

@@ -43,7 +43,7 @@ class Product:
 
         Args:
             worker: Python arguments, to which the configuration path is appended.
-            more: extra lines for worker.toml.
+            settings: extra lines for worker.toml.
             target: each schedule's target, as TOML.
         """
         self._voters = voters
@@ -131,7 +131,7 @@ class Product:
         return bool(self._status()["epoch"] != self._epoch)
 
     def reading(self) -> Reading:
-        """Sample the finished job count and CPU times."""
+        """Return the time, the number of succeeded runs, and the CPU seconds of the owner, followers and worker."""
         processes = self._voters.processes
         followers = [name for name in self._voters.ports if name != self._owner]
         roles = {"owner": self._owner, "follower 1": followers[0], "follower 2": followers[1], "worker": "worker"}
@@ -156,7 +156,7 @@ class Product:
         return self._voters.processes.wait_for(f"{path} of the owner", lambda: self._voters.get_json(self._owner, path))
 
     def _wait_until(self, condition: Callable[[Mapping[str, int]], bool]) -> None:
-        """Wait until the run counts by state satisfy `condition`."""
+        """Poll the owner until its run counts by state satisfy `condition`; raise `Failed` after `TIMEOUT_S`."""
         self._voters.processes.wait_for("the runs to finish", lambda: condition(self.run_counts()), TIMEOUT_S, POLL_S)
 
     def _earliest_due_s(self, schedules: int) -> int:
@@ -191,7 +191,7 @@ class Product:
 
     @staticmethod
     def _call_with_retries(*arguments: str) -> None:
-        """Run a command that has an idempotency key, retrying in case load causes a failover."""
+        """Run a `fencepost` command with an idempotency key, up to `CLI_TRIES` times in case load causes a failover."""
         for _ in range(CLI_TRIES - 1):
             with suppress(Failed):
                 return runners.call(*arguments)
@@ -199,7 +199,7 @@ class Product:
 
 
 def schedule(name: str, when: str, target: str = COMMAND) -> str:
-    """Return a schedule as TOML."""
+    """Return the TOML table of a schedule in namespace `bench`. `when` (its trigger) and `target` are TOML lines."""
     return f'[[schedule]]\nnamespace = "bench"\nname = "{name}"\n{when}\n{target}\n'
 
 

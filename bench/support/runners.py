@@ -30,7 +30,7 @@ _RETRIED: Final = (HTTPStatus.MISDIRECTED_REQUEST, HTTPStatus.TOO_MANY_REQUESTS)
 
 
 class Runners:
-    """A real cluster. Its test write changes a pool's limit.
+    """A local cluster of `fencepost runner` processes, as a `member.Cluster`. Its test write changes a pool's limit.
 
     Attributes:
         cluster: the directory that `fencepost init` created.
@@ -135,7 +135,10 @@ def operation_key(stamp_ns: int) -> str:
 def running(
     folder: Path, *, tls: bool = False, with_canary: bool = False, rate_limit: int | None = None
 ) -> Iterator[Runners]:
-    """Start three voters, and always stop them on exit. `rate_limit` overrides the operator's changes per second."""
+    """Start three voters, and always stop them on exit. `rate_limit` overrides the operator's changes per second.
+
+    The cluster is created in a new `folder` and yielded once it has an owner.
+    """
     folder.mkdir()
     runners = Runners(folder, tls=tls, with_canary=with_canary)
     if rate_limit is not None:

@@ -20,7 +20,7 @@ FILL_S_PER_ROW = 0.01  # a bound, not an estimate
 
 
 class Voters:
-    """A cluster of compare-and-set voters."""
+    """Three local voter processes that replicate a compare-and-set table (`Cells`) instead of the scheduler's state."""
 
     title = "fencepost"
 
@@ -60,7 +60,7 @@ class Voters:
         return self._codec.accepted(response, 1)
 
     def load_inside(self, load: Load) -> Measurement:
-        """Run clients inside the leader's process."""
+        """Ask the leader to run the load's clients inside its own process; wait for and return its measurements."""
         body = self._post_to_leader("/bench/load", msgspec.json.encode(load), load.warm_s + load.window_s + 30)
         return msgspec.json.decode(body, type=Measurement)
 

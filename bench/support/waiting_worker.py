@@ -117,7 +117,7 @@ async def _report_running(_: web.Request) -> web.Response:
 
 
 def _resource_usage() -> str:
-    """Return this process's seconds of CPU and MiB of memory."""
+    """Return this process's CPU seconds and resident MiB, separated by a space."""
     pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[1])
     return f"{process_time()} {pages * os.sysconf('SC_PAGE_SIZE') / 2**20}"
 
@@ -150,7 +150,7 @@ async def _run_worker(kind: str, count: int, url: str) -> None:
 
 
 def main() -> None:
-    """Run the worker or the remote engine until terminated."""
+    """Run a stub remote engine (argv `engine PORT`) or a worker (`KIND COUNT URL`) until terminated."""
     kind, *rest = sys.argv[1:]
     if kind == "engine":
         app = web.Application()

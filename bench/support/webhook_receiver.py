@@ -14,7 +14,7 @@ from bench.support.figures import MS
 
 
 class Receiver:
-    """Accepts every POST.
+    """A webhook endpoint that accepts every POST and records its delay since the scheduled time.
 
     `GET /late` returns and resets the latencies in ms. After `GET /late?dead=/e0`, requests to `/e0` hang and are not
     counted.

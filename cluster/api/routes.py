@@ -25,7 +25,7 @@ class ReadableNode(Protocol):
     """The voter behind these routes, such as `fencepost.cluster.node.Node`."""
 
     def status(self) -> Status:
-        """Return this voter's own view."""
+        """Return this voter's local Raft status: role, term, leader, log indices and peers."""
         ...
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:

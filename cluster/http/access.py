@@ -43,7 +43,10 @@ class Access:
     remote: bool = False
 
     def authorize(self, principal: Principal) -> None:
-        """Raise a 403 `Problem` unless the principal may use the route. Handlers check individual resources."""
+        """Raise a 403 `Problem` unless the principal may use the route. Handlers check individual resources.
+
+        It needs one of `roles` and, for a cluster-wide route, a credential that is not limited to namespaces.
+        """
         if principal.role not in self.roles:
             allowed_roles = " or ".join(sorted(self.roles))
             detail = f"The role {principal.role!r} may not use this path; it needs: {allowed_roles}."

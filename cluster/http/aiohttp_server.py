@@ -120,7 +120,7 @@ class GuardedServer(web.Server):
         self._handshakes.pop(connection, None)
 
     def protect_from_eviction(self, connection: "GuardedConnection") -> None:
-        """Protect an open connection from eviction."""
+        """Move a waiting connection to the held set, so that a full server cannot evict it until `release`."""
         if connection in self._waiting:
             del self._waiting[connection]
             self._held.add(connection)
@@ -157,7 +157,7 @@ class GuardedServer(web.Server):
         self._waiting.pop(connection, None)
 
     def _log_full(self, *, rejected: bool) -> None:
-        """Log that the server is full, once a minute."""
+        """Warn, at most once a minute, that new connections are `rejected`, or else that waiting ones are evicted."""
         now = self._loop.time()
         if now - self._logged_at >= LOG_INTERVAL_S:
             self._logged_at = now
@@ -216,7 +216,10 @@ class GuardedConnection(web.RequestHandler):
         self._cancel_header_deadline()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Serve, or answer 503 if the server is full: the links to other voters need descriptors too."""
+        """Serve, or answer 503 if the server is full: the links to other voters need descriptors too.
+
+        Either way, the connection stops counting as a TLS handshake. A slot is reserved unless it already has one.
+        """
         assert isinstance(transport, asyncio.Transport)
         self._server.end_handshake(self)
         if self._raw_transport is not None or self.reserve_slot(transport):
@@ -247,7 +250,7 @@ class GuardedConnection(web.RequestHandler):
             self._fail_stop(stop)
 
     def data_received(self, data: bytes) -> None:
-        """Parse incoming bytes. After a rejection, discard them so that the client can finish and read the response.
+        """Parse bytes and update the header deadline. After a rejection, discard them so the client can finish.
 
         The connection is closed once more than `LINGER_MAX_BYTES` were discarded.
         """
@@ -269,7 +272,10 @@ class GuardedConnection(web.RequestHandler):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send the response. The connection is evictable while the client reads it."""
+        """Send the response. The connection is evictable while the client reads it.
+
+        If the request was authorized, it meanwhile counts toward its caller's limit of slow connections.
+        """
         caller, self._caller = self._caller, None
         if caller is None:
             self._server.release(self)
@@ -376,6 +382,6 @@ _REDACTING_FILTER: Final = _RedactingFilter()
 
 
 def redact_aiohttp_logs() -> None:
-    """Keep request contents out of aiohttp's logs. Idempotent."""
+    """Install a process-wide filter that reduces aiohttp's logs to level, logger and exception type. Idempotent."""
     for name in _AIOHTTP_LOGGERS:
         logging.getLogger(f"aiohttp.{name}").addFilter(_REDACTING_FILTER)

@@ -34,7 +34,7 @@ class Principal:
 
     @property
     def account(self) -> str:
-        """The name for rate limits and auditing.
+        """The name for rate limits and auditing: `name`, or "the invitation of NAME" for an invitation.
 
         An invitation, possibly a used one, is separate from its credential.
         """

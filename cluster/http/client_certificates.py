@@ -18,9 +18,9 @@ def certificate_subject(peer_cert: Mapping[str, Any] | None) -> tuple[str, str]:
 
 
 def require_certificate(peer_cert: Mapping[str, Any] | None, principal: Principal) -> None:
-    """Raise a 403 `Problem` if the principal needs a matching certificate and did not present it.
+    """Raise a 403 `Problem` if a voter's token lacks a voter's certificate, or a worker's token that worker's.
 
-    Voters share one token, so their names are checked against the hello instead.
+    Other roles need none. Voters share one token, so their names are checked against the hello instead.
     """
     required_role = _ROLES.get(principal.role)
     role, name = certificate_subject(peer_cert)

@@ -317,7 +317,10 @@ class Listener:
         return f"{route.method} {route.path}"
 
     async def _serve_authenticated(self, request: web.BaseRequest, principal: Principal) -> web.StreamResponse:
-        """Check host, origin, certificate and role, then serve a WebSocket or run the handler under the limiter."""
+        """Check host, origin, certificate and role, then serve a WebSocket or run the handler under the limiter.
+
+        The body is read in full, up to its size limit, before the request counts toward the limiter.
+        """
         check_host_and_origin(_header_values(request, b"host"), _header_values(request, b"origin"), self._allowed_hosts)
         if self._tls is not None and self._tls.verify_mode is not ssl.CERT_NONE:
             require_certificate(request.get_extra_info("peercert"), principal)
@@ -385,18 +388,20 @@ async def _serve_socket(request: web.BaseRequest, route: SocketRoute, principal:
 
 
 def _traceback_locations(error: Exception) -> list[str]:
-    """Return where an error was raised, without its text, which may quote a header or a body."""
+    """Return the last eight frames as `FILE:LINE FUNCTION`, without the error's text, which may quote a request."""
     frames = traceback.extract_tb(error.__traceback__)[-8:]
     return [f"{frame.filename}:{frame.lineno} {frame.name}" for frame in frames]
 
 
 def _problem_response(problem: Problem) -> web.Response:
+    """Convert a `Problem` to an `application/problem+json` response with its status and headers."""
     return web.Response(
         status=problem.status, body=problem.body(), headers={**problem.headers, "Content-Type": CONTENT_TYPE}
     )
 
 
 def _bind_error_text(name: str, host: str, port: int, error: OSError) -> str:
+    """Return the message, with cause and fix, for the listener `name` that cannot bind its address."""
     if error.errno == errno.EADDRINUSE:
         return f"{name} listener: {host}:{port} is in use; stop the other process or choose another port under [listen]"
     reason = error.strerror or type(error).__name__

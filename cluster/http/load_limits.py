@@ -34,7 +34,7 @@ DEFAULT_LIMITS: Final = Limits()
 
 
 class RequestLimiter:
-    """Counts the open requests, and refuses those beyond the limits."""
+    """Counts a listener's requests in progress, in total and per credential, and rejects those beyond the limits."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -87,7 +87,7 @@ class RateLimiter:
 
 
 class LoopBudget:
-    """Limits each credential's share of an event loop iteration, so that it cannot starve other work."""
+    """Limits each credential to about `ROUND_S` of work per event loop iteration, so that it cannot starve others."""
 
     def __init__(self) -> None:
         self._used_s: dict[str, float] = {}  # in this round of the event loop

@@ -13,7 +13,7 @@ _log = structlog.get_logger("cluster.listener")
 
 
 class ProtocolErrorLog:
-    """Remembers recently logged errors by address."""
+    """Logs clients' HTTP and TLS errors, suppressing recent repeats of the same error from the same address."""
 
     def __init__(self, mono_s: Callable[[], float]) -> None:
         self._mono_s = mono_s

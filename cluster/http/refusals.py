@@ -31,7 +31,7 @@ OTHERS: Final = Refusal(None, None, ANY_PATH)
 
 
 class RefusalCounter:
-    """Counts rejections per credential, so that one caller's flood cannot hide another's."""
+    """Counts 401 and 403 responses for the audit log, per credential so that one flood cannot hide other callers."""
 
     def __init__(self) -> None:
         self._by_caller: dict[str | None, Counter[Refusal]] = {}
@@ -43,7 +43,7 @@ class RefusalCounter:
         kinds[refusal if is_kept else Refusal(refusal.caller, None, ANY_PATH)] += count
 
     def take(self) -> list[tuple[Refusal, int]]:
-        """Return and reset the rejection counts: authenticated callers, unauthenticated ones, then the rest.
+        """Return and reset the counts: authenticated callers, unauthenticated ones, then any excess summed as `OTHERS`.
 
         It lists `MAX_AUTHENTICATED` authenticated entries, with each credential's most frequent before any second one, and
         `MAX_UNAUTHENTICATED` unauthenticated entries.

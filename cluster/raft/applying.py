@@ -114,7 +114,7 @@ class ApplyScheduler:
         return is_small and self._now_s() < self._since_s + self._max_deferred_s
 
     def _next_batch(self, applied: int, committed: int) -> Iterable[Entry]:
-        """Yield one tick's worth of entries, so that a long replay cannot delay heartbeats."""
+        """Yield entries after `applied` up to `committed`, capped by count and bytes to keep heartbeats on time."""
         size = 0
         for entry in self._log.entries_after(applied, min(MAX_ENTRIES_PER_TICK, committed - applied)):
             yield entry

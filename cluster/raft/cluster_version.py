@@ -19,6 +19,7 @@ def propose_version_raise(
     """Queue a cluster version increase if every voter is connected, may vote and supports a higher version.
 
     The leader repeats this until the entry is applied. The version never falls, so a repeat changes nothing.
+    `counting` names the connected peers that have voting rights.
     """
     version = min(checkpoint.supported_version, peers.common_version(counting))
     if version > checkpoint.cluster_version:

@@ -53,7 +53,7 @@ class ElectionStep:
 
 
 class Elections:
-    """A voter's volatile election state."""
+    """A voter's in-memory election state: vote and pre-vote tallies, last leader contact and any transfer request."""
 
     def __init__(
         self, name: str, members: Collection[str], timing: Timing, timeout_s: Callable[[], float], now_s: float

@@ -40,7 +40,7 @@ _log = structlog.get_logger("cluster.trust")
 
 
 def _reason_to_abort(wal_bytes: int, disk_space: DiskSpace) -> str | None:
-    """Return why a scan must release a WAL of this size, or None if it may continue."""
+    """Return why a table scan must abort (the WAL it pins is over the limit or too big for the free space), or None."""
     if wal_bytes > MAX_WAL_BYTES:
         return f"over {MAX_WAL_BYTES >> 20} MiB were written during the scan; retain fewer runs to shorten it"
     if wal_bytes > SMALL_WAL_BYTES and not disk_space.has_space_for(
@@ -51,7 +51,7 @@ def _reason_to_abort(wal_bytes: int, disk_space: DiskSpace) -> str | None:
 
 
 class IntegrityMonitor:
-    """Tracks whether this voter's tables are intact.
+    """Detects corrupt or diverged tables by hashing them periodically and comparing digests with the other voters.
 
     Attributes:
         comparison: compares the voters' running digests.

@@ -59,7 +59,7 @@ def _is_still_open(job: Future[OpenCopy]) -> bool:
 
 
 class Maintenance:
-    """The maintenance of one replica, which calls it in each tick.
+    """A replica's storage work in each tick: table saves, WAL checkpoints, log compaction, snapshots and backups.
 
     Attributes:
         snapshots_installed: snapshots installed since the start.
@@ -196,6 +196,7 @@ class Maintenance:
 
     @property
     def _backup_in_progress(self) -> bool:
+        """Whether a backup copy is queued or being written. A finished one that is being downloaded does not count."""
         return self._copying is not None and not self._copying.done()
 
     # ---- within a tick
@@ -204,6 +205,7 @@ class Maintenance:
         """Handle a snapshot chunk or acknowledgement from a peer's current link; ignore other frames.
 
         Chunks never change the commit index, log or term. Frames from another term are dropped.
+        A follower stores and acknowledges a chunk only from its leader, if it needs the snapshot and has space for it.
         """
         message, current = frame.message, frame.term == self._voter.term
         match message:
@@ -226,7 +228,10 @@ class Maintenance:
         self._receiver.abandon_partial(peer)
 
     def after_commit(self) -> None:
-        """Save, scan, send snapshots and checkpoint WALs as due, after the tick's commit and before its messages."""
+        """Save, scan, send snapshots and checkpoint WALs as due, after the tick's commit and before its messages.
+
+        Outgoing snapshots are aborted if this voter does not lead or the voters' digests are in dispute.
+        """
         self._commit_if_due()
         self._integrity.advance_scan(self._disk_space)
         if self._voter.role == "leader" and self._integrity.dispute is None:
@@ -240,7 +245,10 @@ class Maintenance:
                 self._backfill = self._executor.submit(self._copy_wals)
 
     def _commit_if_due(self) -> None:
-        """Commit checkpoint.db once the unsaved changes reach their size or age limit; large saves are staggered."""
+        """Commit checkpoint.db once the unsaved changes reach their size or age limit; large saves are staggered.
+
+        A full disk or an open trial postpones the commit.
+        """
         unsaved_bytes, now_s, wall_ms = self._checkpoint.unsaved_bytes, self._now_s(), self._wall_ms()
         is_large = unsaved_bytes >= LARGE_SAVE_BYTES
         delay_s = staggered_save_delay_s(self._rank, self._saved_wall_ms) if is_large else MAX_UNSAVED_S

@@ -45,6 +45,6 @@ class Outbox:
             self._send(link, term, message, applied_index)
 
     def _send(self, link: Link, term: int, message: Message, applied_index: int) -> None:
-        """Send a message over its own link, or drop it if that link has ended."""
+        """Send a message in a frame with the term, wall clock and applied index; drop it if `link` is not current."""
         if self._links.get(link.peer) is link:
             link.send(encode_frame(Frame(link.session, term, self._clock.wall_ms(), applied_index, message)))

@@ -28,7 +28,7 @@ class _PeerState:
 
 
 class Peers:
-    """The fixed peers of one voter.
+    """Tracks each other voter's link and last reported state: clock, applied index, version and disk health.
 
     Attributes:
         links: the current link of each linked peer.

@@ -127,7 +127,7 @@ class Progress:
 
 
 class Followers:
-    """All peers of a leader. Each one is sent the log; only those with voting rights count for commit."""
+    """A leader's replication progress and link state per peer. Only peers with voting rights count for commit."""
 
     def __init__(self, peers: Collection[str], voting_rights: VotingRights) -> None:
         self._rights = voting_rights

@@ -133,7 +133,10 @@ class Proposals:
         self.due_mono_s = min((proposal.expires_mono_s for proposal in rest), default=_NEVER)
 
     def take_batch(self) -> Iterator[Proposal]:
-        """Dequeue and yield this tick's proposals, oldest first; the caller passes each to `mark_appended` or `mark_failed`."""
+        """Dequeue and yield one batch, oldest first; the caller passes each proposal to `mark_appended` or `mark_failed`.
+
+        A batch ends at `MAX_BYTES_PER_TICK` (a single proposal may exceed it) or after a comparison entry.
+        """
         taken = 0
         while self._queued and (not taken or taken + len(self._queued[0].command) <= MAX_BYTES_PER_TICK):
             proposal = self._queued.popleft()

@@ -94,7 +94,7 @@ def check_library() -> None:
 
 
 def missing_names() -> frozenset[str]:
-    """Return the names that we rely on and the library does not have."""
+    """Return the PySyncObj methods, fields and globals that we use but it lacks, and overrides it never calls."""
     methods = vars(syncobj.SyncObj)
     set_at_start = frozenset(syncobj.SyncObj.__init__.__code__.co_names)
     used = frozenset().union(*(method.__code__.co_names for method in methods.values() if hasattr(method, "__code__")))

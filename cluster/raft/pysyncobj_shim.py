@@ -42,6 +42,7 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
         return [_as_tuple(entry) for entry in entries[item]] if isinstance(item, slice) else _as_tuple(entries[item])
 
     def __len__(self) -> int:
+        """Return the number of retained log entries, excluding compacted ones."""
         return len(self._log.entries)
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803 - the library's names
@@ -55,6 +56,7 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
         return self._log.voted_for
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803 - the library's names
+        """Set the log's commit index in memory; raise `FailStop` if it decreases or is beyond the log."""
         self._log.set_commit(raftCommitIndex)
 
     def getRaftCommitIndex(self) -> int:  # noqa: N802 - the library's name
@@ -77,6 +79,7 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
 
 
 def _as_tuple(entry: Entry) -> JournalEntry:
+    """Return an entry as PySyncObj's `(command, index, term)`."""
     return (entry.command, entry.index, entry.term)
 
 
@@ -152,7 +155,10 @@ def quorum_timeout_s(timing: Timing) -> float:
 
 
 def library_settings(timing: Timing) -> Any:  # noqa: ANN401 - the library carries no types
-    """Return settings that switch off the library's own thread, fork, membership changes, snapshots and journal file."""
+    """Return settings that switch off the library's own thread, fork, membership changes, snapshots and journal file.
+
+    Its election and step-down timeouts are derived from `timing`.
+    """
     return SyncObjConf(
         autoTick=False,
         useFork=False,

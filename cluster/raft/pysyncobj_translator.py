@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 class Field(Generic[T]):
-    """One private field of the library."""
+    """A descriptor that gives PySyncObj's private attribute `name` a typed, writable alias."""
 
     def __init__(self, name: str) -> None:
         self._name = name

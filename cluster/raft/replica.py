@@ -366,16 +366,16 @@ class Replica:
 
     @property
     def not_ready_reason(self) -> str | None:
-        """Why this voter is not ready, for operators; None if it is healthy."""
+        """The first of: full disk, lost log entries, corrupt or disputed tables, no voting rights; None if ready."""
         return self._disk_space.problem or self._log.problem or self._integrity.problem or self._rights.no_vote_reason
 
     def catch_up(self) -> int:
-        """Ask the next ticks to apply all committed entries for a reader; return the index to wait for."""
+        """For a reader, stop deferring committed entries and delay the next trial; return the index to wait for."""
         self._checkpoint.request_idle()
         return self._voter.apply_scheduler.catch_up()
 
     def read_must_wait(self, index: int) -> bool:
-        """Whether a read at the index from `catch_up` must wait for further ticks."""
+        """Whether `index` is unapplied or a trial is open. Always False if the voter is closed or its disk is full."""
         waits = self._checkpoint.applied_index < index or self._checkpoint.entries_in_trial > 0
         return waits and not (self._closed or self._disk_space.full)
 

@@ -16,7 +16,7 @@ CONTENTS_KEPT: Final = 2  # the latest table scans kept for comparison
 
 
 class DigestComparison:
-    """Compares the voters' running digests by index.
+    """Holds each voter's recent state digests by log index, to detect that this voter, `name`, has diverged.
 
     Attributes:
         dispute: describes a difference that no majority has resolved yet.

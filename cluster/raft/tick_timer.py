@@ -24,7 +24,10 @@ class TickTimer:
         self._max_interval_s, self.until_mono_s, self.interval_s = timing.raft_min_s / 2, now_mono_s, 0.0
 
     def schedule(self, ticked_mono_s: float, deadlines: Iterable[float]) -> None:
-        """Schedule the next tick at the first of `deadlines` from `ticked_mono_s` on, within the interval limits."""
+        """Schedule the next tick at the first of `deadlines` from `ticked_mono_s` on, within the interval limits.
+
+        Earlier deadlines are ignored. The interval is from `MIN_INTERVAL_S` to half the minimum election timeout.
+        """
         first_s = min((each for each in deadlines if each >= ticked_mono_s), default=float("inf"))
         self.interval_s = min(self._max_interval_s, max(MIN_INTERVAL_S, first_s - ticked_mono_s))
         self.until_mono_s = ticked_mono_s + self.interval_s

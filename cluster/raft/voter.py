@@ -167,7 +167,7 @@ class Voter(RaftCore):
             self.leader_node, self.election_deadline_s = None, campaign_at_s
 
     def deliver(self, name: str, term: int, message: Consensus) -> None:
-        """Handle a Raft message from a peer's current link."""
+        """Dispatch a peer's Raft message and queue any reply. Ignore votes and pre-votes from unassigned disks."""
         peer = self._nodes[name]
         match message:
             case Append():
@@ -257,7 +257,7 @@ class Voter(RaftCore):
                 self._send(self._nodes[name], batch)
 
     def _send_if_due(self) -> None:
-        """Send if the log grew, the commit index moved, or a peer needs other entries."""
+        """As leader, send if the log grew, a peer needs other entries, or a new commit index has waited its delay."""
         if self.role == "leader" and self._notifier.should_send(self._log.last_index, self.commit_index, self._now_s()):
             self._send_entries()
 

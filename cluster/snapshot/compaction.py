@@ -39,6 +39,8 @@ DEFAULT_BOUNDS: Final = Bounds()
 def first_index_to_keep(entries: Sequence[Entry], limit: int, bounds: Bounds) -> int:
     """Return the log's first index after compaction.
 
+    Up to `bounds.keep_entries` entries and `bounds.keep_bytes` before `limit` also stay, for lagging followers.
+
     Args:
         limit: later entries must stay, because they are not durable in checkpoint.db or a snapshot transfer needs them.
     """

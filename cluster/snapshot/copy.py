@@ -146,6 +146,7 @@ def freeing_in_background(path: Path, executor: Executor) -> Iterator[None]:
 
 
 def _sha256(path: Path) -> bytes:
+    """Return the raw SHA-256 digest of a file's contents."""
     digest = hashlib.sha256()
     with path.open("rb") as file:
         while block := file.read(_BLOCK_BYTES):

@@ -108,7 +108,7 @@ def write(db: sqlite3.Connection, image: IO[bytes], *, voter: str, taken_ms: int
 
 
 def _write_image(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) -> Origin:
-    """Write a checksummed image from one read transaction; raise `InvalidCopy` for void or incompatible tables."""
+    """Write a checksummed image in one transaction; raise `InvalidCopy` for a placeholder or another format."""
     db.execute("BEGIN")
     try:
         file_format, cluster_id, generation, version, index, term, state = db.execute(

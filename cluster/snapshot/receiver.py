@@ -75,7 +75,10 @@ class SnapshotReceiver:
             self.reset()
 
     def abandon_partial(self, sender: str | None = None) -> None:
-        """Abandon a partial snapshot, optionally only one from `sender`. A complete one is kept for verification."""
+        """Abandon a partial snapshot, optionally only one from `sender`. A complete one is kept for verification.
+
+        The partial file stays on disk until `reset()`, the next transfer or a restart.
+        """
         if self._check is None and sender in {None, self._sender}:
             self._sender = self._copy = None
 

@@ -50,7 +50,7 @@ class _Backoff:
 
 
 class SnapshotSender:
-    """A leader's snapshot transfers."""
+    """Sends one shared copy of checkpoint.db (`source`) to lagging voters in chunks, tracking progress and backoff."""
 
     def __init__(self, source: Path, clock: Clock, executor: Executor, bounds: Bounds) -> None:
         """Start with no transfers, and delete any snapshot left by the previous process."""
@@ -68,7 +68,7 @@ class SnapshotSender:
 
     @property
     def copying(self) -> bool:
-        """Whether a thread is copying checkpoint.db."""
+        """Whether a background copy of checkpoint.db was started and its result has not been collected yet."""
         return self._job is not None
 
     @property
@@ -115,7 +115,7 @@ class SnapshotSender:
 
     @property
     def _needs_copy(self) -> bool:
-        """Whether a transfer is still waiting for a snapshot copy to send."""
+        """Whether any transfer's recipient has yet to install the snapshot, even if the copy already exists."""
         return any(transfer.goal is None for transfer in self._transfers.values())
 
     def _stall_timeout_s(self, transfer: _Transfer) -> float:
@@ -129,16 +129,17 @@ class SnapshotSender:
         return self._not_before_mono_s if backoff is None else max(self._not_before_mono_s, backoff.until_mono_s)
 
     def _back_off(self, name: str) -> None:
-        """Delay the next transfer with exponential backoff. Meanwhile the voter does not pin the log."""
+        """Log a stalled transfer and delay the voter's next with exponential backoff; meanwhile it pins no log."""
         before, min_s = self._backoffs.get(name), self._bounds.stall_s
         delay_s = min_s if before is None else min(2 * before.delay_s, MAX_BACKOFF_STALLS * min_s)
         self._backoffs[name] = _Backoff(delay_s, self._now_s() + delay_s)
         _log.warning("snapshot transfer stalled", voter=name, next_try_s=delay_s)
 
     def _update_and_check_done(self, transfer: _Transfer, matched: int, last: int, *, lagging: bool) -> bool:
-        """Update a transfer; return True if the voter has caught up or needs a new snapshot.
+        """Update a transfer's match index and stall timer; return True if the voter caught up or needs a new snapshot.
 
         Before installation, only chunks count as progress, because the log of a voter in doubt keeps growing.
+        Once the voter stops lagging, its catch-up goal is fixed at `last`.
         """
         if not lagging and transfer.goal is None:
             transfer.goal = last

@@ -56,4 +56,5 @@ def unpack_record(content: bytes) -> object:
 
 
 def _reject_extension(code: int, _: bytes) -> None:
+    """Raise `ValueError` for any msgpack extension type."""
     raise ValueError(f"unexpected msgpack extension {code}")

@@ -67,7 +67,7 @@ class PackedResult(NamedTuple):
 
 
 def packed_result(result: object) -> PackedResult:
-    """Encode a result for the digest; raise `TypeError` if it cannot be encoded."""
+    """Pair a command's result with its msgpack encoding for the state digest; raise `TypeError` if it has none."""
     return PackedResult(result, msgspec.Raw(_encoder.encode(result)))
 
 
@@ -181,6 +181,7 @@ class CheckpointStore:
         return open_writer(self.path, "NORMAL", create=self._log_start == INITIAL_INDEX or is_quarantined(self.path))
 
     def _cannot_rebuild_error(self, what: str) -> Unfit:
+        """Return the startup error for a file with the defect `what`, which the compacted log cannot rebuild."""
         return Unfit(
             f"{self.path}: {what} and cannot be rebuilt, because raft.db is compacted up to entry"
             f" {self._log_start}; {REPLACE_DISK}"

@@ -28,7 +28,7 @@ CREATE TABLE cluster_applied (
 def create(
     db: sqlite3.Connection, identity: Identity, *, version: int = BASE_VERSION, index: int = INITIAL_INDEX
 ) -> None:
-    """Create the cluster tables in the caller's transaction, for a log that starts at `index`."""
+    """Create `cluster_applied`, with its row at applied `index`, and `cluster_disk`, in the caller's transaction."""
     db.execute(_SCHEMA)
     db.execute(configuration.SCHEMA)
     row = (FORMAT, version, identity.cluster_id, identity.generation, index, _NO_DIGEST)
@@ -55,7 +55,7 @@ def mark_placeholder(db: sqlite3.Connection, index: int, term: int) -> None:
 
 
 def tables_exist(db: sqlite3.Connection) -> bool:
-    """Whether the tables exist; a crash while they were created leaves none."""
+    """Whether `cluster_applied`, and therefore every table, exists; a crash while they were created leaves none."""
     return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cluster_applied'").fetchone() is not None
 
 

@@ -41,7 +41,7 @@ class ContentsScan:
         self._stopped, self._busy = False, Lock()
 
     def hash_next_slice(self) -> tuple[int, bytes] | None:
-        """Hash the next slice, from any thread; return the index and digest when finished.
+        """Hash about `SLICE_BYTES` of rows, from any thread; return the index and digest when finished, otherwise None.
 
         Raises:
             sqlite3.Error: the file cannot be read.
@@ -78,7 +78,7 @@ class ContentsScan:
             yield from self._rows_of(name.decode())
 
     def _rows_of(self, table: str) -> Iterator[bytes]:
-        """Yield a table's rows as text, in batches."""
+        """Yield a table's name, then its rows as text in primary key order, in batches; nothing if it is empty."""
         found = self._db.execute("SELECT name, type, pk FROM pragma_table_info(?)", (table,)).fetchall()
         columns = [(f'"{name.decode()}"', kind == b"BLOB", rank) for name, kind, rank in found]
         keys = ", ".join(name for name, _, rank in sorted(columns, key=lambda each: each[2]) if rank)

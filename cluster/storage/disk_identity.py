@@ -96,7 +96,7 @@ def migration_draft(data_dir: Path) -> Path:
 
 
 def require_disk(data_dir: Path) -> None:
-    """Raise `Unfit` unless the directory holds a voter that is allowed to start."""
+    """Raise `Unfit`, with cause and fix, if the directory has no raft.db or was retired by `fencepost grow`."""
     if (data_dir / GROWN).exists():
         raise Unfit(
             f"{data_dir}: this voter has grown into a cluster of three and cannot start again; start the new voters, or"

@@ -5,6 +5,7 @@ from pathlib import Path
 
 
 def sync_file(path: Path) -> None:
+    """Fsync an existing file, but not its directory entry."""
     _sync(path, os.O_RDWR)
 
 

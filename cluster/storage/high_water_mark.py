@@ -34,7 +34,7 @@ class MarkFile:
         self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
 
     def read(self) -> bytes:
-        """Return the raw bytes of both slots."""
+        """Return the file's raw bytes: two fixed-size slots that are written alternately."""
         return os.pread(self._descriptor, 2 * SLOT_BYTES, 0)
 
     def write(self, content: bytes, offset: int) -> None:
@@ -43,6 +43,7 @@ class MarkFile:
             raise OSError(f"short write of {len(content)} bytes")
 
     def sync(self) -> None:
+        """Make earlier writes durable with fdatasync."""
         os.fdatasync(self._descriptor)
 
     def close(self) -> None:
@@ -50,7 +51,7 @@ class MarkFile:
 
 
 class HighWaterMark:
-    """The mark of one raft.db.
+    """Records raft.db's sync count, term and last index in raft.mark, so that startup can detect lost writes.
 
     Attributes:
         newest: the mark written last, durable or not.

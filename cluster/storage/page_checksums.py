@@ -39,7 +39,7 @@ _log = structlog.get_logger("cluster.sums")
 
 
 class PageChecksums:
-    """The page checksums of one database.
+    """A CRC-32 per database page, kept in memory and in a `.sums` file: a base record, then a record per commit.
 
     Never opens the database while SQLite has it open, because closing the descriptor would release SQLite's locks.
     """
@@ -88,7 +88,10 @@ class PageChecksums:
             self.path.unlink(missing_ok=True)
 
     def matches_file(self) -> bool:
-        """Return whether all pages are intact, without writing. Raises `OSError` if a file is unreadable."""
+        """Return whether all pages are intact, without writing. Raises `OSError` if a file is unreadable.
+
+        Pages are intact if they match any recorded commit, or if no checksums are recorded.
+        """
         return self._matches(read_page_checksums(self._db))
 
     def matches_copy(self, copy: Path) -> bool:
@@ -138,7 +141,10 @@ class PageChecksums:
             fsync.sync_file(self.path)
 
     def compact(self) -> None:
-        """Compact the checksum file if it has grown. The WAL must be empty; may raise `OSError`."""
+        """Rewrite the checksum file as one record once it has more appended checksums than the database has pages.
+
+        The WAL must be empty. May raise `OSError`.
+        """
         if self._appended_pages > len(self._newest) and self.path.exists():
             self._write_base_record()
 

@@ -301,7 +301,7 @@ class LogStore:
         return None if row is None else (int(row[0]), int(row[1]))
 
     def clear_install_intent(self) -> None:
-        """Discard the intent of an installation that never replaced checkpoint.db."""
+        """Durably delete the record of a snapshot installation that never replaced checkpoint.db."""
         with fail_stop_on_error("writing raft.db"):
             self._db.execute("DELETE FROM installing")
         self.flush()
@@ -359,7 +359,7 @@ class LogStore:
         self._unsynced = self._term_or_vote_unsynced = False
 
     def _commit(self) -> None:
-        """Store the term, vote, commit index and an incremented sync count, and commit without an fsync."""
+        """Store the term, vote, commit index, corruption flag and next sync count, and commit without an fsync."""
         self._syncs += 1
         row = (self.term, self.voted_for, self.commit_index, self._syncs, self.corruption)
         self._db.execute(_SET_STATE, (*row, state_checksum(row)))
