@@ -133,7 +133,7 @@ class Proposals:
         self.due_mono_s = min((proposal.expires_mono_s for proposal in rest), default=_NEVER)
 
     def take_batch(self) -> Iterator[Proposal]:
-        """Dequeue and yield one batch, oldest first; the caller passes each proposal to `mark_appended` or `mark_failed`.
+        """Dequeue and yield one batch, oldest first. Pass each proposal to `mark_appended` or `mark_failed`.
 
         A batch ends at `MAX_BYTES_PER_TICK` (a single proposal may exceed it) or after a comparison entry.
         """
