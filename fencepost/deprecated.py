@@ -79,7 +79,10 @@ class StdinAliases:
     warnings: list[str] = field(default_factory=list)
 
     def translate_json(self, request: Mapping[str, object]) -> dict[str, object]:
-        """Return a JSON line's members in their current form, storing the request, old options and warnings."""
+        """Return a copy of a JSON command with its deprecated names and members rewritten for the current parser.
+
+        Keeps the original in `self.request`, moves old options to `credential` and `page`, and adds to `warnings`.
+        """
         self.request, members = request, dict(request)
         if not isinstance(name := request.get("command"), str):
             return members
@@ -99,7 +102,10 @@ class StdinAliases:
         return members
 
     def translate_words(self, words: Sequence[str]) -> list[str]:
-        """Return a plain line's words in their current form, storing old options and deprecation warnings."""
+        """Return a command's words with deprecated names and positional arguments rewritten for the current parser.
+
+        Moves old options to `self.credential` and `self.page`, and adds to `warnings`.
+        """
         if not words:
             return []
         command = self._resolve_command(words[0])
@@ -147,7 +153,7 @@ class StdinAliases:
         return _RENAMED_COMMANDS.get(name, name)
 
     def _store_old_option(self, command: str, option: str, value: str) -> None:
-        """Store a deprecated credential or paging option and queue its warning."""
+        """Store a deprecated option in `self.credential` or, for paging, in `self.page`, and add to `warnings`."""
         if option == "credential":
             self.credential = value
             self.warnings.append(warning("`credential`", "`config` with a client configuration"))

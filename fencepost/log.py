@@ -14,6 +14,8 @@ def get_logger(name: str) -> structlog.typing.FilteringBoundLogger:
 
 
 class _Logger:
+    """A logger proxy that chooses between structlog and standard `logging` at each call."""
+
     def __init__(self, name: str) -> None:
         """Create both a structlog logger and a fallback to `logging`, the latter named under `ROOT`."""
         self._configured = structlog.get_logger(name)

@@ -58,7 +58,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process: bool) -> int:
     """Parse the command line, run the command or print its help, and return the exit code.
 
-    With `owns_process`, an API command also changes interpreter settings.
+    With `owns_process`, an API command also sets the garbage collection threshold and thread switch interval.
     """
     try:
         arguments = parser().parse_words(words)

@@ -22,7 +22,7 @@ class ParamInput:
 
 
 def param_input(name: str, param: Param) -> ParamInput:
-    """Return the control for a declared parameter."""
+    """Describe the form input for a schedule's parameter: field name, hint, default and choices, as text."""
     choices = param.choices or ((True, False) if param.type == "boolean" else ())
     return ParamInput(
         name=name,

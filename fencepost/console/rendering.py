@@ -33,7 +33,7 @@ _AGES: Final = re.compile(r"(<time [^>]*data-age[^>]*>)[^<]*")
 
 
 class Renderer:
-    """All templates, compiled once."""
+    """The console's Jinja environment, which compiles each template on first use and renders it to HTML."""
 
     def __init__(self, shared: Mapping[str, object]) -> None:
         """Set up the console's templates, with HTML escaping and with `shared` available to all of them."""
@@ -55,7 +55,7 @@ class Renderer:
         return self._templates.get_template(template).render(data, keep=_pass_through)
 
     def render_regions(self, template: str, data: Mapping[str, object]) -> dict[str, str]:
-        """Render a page and return its live regions by element ID."""
+        """Render a page and return, by element ID, the HTML of the regions that are updated while it is open."""
         regions: dict[str, str] = {}
 
         def record_region(name: str, text: Markup) -> Markup:
@@ -69,7 +69,10 @@ class Renderer:
 
 
 def sse_message(parts: Mapping[str, str]) -> bytes:
-    """Encode a server-sent event that morphs these regions, which preserves user input."""
+    """Encode HTML fragments, keyed by element ID, as one server-sent event that updates those elements in place.
+
+    The browser morphs the elements rather than replacing them, which preserves user input.
+    """
     partials = (
         f'<hx-partial hx-target="#{name}" hx-swap="innerMorph">{text}</hx-partial>' for name, text in parts.items()
     )
@@ -90,7 +93,10 @@ def changed_regions(before: Mapping[str, str], now: Mapping[str, str], always: I
 
 
 def strip_controls(value: object) -> object:
-    """Replace characters that could reorder or hide page content. Applied to every template value."""
+    """Replace characters that could reorder or hide page content. Applied to every template value.
+
+    Only a plain `str` is changed; `Markup` and other values are returned as they are.
+    """
     return value.translate(_REPLACEMENTS) if type(value) is str else value
 
 
@@ -107,4 +113,5 @@ def _without_ages(text: str) -> str:
 
 
 def _pass_through(_: str, text: Markup) -> Markup:
+    """Return a live region's HTML unchanged; this is the templates' `keep` hook when regions are not collected."""
     return text

@@ -71,7 +71,7 @@ class RunRow:
 
 
 def run_rows(rows: Iterable[AnyRun], status: StatusForm | None = None) -> list[RunRow]:
-    """Convert runs to rows. With `status`, a Pending run names its pool's problem."""
+    """Convert runs and skipped ranges to display rows. With `status`, a Pending run names its pool's problem."""
     return [_run_row(row, status) for row in rows]
 
 
@@ -109,7 +109,10 @@ class UpcomingRow:
 
 
 def upcoming_rows(rows: Sequence[ExplainedForm], limit: int | None) -> list[UpcomingRow]:
-    """Return future occurrences, latest first, merging adjacent equal skips and the rows beyond `limit`."""
+    """Return display rows for future occurrences, latest first, merging adjacent skips with the same cause.
+
+    If two or more rows follow the earliest `limit`, they collapse into one summary row marked `more`.
+    """
     merged: list[UpcomingRow] = []
     for (skipped, because), same in groupby(rows, key=lambda row: (row.skipped, row.because)):
         group, reason = list(same), because or ""

@@ -65,11 +65,11 @@ class Authenticator:
         return self.sessions.peek(request.cookies.get(self.cookie_name, "")) is not None
 
     def expiry_message(self, request: web.Request) -> str:
-        """For a request without a session, return the expiry message if it still has a cookie."""
+        """For a request without a session, return `SESSION_EXPIRED` if it still has a cookie, otherwise ""."""
         return SESSION_EXPIRED if request.cookies.get(self.cookie_name) else ""
 
     def account(self, token: str) -> Account | None:
-        """Return an unverified account for a token; None if the token is malformed."""
+        """Return a new `Account`, which calls the API with this token; None if it is malformed. Contacts no voter."""
         token = token.strip()
         if not token or not token.isascii() or not token.isprintable() or " " in token or len(token) > MAX_TOKEN_CHARS:
             return None
@@ -84,7 +84,10 @@ class Authenticator:
         return SignInResult(self._set_cookie_header(self.sessions.create(session)))
 
     async def verify(self, token: str) -> Session | SignInResult:
-        """Check a token with the voters; return an unsaved session or the error. An invitation is never sent."""
+        """Check a token with the voters; return an unsaved session or the error. An invitation is never sent.
+
+        A credential that may not read the cluster status, such as a worker's, is rejected.
+        """
         if token.strip().startswith(PREFIX):
             return _reject_invitation(token)
         account = self.account(token)

@@ -150,7 +150,10 @@ class Site:
         return stream  # the browser reconnects, and is then asked to sign in
 
     async def _stream_download(self, file: File, request: web.Request, session: Session) -> web.StreamResponse:
-        """Stream a download. A failure aborts the connection, so that a partial file never looks complete."""
+        """Stream a text file as an attachment; a failure before the first chunk gives a 503 page.
+
+        A later failure aborts the connection, so that a partial file never looks complete.
+        """
         chunks = file.chunks(self._context(request, session))
         try:
             first = await anext(chunks, b"")
@@ -197,7 +200,7 @@ class Site:
     async def _serve_dialog(
         self, action: Action[Any, Any], request: web.Request, session: Session
     ) -> web.StreamResponse:
-        """Render the confirmation dialog with a new idempotency key."""
+        """Fetch the data for an action's confirmation dialog, if any, and render it with a new idempotency key."""
         ctx = self._context(request, session)
         data = {"action": action, "ctx": ctx, "times": ctx.times, "key": self.new_key(), "fields": ctx.params}
         data |= await action.load(ctx) if action.load else {}
@@ -284,15 +287,20 @@ class Site:
         return web.Response(status=303, headers={"Location": f"./{quote(form.get('back', ''), safe=_URL_SAFE)}"})
 
     def _sign_in_page(self, request: web.Request, back: str, detail: str, invited: str | None = None) -> web.Response:
-        """Render the sign-in page, with status 401 for background requests and 200 otherwise."""
+        """Render the sign-in page, with status 401 for background requests and 200 otherwise.
+
+        `back` is the URL to open afterwards, `detail` the error, and `invited` the name in a pasted invitation.
+        """
         data = {**self._common_data(request), "back": back, "detail": detail, "invited": invited}
         is_background = LIVE in request.query or "HX-Request" in request.headers
         return _html_response(self.renderer.render("sign_in.html", data), status=401 if is_background else 200)
 
     async def _not_found(self, request: web.Request) -> web.StreamResponse:
+        """Respond to an unknown URL with the HTML error page and status 404."""
         return self._error_page(request, 404, "Page not found.")
 
     def _error_page(self, request: web.Request, status: int, detail: str) -> web.Response:
+        """Render the HTML error page with the message `detail`, as a response with this HTTP status."""
         return _html_response(
             self.renderer.render("error.html", {**self._common_data(request), "detail": detail}), status=status
         )
@@ -336,4 +344,5 @@ async def _read_form(request: web.Request) -> dict[str, str]:
 
 
 def _html_response(text: str, status: int = 200) -> web.Response:
+    """Wrap rendered HTML in a `text/html` response."""
     return web.Response(text=text, status=status, content_type="text/html")

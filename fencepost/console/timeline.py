@@ -59,7 +59,10 @@ class Step:
 
 
 def timeline(run: ShowForm, pool_problem: str | None = None) -> list[Step]:
-    """Return a run's steps, oldest first, followed by its current state if it is unfinished."""
+    """Convert a run's audit events to display steps, oldest first, plus its current state if unfinished or Unknown.
+
+    A granted permit is mentioned in the preceding step instead of getting its own.
+    """
     steps: list[Step] = []
     attempts = {attempt.n: attempt for attempt in run.attempts}
     for event in reversed(run.events):
@@ -165,7 +168,10 @@ def typical_duration(rows: Sequence[AnyRun]) -> str | None:
 
 
 def _icon_name(state: str) -> str:
-    """Return the name of the visual marker for a state."""
+    """Return a state's timeline icon: its lower-case name, with NotLaunched shown as `cancelled`.
+
+    An unresolved cancellation is shown as `cancelling`.
+    """
     return {"NotLaunched": "cancelled", "Cancelling unresolved": "cancelling"}.get(state, state.lower())
 
 

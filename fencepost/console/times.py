@@ -67,7 +67,7 @@ class Times:
         return f"{at:%Y-%m-%dT%H:%M}"
 
     def at(self, timestamp: str | None, schedule_zone: str | None = None, reference: str | None = None) -> Markup | str:
-        """Format a time of day, adding the date unless it is today.
+        """Return a `<time>` element in the display zone, with the weekday or date unless it is today; a dash for None.
 
         With a `reference` timestamp, omit that date instead and always show seconds.
         """
@@ -93,7 +93,7 @@ class Times:
         return f"{at:%H:%M}" if at.minute else f"{at:%H}"
 
     def age(self, timestamp: str | None, kind: Age) -> Markup | str:
-        """Format a time relative to now: `for 11 min 42 s`, `4 s ago`, `in 17 min`."""
+        """Return a `<time>` element that the browser keeps current, such as `4 s ago`; a dash for None."""
         if not timestamp:
             return "–"
         text = format_age((self.now - parse_time(timestamp)).total_seconds(), kind)

@@ -17,7 +17,10 @@ class FencepostConfig(AppConfig):
     label = "fencepost"
 
     def ready(self) -> None:
-        """Register Django's process setup and database connection hook, then import every app's task modules."""
+        """Register Django's process setup and database connection hook, then import every app's task modules.
+
+        `FENCEPOST_TASK_MODULES` names them, by default `tasks`; an invalid value raises ImproperlyConfigured.
+        """
         modules = getattr(settings, "FENCEPOST_TASK_MODULES", ["tasks"])
         if not isinstance(modules, list | tuple) or not all(isinstance(each, str) for each in modules):
             raise ImproperlyConfigured('FENCEPOST_TASK_MODULES must be a list of module names, such as ["tasks"]')

@@ -9,7 +9,7 @@ from fencepost.worker.task import Run
 
 
 class TaskConnections:
-    """An `around_task` hook.
+    """An `around_task` hook that closes Django's database connections after each task.
 
     Django's connections belong to a thread, and a task's thread is never reused. So they are closed, or returned to
     the pool, regardless of `CONN_MAX_AGE`.

@@ -54,7 +54,10 @@ Check = tuple[str, Verdict, str]
 
 
 def evaluate(facts: Sequence[Facts]) -> list[Finding]:
-    """Return the findings by file. Cluster-wide checks appear once, under a running voter if there is one."""
+    """Run every check on the facts collected for each configuration file, and return the findings. Does no I/O.
+
+    Cluster-wide checks appear once per cluster, under a running voter if there is one.
+    """
     nodes = [each for each in facts if isinstance(each, NodeFacts)]
     reporters = {each.config.cluster_id: each for each in sorted(nodes, key=_is_running)}.values()
     voter_runs = not nodes or any(map(_is_running, nodes))
@@ -79,7 +82,10 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
 
 
 def _check_voter(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
-    """Yield a voter's local checks, and the peer and quorum checks if `reports_cluster`."""
+    """Yield checks of a voter's configuration, ports, SQLite, data folder, disk, file limit and certificates.
+
+    `reports_cluster` adds the peer and quorum checks. A voter of another host gets only a note.
+    """
     config = facts.config
     if "elsewhere" in facts.ports.values():
         hosts = sorted({address.host for address, port in facts.ports.items() if port == "elsewhere"})
@@ -118,7 +124,10 @@ def _is_expected_to_run(facts: NodeFacts) -> bool:
 
 
 def _start_command(role: Literal["runner", "worker"], file: Path) -> str:
-    """Suggest how to start a process, using its systemd unit for a packaged installation."""
+    """Return the command to suggest for starting a process, judging by where its configuration file is.
+
+    That is `fencepost dev` for a development cluster, and otherwise the role's command and any packaged systemd unit.
+    """
     if file.parent.name == FOLDER:
         return f"`fencepost dev FILE`, as before, in {file.parent.parent.absolute()}"
     manual = f"`fencepost {role} --config {file}`"
@@ -128,7 +137,10 @@ def _start_command(role: Literal["runner", "worker"], file: Path) -> str:
 
 
 def _check_ports(facts: NodeFacts) -> Check:
-    """Check that the voter is running and ready, or else that its ports are free and it need not run."""
+    """Return the `ports` check: good if the voter is ready, or if its ports are free and it is not expected to run.
+
+    It fails if the voter is not ready, has stopped after running before, or another process holds one of its ports.
+    """
     name = facts.config.name
     if _is_running(facts):
         own = facts.voters[name].cluster
@@ -207,7 +219,7 @@ def _unexpected_response(name: str, url: str, probe: Probe) -> str:
 
 
 def _check_clocks(responding: Mapping[str, Probe], step_s: float) -> Iterator[Check]:
-    """Compare each voter's clock with this host's; an offset beyond `step_s` is an error."""
+    """Yield checks of the voters' clock offsets: a note beyond `CLOCK_TOLERANCE_S`, an error beyond `step_s`."""
     offsets = {name: _clock_offset_s(probe) for name, probe in responding.items()}
     in_sync = [name for name, offset_s in offsets.items() if abs(offset_s) <= CLOCK_TOLERANCE_S]
     if in_sync:
@@ -376,7 +388,10 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
 
 
 def _denied_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
-    """Yield the worker's pools that its credential does not allow, according to running voters or local voter files."""
+    """Yield a failed check for each of the worker's pools that its credential does not allow.
+
+    The allowed pools come from the running voters' responses and from local voter files.
+    """
     allowed = {url: scope.pools for url, probe in facts.voters.items() if (scope := probe.decode(CredentialScope))}
     for node in nodes:
         for principal, token in node.config.principals:
@@ -390,7 +405,10 @@ def _denied_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
 def _credential_mismatches(
     token: bytes, nodes: Sequence[NodeFacts], voters: Mapping[str, Probe], worker: str | None = None
 ) -> Iterator[Check]:
-    """Report local voter files that lack a token, unless a running voter accepts it, as it does after `join`."""
+    """Yield a check for each local voter file that lacks `token`, or assigns it to the wrong role or worker.
+
+    Yields nothing if a running voter accepts it, as after `join`. `worker` is None for a client's token.
+    """
     if any(probe.status in _AUTHENTICATED for probe in voters.values()):
         return
     verdict: Verdict = "wrong" if any(probe.status for probe in voters.values()) else "note"
@@ -407,7 +425,10 @@ def _credential_mismatches(
 
 
 def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
-    """Check every admission listener, because any voter may become the owner."""
+    """Yield checks that each voter accepts the worker's credential, and that its clock agrees with this host's.
+
+    All are checked because any may become the owner. If all refuse the connection, yields only a note.
+    """
     if all(probe.outcome == "refused" for probe in voters.values()):
         yield "voters", "note", f"no voter is running: connection refused at {_join_names(voters)}"
         return

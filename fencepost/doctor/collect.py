@@ -81,7 +81,10 @@ def _toml_files(path: Path) -> Iterable[Path]:
 
 
 def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
-    """Load a configuration and probe its voters. A file of another kind gives None, or an error if `explicit`."""
+    """Load a voter, worker or client configuration, probe its voters and, except for a client, inspect this host.
+
+    An invalid file gives `Unreadable`. So does a file of another kind if `explicit`; otherwise that gives None.
+    """
     try:
         kind = next((kind for key, kind in _KINDS.items() if key in TomlFile.read(file).table), None)
         match kind:
@@ -132,7 +135,10 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
 
 
 def _identity_error(config: NodeConfig) -> str | None:
-    """Return why the data directory does not match. Skipped after a crash, when only the voter may open it."""
+    """Return why the data directory is unusable or belongs to another voter, cluster or membership; else None.
+
+    Its identity is not read if a crash left a write-ahead log, because then only the voter may open it.
+    """
     try:
         require_disk(config.data_dir)
         if any(wal.stat().st_size for wal in _wal_files(config.data_dir)):

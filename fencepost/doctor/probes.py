@@ -25,7 +25,7 @@ WallClock = Callable[[], float]
 def probe_all(
     urls: Mapping[str, str], path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None = None
 ) -> dict[str, Probe]:
-    """GET `path` from each URL and return the results under the same keys.
+    """GET `path` from all URLs in parallel with a bearer token; return each response or failure under its key.
 
     Takes about `TIMEOUT_S` at most, plus any DNS delay.
     """

@@ -29,7 +29,7 @@ MAX_UNGROUPED_ROWS: Final = 50
 
 
 class Dispatcher:
-    """The tools of one server. Thread-safe."""
+    """Runs MCP tool calls as CLI commands. Holds the tool definitions and the parts of long results. Thread-safe."""
 
     def __init__(
         self,
@@ -58,9 +58,10 @@ class Dispatcher:
         return name in self._tools
 
     def call(self, name: str, arguments: Mapping[str, Any]) -> ToolResult:
-        """Run a tool, blocking like the CLI command; the result matches `tools.OUTCOME`.
+        """Check a tool's arguments and run its CLI command, blocking; return a result that matches `tools.OUTCOME`.
 
-        Untrusted text is marked. A long result is stored and returned in parts; `REST` selects one without running.
+        Untrusted text is marked, and a long `why` list is grouped. A long result is kept in memory and returned in
+        parts: a call with a cursor in the `REST` argument returns that part without running the command.
         """
         error = _argument_error(self._schemas[name], arguments)
         if error is not None:

@@ -87,10 +87,14 @@ def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
 
 
 def create_server(dispatcher: Dispatcher) -> Server[Any]:
-    """Build an MCP server that runs each tool call in a thread."""
+    """Build, without starting, an MCP server that offers the dispatcher's tools and the recovery runbook.
+
+    Tool calls run in threads, at most `MAX_CONCURRENT_CALLS` at a time.
+    """
     limiter = anyio.CapacityLimiter(MAX_CONCURRENT_CALLS)
 
     async def list_tools(_: ServerRequestContext[Any], __: PaginatedRequestParams | None) -> ListToolsResult:
+        """Return all of the dispatcher's tool definitions, without paging."""
         return ListToolsResult(tools=dispatcher.definitions)
 
     async def call_tool(_: ServerRequestContext[Any], params: CallToolRequestParams) -> CallToolResult:
@@ -134,7 +138,7 @@ async def _serve(server: Server[Any]) -> None:
         forwarded, messages = anyio.create_memory_object_stream[SessionMessage | Exception]()
 
         async def forward_messages() -> None:
-            """Forward messages, and reply to invalid JSON, which the library would ignore."""
+            """Pass incoming messages to the server; answer invalid JSON, which it would ignore, with a parse error."""
             async with forwarded:
                 async for item in incoming:
                     if isinstance(item, ValidationError) and _is_invalid_json(item):

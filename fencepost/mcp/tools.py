@@ -49,7 +49,10 @@ class Tool:
     idempotent: bool = True
 
     def definition(self, root_parser: Parser) -> Definition:
-        """Return the MCP tool definition, given the root parser."""
+        """Build the MCP tool definition from its CLI command's help and arguments, omitting CLI-only options.
+
+        A mutating tool also takes an idempotency `key`; a read-only one takes the paging cursor `REST`.
+        """
         command = root_parser.command(self.command)
         assert command is not None  # every tool names an existing command
         schema = command.schema()

@@ -17,9 +17,10 @@ _WORD: Final = re.compile(r"[\w.:/+@-]{0,200}", re.ASCII)
 
 
 def mark_untrusted(answer: Any, name: str = "") -> Any:  # noqa: ANN401  # any JSON value
-    """Wrap untrusted strings as `{MARK: text}`; `name` is the field that holds the value.
+    """Return a copy of a JSON value with untrusted strings wrapped as `{MARK: text}`; `name` is the value's field.
 
-    A string is untrusted unless it is a single word or its field is known to be trusted.
+    Text in an `_UNTRUSTED` field, such as job output, is always wrapped. Other text is wrapped unless it is a single
+    word or its field is in `_TRUSTED`.
     """
     match answer:
         case dict() if name == "params":  # users choose these keys, which may equal trusted field names

@@ -24,7 +24,7 @@ class Call(Generic[T_co]):
 
     @property
     def target(self) -> str:
-        """The path with its query string."""
+        """The path with its URL-encoded query, omitting parameters that are None or False."""
         query = {
             name: "true" if value is True else value
             for name, value in self.query.items()
@@ -70,5 +70,5 @@ class Mutation(Generic[B, T]):
     subject: Subject | None = None
 
     def call(self, body: B) -> Change[T]:
-        """Return the call that sends `body`."""
+        """Build, without sending, the request to this route with `body` encoded as JSON."""
         return Change(self.path, self.model, body=msgspec.json.encode(body))

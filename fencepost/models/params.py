@@ -35,5 +35,5 @@ class Param(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
 
 
 def param_text(value: ParamValue) -> str:
-    """Format a value as in environment variables, forms and `--param`."""
+    """Return a parameter value as text for environment variables, forms and `--param`; booleans are lower-case."""
     return str(value).lower() if isinstance(value, bool) else str(value)

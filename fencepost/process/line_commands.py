@@ -68,7 +68,7 @@ class LineResponse(msgspec.Struct, omit_defaults=True, kw_only=True):
 
 
 class LineCommands:
-    """Executes lines, keeping no state between them."""
+    """Runs input lines, in shell syntax or JSON, as CLI commands and captures their output. Keeps no state per line."""
 
     def __init__(self, client: Callable[[Path | None], Client], now_ms: Callable[[], int]) -> None:
         """Build the CLI parser. `client` is called with a line's `--config`, or with None if it has none."""
@@ -77,7 +77,10 @@ class LineCommands:
         self._parser = parser()
 
     def execute(self, line: Line, *, accept_aliases: bool = True) -> LineResponse:
-        """Execute a line and return its result or error. Blocks like the CLI command, so call it off the event loop."""
+        """Run a line as a CLI command and return its result or error. Blocks, so call it off the event loop.
+
+        With `accept_aliases`, deprecated syntax is accepted and the reply includes the members for older clients.
+        """
         reply, printed = LineResponse(line=line.number, certainty="done"), list[str]()
         aliases = StdinAliases() if accept_aliases else None
         try:
@@ -98,7 +101,10 @@ class LineCommands:
         return reply
 
     def _run(self, line: Line, reply: LineResponse, printed: list[str], aliases: StdinAliases | None) -> None:
-        """Parse and run the command, storing its result in `reply` and appending its text to `printed`."""
+        """Parse and run the command, storing its result in `reply` and appending its text to `printed`.
+
+        Raises InputError for a truncated or invalid line, or a command that is only available in a shell.
+        """
         if line.defect is not None:
             raise InputError(_LINE_ERRORS[line.defect])
         arguments, body = parse_line(self._parser, line.raw, aliases)
@@ -157,7 +163,7 @@ def is_json(raw: bytes) -> bool:
 
 
 def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
-    """Return a line's parsed arguments, and the inline body of a JSON `apply`.
+    """Parse a JSON or shell-syntax line; return the CLI arguments, and the inline body of a JSON `apply` or None.
 
     Raises:
         InputError: the line is not a valid command.

@@ -31,7 +31,7 @@ class LocalTransport:
         self._is_aborted = False
 
     def client(self, config: Path | None) -> Client:
-        """Return a client that authenticates with the credential in `config`; without a token if that is None."""
+        """Return a client that calls this voter in process, without retries, using the token in `config`, if any."""
         token = None if config is None else load_client(config).token
         bearer = {} if token is None else {"authorization": f"Bearer {token.decode('ascii')}"}
         return Client({self._name: partial(self._connect, bearer)}, NO_RETRY)

@@ -54,7 +54,7 @@ DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 def run(
     file: Path, data: Path | None, write: Callable[[str], None], *, live: bool, modules: Sequence[str] = ()
 ) -> Exit:
-    """Run the local cluster until SIGINT, SIGTERM or SIGHUP.
+    """Run and supervise local voters, a worker and the console as child processes until SIGINT, SIGTERM or SIGHUP.
 
     Args:
         file: the schedule file, applied again whenever it is saved.
@@ -173,7 +173,10 @@ def is_reachable(url: str) -> bool:
 
 @contextmanager
 def _stop_on_signal() -> Iterator[Event]:
-    """Yield an event that the first signal sets; the second one is a KeyboardInterrupt."""
+    """Yield an event that the first SIGINT, SIGTERM or SIGHUP sets; a second signal raises KeyboardInterrupt.
+
+    Restores the previous handlers on exit.
+    """
     stopping = Event()
 
     def handle_signal(_: int, __: object) -> None:

@@ -88,7 +88,10 @@ def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
 
 
 async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: Streams | None) -> None:
-    """Assemble and run all components. Ports are bound first, so an address in use leaves the data folder untouched."""
+    """Open the voter's data, then run Raft, the scheduler, the listeners and stdin commands until a stop signal.
+
+    Ports are bound first, so an address in use leaves the data folder untouched.
+    """
     async with AsyncExitStack() as stack:
         sockets = {
             name: stack.enter_context(bind_socket(name, address.host, address.port))
@@ -146,7 +149,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: St
 
 
 def _join_terms(config: NodeConfig, tls: "VoterTls | None") -> JoinConfig:
-    """Return the URLs and CA offered to joining hosts; no CA if a proxy terminates TLS for workers."""
+    """Return the admission URLs, CA and certificate issuer for joining hosts; only URLs without admission TLS."""
     if tls is None or config.tls is None or not config.tls.admission:
         return JoinConfig(config.admission_urls)
     return JoinConfig(config.admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)

@@ -136,13 +136,13 @@ class ScheduleFollower:
             self._write(cell(warning))
 
     def _load_names(self) -> tuple[set[str], set[str]]:
-        """Return the names of the last completed apply, and those of interrupted applies since."""
+        """Read the state file: the definition names of the last completed apply, and of interrupted applies since."""
         words = self._state_file.read_text().split() if self._state_file.exists() else []
         pending = {each.removeprefix(PENDING_PREFIX) for each in words if each.startswith(PENDING_PREFIX)}
         return {each for each in words if not each.startswith(PENDING_PREFIX)}, pending
 
     def _save_names(self, names: Collection[str], pending: Collection[str] = ()) -> None:
-        """Atomically store the names for `_load_names`. Raises Failure, leaving the old file, if that fails."""
+        """Atomically replace the state file with the applied and the `pending` definition names, or raise Failure."""
         draft = self._state_file.with_suffix(".draft")
         try:
             draft.write_text("\n".join([*sorted(names), *(PENDING_PREFIX + each for each in sorted(pending))]))
@@ -192,6 +192,7 @@ class ScheduleFollower:
             self._reported_unrunnable = messages
 
     def _fetch_run(self, run_id: str) -> AnyRun:
+        """Fetch a run's details from the cluster; raise Failure if the request fails."""
         return self._client.read(api.run(run_id)).value
 
     def _fetch_output_lines(self, row: AnyRun) -> Iterator[str]:

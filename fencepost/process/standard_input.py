@@ -26,7 +26,10 @@ _log = structlog.get_logger("fencepost.stdin")
 
 
 class StandardInput:
-    """The command loop. It stops when input or output closes, without stopping the runner."""
+    """Executes the commands on a runner's standard input against its own voter, and answers on standard output.
+
+    It stops when input or output closes, without stopping the runner.
+    """
 
     def __init__(self, voter: LocalTransport, now_ms: Callable[[], int], streams: Streams) -> None:
         """Start the daemon thread that executes commands; no input is read until `run`."""
@@ -41,7 +44,7 @@ class StandardInput:
         self._is_stopping = True
 
     async def run(self) -> None:
-        """Answer lines until the input ends, its output is gone, or it is cancelled.
+        """Execute and answer input lines until end of input or cancellation. An error is logged and stops the loop.
 
         If it is cancelled during a command, it still answers, within a second, that the outcome is unknown.
         """
@@ -84,7 +87,7 @@ class StandardInput:
         await self._write_response(line, response)
 
     async def _write_response(self, line: Line, response: LineResponse) -> None:
-        """Write a response without a timeout, logging a warning if that is slow or fails."""
+        """Write a response without a timeout, logging a warning if that is slow. An OSError is logged and re-raised."""
         warning_timer = asyncio.get_running_loop().call_later(SLOW_S, _warn_output_blocked, line, response)
         try:
             await self._streams.write(self._encode(line, response))

@@ -94,7 +94,10 @@ def run(
 
 
 def _enter_own_cgroup() -> str | None:
-    """Enter a new child cgroup and return its path; None, with a warning, if the host cannot support that."""
+    """Move this process into a new child cgroup and return its path; None, with a warning, if unsupported.
+
+    Raises Unfit for any other OS error, such as a cgroup that is not delegated.
+    """
     try:
         return cgroup.enter_new_cgroup()
     except cgroup.CgroupsUnsupported as error:
@@ -105,7 +108,10 @@ def _enter_own_cgroup() -> str | None:
 
 
 def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRandom) -> tuple[Ledger, Path]:
-    """Open this instance's ledger, and return it with its data folder. Raises like `Ledger.open`."""
+    """Open or create the worker's ledger, and return it with its folder. Raises like `Ledger.open`.
+
+    With `config.copies`, takes an unused instance folder under `data_dir`, or creates one.
+    """
     if config.copies:
         return open_instance(config.data_dir, credential=config.name, clock=clock, randomness=randomness)
     return Ledger.open(config.data_dir, worker=config.name, clock=clock, randomness=randomness), config.data_dir

@@ -13,7 +13,10 @@ Duration: TypeAlias = timedelta | float
 
 
 def to_seconds(name: str, duration: Duration) -> float:
-    """Return the argument `name` in seconds; it must be finite and not negative."""
+    """Convert a timedelta or number to seconds; `name` labels the argument in errors.
+
+    Raises TypeError for another type, and ValueError if it is negative or not finite.
+    """
     seconds: object = duration.total_seconds() if isinstance(duration, timedelta) else duration
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
         raise TypeError(f"{name} must be a timedelta or a number of seconds, not {type(duration).__name__}")
@@ -47,7 +50,10 @@ def split_name(schedule: str) -> tuple[str, str]:
 
 
 def to_json(value: object) -> str:
-    """Encode equal values identically in every process. Unlike msgspec, this rejects NaN instead of sending null."""
+    """Return compact JSON that is identical for equal values in every process.
+
+    Raises ValueError for NaN or infinity, which msgspec would send as null.
+    """
     plain = msgspec.to_builtins(value, str_keys=True, order="deterministic")
     return json.dumps(plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 
@@ -63,7 +69,7 @@ def to_webhook_body(body: object) -> str:
 
 
 def to_call(task: object, args: object) -> dict[str, object]:
-    """Return the `call` field for a task name and an optional mapping of arguments."""
+    """Return a request's task target, `{"task": NAME, "args": {...}}`; raise TypeError for a wrong argument type."""
     if not isinstance(task, str):
         raise TypeError(f"task must be the task's name, such as 'billing.charge', not {type(task).__name__}")
     if args is not None and not isinstance(args, Mapping):

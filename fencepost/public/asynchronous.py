@@ -125,10 +125,14 @@ class AsyncClient(BaseClient[SessionPool]):
         await self.close()
 
     def _create_pool(self) -> SessionPool:
+        """Return an empty pool of aiohttp sessions for this client's token and TLS settings."""
         return SessionPool(self._config)
 
     async def _run(self, steps: Steps[T]) -> T:
-        """Perform the requests and sleeps that `steps` yields, and return its result."""
+        """Perform the requests and sleeps that `steps` yields, and return its result.
+
+        Each response is sent back into the generator; a lost response or TLS error is thrown into it.
+        """
         try:
             step = next(steps)
             while True:

@@ -122,10 +122,14 @@ class Client(BaseClient[ConnectionPool]):
         self.close()
 
     def _create_pool(self) -> ConnectionPool:
+        """Return an empty pool of blocking HTTP connections for this client's URLs, token and TLS settings."""
         return ConnectionPool(self._config)
 
     def _run(self, steps: Steps[T]) -> T:
-        """Perform the requests and sleeps that `steps` yields, and return its result."""
+        """Perform the requests and sleeps that `steps` yields, and return its result.
+
+        Each response is sent back into the generator; a lost response or TLS error is thrown into it.
+        """
         try:
             step = next(steps)
             while True:

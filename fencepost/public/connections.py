@@ -35,7 +35,10 @@ class _Idle(NamedTuple):
 
 
 class ConnectionPool:
-    """Lends each request a connection of its own. It uses atomic deque operations, so a fork inherits no held lock."""
+    """Keeps up to `MAX_IDLE_CONNECTIONS` idle HTTP connections per URL, and lends each to one request at a time.
+
+    It uses atomic deque operations, so a fork inherits no held lock.
+    """
 
     def __init__(self, config: ClientConfig) -> None:
         """Start with no connections, and register a finalizer that closes idle ones when the pool is collected."""

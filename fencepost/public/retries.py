@@ -132,7 +132,10 @@ class Retrier:
         return self._repeat(_Tries(call, None, self.mono_s() + min(self._timeout_s, within_s)))
 
     def change(self, call: Change[T], key: str | None) -> Steps[T]:
-        """Apply a change once, or raise `NotDone` or `OutcomeUnknown`. A given `key` may have been sent before."""
+        """Send a change, retrying under one idempotency key; return its result, or raise `NotDone` or `OutcomeUnknown`.
+
+        None generates a key. A given `key` counts as possibly sent before, and raises ValueError unless it is a UUIDv7.
+        """
         key = None if key is None else str(key)  # a database may return a stored key as a UUID
         if key is not None and uuid7_ms(key) is None:
             raise ValueError("key must be a lower-case UUIDv7; use fencepost.new_key() or OutcomeUnknown.key")
@@ -174,7 +177,7 @@ class Retrier:
         return None
 
     def _send(self, tries: _Tries[T], url: str) -> Steps[Response | None]:
-        """Send one request; without a response, record the reason in `tries` and return None."""
+        """Yield one request for the caller to send; return its response, or None with the reason in `tries`."""
         timeout_s = min(MAX_TRY_S, self._timeout_s / 2, max(tries.deadline_s - self.mono_s(), MIN_LAST_TRY_S))
         call, headers = tries.call, {} if tries.key is None else {"Idempotency-Key": tries.key}
         try:
@@ -190,7 +193,10 @@ class Retrier:
         return response
 
     def _rank(self, url: str, response: Response | None) -> None:
-        """Order an address for later tries: the owner first, then relaying voters in turn, then recent failures."""
+        """Move `url` back in the order of tries if it relayed the request, so that the owner ends up first.
+
+        After no response, a 5xx or stale data, it goes behind the working addresses for `AVOID_S`.
+        """
         if response is None or response.status >= HTTPStatus.INTERNAL_SERVER_ERROR or STALE_HEADER in response.headers:
             self._avoid_until_s[url] = self.mono_s() + AVOID_S
         elif RELAYED_HEADER in response.headers:

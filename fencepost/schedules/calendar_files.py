@@ -44,7 +44,9 @@ class _Source:
 
 
 def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[CalendarBody, ...], Calendars]:
-    """Return a file's calendars, as request bodies and parsed. `label` returns the error prefix for a path.
+    """Load a schedule file's calendars, reading their date files; return them as request bodies and parsed.
+
+    `label` returns the error prefix for a key path.
 
     Raises:
         InputError: a calendar is invalid; the message points at the file and line that hold the error.

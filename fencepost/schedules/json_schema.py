@@ -37,7 +37,7 @@ _UNIT: Final = re.compile(r",? (?:in )?(?:elapsed )?(?:milli)?seconds")
 
 
 def schedule_file_schema() -> Schema:
-    """Return the schema in draft 7, which TOML editors support most widely."""
+    """Return the JSON Schema of schedule files, in draft 7, which TOML editors support most widely."""
     references, definitions = msgspec.json.schema_components(_SECTIONS.values(), ref_template="#/definitions/{name}")
     # ScheduleBody inherits its documented fields.
     definitions["ScheduleBody"]["description"] = inspect.getdoc(ScheduleSettings)
@@ -57,7 +57,10 @@ def schedule_file_schema() -> Schema:
 
 
 def _table_schema(name: str, struct: Schema) -> Schema:
-    """Convert the schema of a request struct to that of its TOML table."""
+    """Convert the schema of a request struct to that of its TOML table.
+
+    Uses the file's key names and the docstring's field descriptions. Forbids unknown keys and enforces `_EXACTLY_ONE`.
+    """
     docstring = inspect.cleandoc(struct["description"])
     descriptions = {field: " ".join(text.split()) for field, text in _ATTRIBUTE.findall(docstring)}
     table = {
@@ -76,7 +79,10 @@ def _table_schema(name: str, struct: Schema) -> Schema:
 
 
 def _property_schema(field: str, schema: Schema, description: str) -> Schema:
-    """Adapt an API field's schema and description to the schedule file syntax. May modify `schema`."""
+    """Adapt an API field's schema and description to the schedule file syntax. May modify `schema`.
+
+    Durations become strings such as `30s`, and string maps also accept numbers and booleans.
+    """
     if field in DURATION_KEYS:
         default = schema.get("default")
         schema = {"anyOf": [{"type": "string"}, {"const": 0}], "examples": ["30s", "1h30m", "2 days"]}

@@ -26,7 +26,7 @@ def parse_years(text: str) -> range:
 
 
 def holidays_file_text(country: str, subdivision: str | None, years: range) -> str:
-    """Return a date file of public holidays.
+    """Return the TOML text of a calendar's date file, listing public holidays from the `holidays` package.
 
     Args:
         country: ISO 3166 code, such as `DE`.

@@ -88,7 +88,7 @@ def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
 
 
 class _Loader:
-    """Converts the entries of one file and collects their errors."""
+    """Converts the TOML entries of one schedule file to request bodies, collecting up to `MAX_ERRORS` in `errors`."""
 
     def __init__(self, file: TomlFile) -> None:
         """Start `errors` with the file's duplicate names."""
@@ -122,7 +122,10 @@ class _Loader:
         return tuple(bodies)
 
     def _convert(self, entry: object, struct: type[B], check: Callable[[B], object], context: TypeContext) -> B:
-        """Normalize an entry, convert it to `struct` and run `check`; errors point to their line in the file."""
+        """Check an entry's names and key placement, normalize it, convert it to `struct` and run `check`.
+
+        Raises a TomlError that points to the line of the first problem.
+        """
         if isinstance(entry, dict):
             self._check_names(entry, context.at)
             self._check_misplaced_keys(entry, context)

@@ -11,7 +11,7 @@ from fencepost.schedules.schedule_file import load_schedules
 
 
 def load_schedule_files(paths: Sequence[Path]) -> ApplyBody:
-    """Load and merge schedule files; the path `STDIN` reads standard input.
+    """Load and merge schedule files, which may repeat an identical calendar; the path `STDIN` reads standard input.
 
     Raises:
         InputError: a file is invalid, or two files define the same name. It has one line per error.

@@ -68,7 +68,7 @@ def parse_certificates(pem: bytes) -> tuple[Certificate, ...]:
 
 
 def new_key_and_csr() -> tuple[bytes, bytes]:
-    """Generate a private key and a signing request. The subject is empty, because the CA chooses it."""
+    """Generate an EC P-256 key and a signing request, both PEM. The subject is empty, because the CA chooses it."""
     key = ec.generate_private_key(ec.SECP256R1())
     request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
     return _key_pem(key), request.public_bytes(Encoding.PEM)
@@ -98,7 +98,7 @@ class Authority:
 
     @classmethod
     def create(cls, cluster_id: str, *, now_ms: int) -> tuple[bytes, bytes]:
-        """Generate the certificate and key of a new cluster's CA."""
+        """Generate a new cluster's CA and return its self-signed certificate and private key as PEM. Writes no file."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _subject(cluster_id, "authority")
         certificate = (
@@ -203,7 +203,7 @@ def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
 def _certificate_builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, now: datetime, lifetime: timedelta
 ) -> x509.CertificateBuilder:
-    """Start a certificate with a random serial number, valid from `now - BACKDATE_BY` to `now + life`."""
+    """Start a certificate with a random serial number, valid from `now - BACKDATE_BY` to `now + lifetime`."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -257,4 +257,5 @@ def _to_datetime(now_ms: int) -> datetime:
 
 
 def _to_unix_ms(at: datetime) -> int:
+    """Convert a timezone-aware datetime to Unix milliseconds, rounding down."""
     return (at - _EPOCH) // timedelta(milliseconds=1)

@@ -23,7 +23,10 @@ DEFINITION: Final = ("GET", "/v1/schedules/{namespace}/{name}")
 
 
 async def schedule(ctx: PageContext) -> Mapping[str, object]:
-    """Load a schedule's past and future occurrences, settings and change history."""
+    """Fetch the schedule page's template data: one page of runs, next occurrences, settings and change history.
+
+    Includes the duration trend and recent failure output. `row` is None if the schedule was not found.
+    """
     namespace, name = ctx.params["namespace"], ctx.params["name"]
     full_name, before = f"{namespace}/{name}", ctx.param("before")
     found = await ctx.read(api.schedules(schedule=full_name), fresh_s=FRESH_S)

@@ -18,7 +18,10 @@ KINDS: Final = {"": "All", "troubled": "Unhealthy", "disabled": "Disabled"}
 
 
 async def schedules(ctx: PageContext) -> Mapping[str, object]:
-    """Load one page of schedules by name. The unfiltered first page lists the unhealthy ones above them."""
+    """Fetch the schedule list's template data: one page filtered by `match` and `only`, counts and active runs.
+
+    The unfiltered first page also lists the unhealthy schedules above the others.
+    """
     match, only, after = (ctx.params.get(name, "").strip() for name in ("match", "only", "after"))
     only = only if only in KINDS else ""
     named = {"match": match} if match else {}

@@ -41,7 +41,7 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
 
 
 async def _load_unlisted(ctx: PageContext, run_id: str) -> Mapping[str, object]:
-    """Load a requested run that is already resolved or not yet Unknown, and its schedule."""
+    """Fetch template data for a requested run that is missing from the unconfirmed list: the run and its schedule."""
     run = (await ctx.read(api.run(run_id))).value
     schedules = (await ctx.read(api.schedules(schedule=schedule_of(run)))).rows if run else ()
     return {"run_id": run_id, "name": run and schedule_of(run), "run": run, "schedule": next(iter(schedules), None)}
@@ -53,7 +53,7 @@ def _is_in_contact(name: str | None, status: StatusForm) -> bool:
 
 
 def _requested_attempt(params: Mapping[str, str]) -> tuple[str | None, str | None]:
-    """Return the run ID and attempt number in the URL; either may be None."""
+    """Return the run ID and attempt number from `top=RUN/N`, or else from `run` and `attempt`; None if absent."""
     if top := params.get("top"):
         run_id, _, attempt = top.partition("/")
         return run_id, attempt

@@ -16,7 +16,7 @@ _KILLED: Final = "a command in the background, where it is killed when the job e
 
 
 def in_foreground(line: str, shell: str, review: Review) -> str:
-    """Return the command without its trailing `&`, noting that.
+    """Return a shell command without its trailing `&`, adding a note to `review` if one was removed.
 
     Any other background process flags the job for review.
     """

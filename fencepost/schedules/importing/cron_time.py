@@ -51,7 +51,10 @@ class Entry:
 
 
 def parse_entry(line: str) -> Entry | None:
-    """Split a job line into columns, or return None. cronie's leading `-` only disables syslog and is dropped."""
+    """Split a cron or anacron line into its time fields, any anacron job ID and the rest; None if it is neither.
+
+    cronie's leading `-` only disables syslog and is dropped.
+    """
     if match := _ANACRON.fullmatch(line):
         return Entry([match[1], match[2]], match[4], match[3])
     match = _CRON.fullmatch(line)
@@ -64,7 +67,10 @@ def parse_entry(line: str) -> Entry | None:
 
 
 def cron_timing(entry: Entry, review: Review) -> dict[str, Any]:
-    """Return `ScheduleBody` fields for cron. Random ranges (`0~30`) add a note; `@reboot` flags the job for review."""
+    """Return an entry's `cron` and `jitter_ms` fields; `@reboot` gives a placeholder and flags the job for review.
+
+    A lone random minute (`0~30`) becomes jitter, and any other random range a fixed value. Both add a note.
+    """
     if entry.fields == ["@reboot"]:
         review.block("@reboot has no equivalent; use a systemd service, or set `cron`")
         return {"cron": PLACEHOLDER}
@@ -118,7 +124,10 @@ def review_dialect(fields: Sequence[str], review: Review) -> None:
 
 
 def anacron_timing(entry: Entry, start_hours: str | None, review: Review) -> dict[str, Any]:
-    """Return `ScheduleBody` fields for an anacron period, delay and START_HOURS_RANGE, adding to `review`."""
+    """Return the trigger fields for an anacron entry with the longest catch-up window, adding caveats to `review`.
+
+    A period in `_PERIODS` becomes `cron`, at the start of `start_hours` plus the delay; other days become `every_s`.
+    """
     period, delay = entry.fields
     review.note(
         "anacron ran this as the anacrontab's owner, usually root, at no fixed time, and with -s one job at a time; "

@@ -30,7 +30,10 @@ def has_user_column(commands: Sequence[str]) -> bool:
 
 
 def split_user(text: str, defaults: Defaults, review: Review) -> tuple[str | None, str]:
-    """Split the text after the time fields into user and command. Ambiguity flags the job for review."""
+    """Split the text after the time fields into user and command; the user is None unless `defaults.system` is set.
+
+    Flags the job for review if an expected user is missing, or if the crontab's kind is unknown and it may have one.
+    """
     match = _USER_COLUMN.fullmatch(text)
     if defaults.system:
         if match and (not _PROGRAM.fullmatch(match[1]) or defaults.is_user(match[1]) or match[1] == "node"):

@@ -68,7 +68,7 @@ def _active_lines(text: str, dialect: Dialect) -> Iterator[tuple[int, str]]:
 
 
 class _Crontab:
-    """One file, with its detected dialect and the variables set so far."""
+    """Translates one crontab file. Holds its parsed lines, its detected dialect and the variables assigned so far."""
 
     def __init__(self, text: str, dialect: Dialect, defaults: Defaults) -> None:
         """Parse the lines and detect a user column or supercronic syntax, unless the options specify them."""
@@ -90,7 +90,10 @@ class _Crontab:
             self._supercronic = any(len(each.fields) == cron_time.WITH_SECONDS_AND_YEAR for each in entries)
 
     def jobs(self, path: str) -> Iterator[Job | Rejected]:
-        """Yield a job or a rejection for each entry, storing variable assignments along the way."""
+        """Yield a job or a rejection for each entry, storing variable assignments along the way.
+
+        In a supercronic file, all assignments are applied first, wherever they appear.
+        """
         lines = self._lines
         if self._supercronic:
             lines = sorted(lines, key=lambda each: _VARIABLE.fullmatch(each[1]) is None)
@@ -107,7 +110,11 @@ class _Crontab:
                 yield Rejected(origin, f"invalid line; expected NAME=value, or {columns} and a command")
 
     def _translate(self, origin: str, entry: Entry) -> Job:
-        """Convert an entry to a schedule with review notes, using the variables assigned above it."""
+        """Convert an entry to a schedule with review notes, using the variables assigned above it.
+
+        The command runs in SHELL, without a trailing `&`. For standard cron, text after `%` becomes its standard
+        input, and relative paths start at the home directory.
+        """
         review = Review([*self._notes])
         is_cron = not (entry.anacron_id or self._supercronic or len(entry.fields) > cron_time.STANDARD_FIELDS)
         user, text = (
@@ -142,7 +149,10 @@ class _Crontab:
         return Job(origin, schedule, review, identity=_argv(shell, command, stdin))
 
     def _translate_timing(self, entry: Entry, review: Review, *, is_cron: bool) -> dict[str, Any]:
-        """Return the entry's trigger, catch-up and jitter fields, adding caveats to `review`."""
+        """Read the entry's time as anacron, cron or supercronic; return schedule fields and add caveats to `review`.
+
+        RANDOM_DELAY adds to the jitter, which is capped at a day and extends the default catch-up window.
+        """
         start_hours = self._variables.get("START_HOURS_RANGE")
         if entry.anacron_id:
             timing = cron_time.anacron_timing(entry, start_hours, review)
@@ -193,7 +203,10 @@ class _Crontab:
 
 
 def _strip_options(text: str, review: Review) -> str:
-    """Remove and note -n (mail on failure), -q (do not log) and -s (do not overlap); others flag the job for review."""
+    """Return a command without its leading cron options, adding a note; an unknown one flags the job for review.
+
+    The known ones are -n (mail on failure), -q (do not log) and -s (do not overlap).
+    """
     if options := _OPTIONS.match(text):
         review.note(f"dropped {options[0].strip()}: runs are always logged, do not overlap, and send no mail")
         text = text[options.end() :]
@@ -203,7 +216,10 @@ def _strip_options(text: str, review: Review) -> str:
 
 
 def _split_stdin(text: str) -> tuple[str, str | None]:
-    """Split at the first unescaped `%` into command and standard input, without its final newline."""
+    """Split at the first unescaped `%` into command and standard input, without its final newline.
+
+    Later `%` signs become newlines, and escaped ones are unescaped. The input is None if there is none.
+    """
     parts = _COMMAND.fullmatch(text)
     assert parts is not None
     command = re.sub(r"\\(.)", lambda pair: "%" if pair[1] == "%" else pair[0], parts[1])

@@ -64,7 +64,10 @@ class _Job(Struct):
 
 
 def jobs(raw_jobs: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
-    """Yield a schedule for each dkron job, parents before their dependents, or `Rejected` for an invalid one."""
+    """Yield a schedule for each dkron job, parents before their dependents, or `Rejected` for an invalid one.
+
+    An untranslated field flags its job for review. Raises InputError beyond `MAX_JOBS`.
+    """
     check_limit(len(raw_jobs), MAX_JOBS, "jobs")
     by_parent: dict[str, list[Job]] = {}
     for number, raw in enumerate(raw_jobs, 1):
@@ -88,7 +91,10 @@ def jobs(raw_jobs: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
 
 
 def _translate(job: _Job, defaults: Defaults, review: Review) -> Job:
-    """Convert a dkron job to a schedule, recording differences in behaviour in `review`."""
+    """Convert a dkron job to a schedule, recording differences in behaviour in `review`.
+
+    A parent job becomes `after` and replaces the timing. Catch-up is off, and runs may overlap unless forbidden.
+    """
     _review_settings(job, review)
     _review_tags(job.tags or {}, review)
     schedule = ScheduleBody(
@@ -138,7 +144,10 @@ def _review_tags(tags: Mapping[str, str], review: Review) -> None:
 
 
 def _translate_timing(job: _Job, timezone: str, review: Review) -> dict[str, Any]:
-    """Translate the job's schedule into trigger fields, adding notes and blockers to `review`."""
+    """Return the trigger fields for `@manually`, `@at`, `@every` or a cron expression, adding caveats to `review`.
+
+    Resolves `~` from the job's name. The job's own zone overrides `timezone`, except in `@` expressions.
+    """
     text = "0 * * * * *" if job.schedule == "@minutely" else job.schedule
     if text == "@manually":
         return {"manual": True}
@@ -163,7 +172,10 @@ def _resolve_hashes(name: str, text: str) -> str:
 
 
 def _translate_executor(job: _Job, review: Review) -> CommandTarget:
-    """Translate a shell or HTTP executor; if that fails, flag the job for review and return a placeholder."""
+    """Return the command for a shell executor, or a curl command for an HTTP executor.
+
+    An untranslated setting flags the job for review. So does another or invalid executor, which gives a placeholder.
+    """
     config = job.executor_config or {}
     if job.executor not in _CONFIG_KEYS:
         review.block(f"executor {job.executor!r} has no equivalent; use a command or a webhook")

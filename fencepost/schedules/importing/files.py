@@ -42,13 +42,13 @@ def read_source(path: Path, *, system: bool = False, encoding: str | None = None
 
 
 def is_system_crontab(path: Path) -> bool:
-    """Return whether the location implies a user column, also in a tree copied from another host."""
+    """Return whether the path is `etc/crontab`, `cron.d` or a file in it, under any root; these have a user column."""
     last = path.absolute().parts[-2:]
     return last == ("etc", "crontab") or "cron.d" in last
 
 
 def write_into(folder: Path, texts: Sequence[str]) -> None:
-    """Write schedule files into a new directory.
+    """Create `folder` and write the texts into it as `schedules-1.toml`, `schedules-2.toml` and so on.
 
     Raises:
         Failure: the directory exists or cannot be written.
@@ -91,7 +91,10 @@ def _timer_files(folder: Path) -> Iterator[Path]:
 
 
 def _alias_target(path: Path, folder: Path) -> str | None:
-    """Return the name of the unit for which `path` is an alias, or None."""
+    """Return the name of the unit that the symlink `path` points to, if that is in `folder`'s search path.
+
+    Returns None otherwise, and for a link to a unit of the same name or to its own template.
+    """
     target = path.readlink().name if path.is_symlink() else path.name
     if target in {path.name, unit_names.template_of(path.name)}:
         return None
@@ -100,7 +103,10 @@ def _alias_target(path: Path, folder: Path) -> str | None:
 
 
 def _read_units(folder: Path, timers: list[str], reader: _Reader) -> Source:
-    """Read all units and drop-ins that can affect the timers, in order of precedence."""
+    """Read every timer, service and drop-in in `folder`'s search path, in order of precedence, with their aliases.
+
+    Selects `timers` and their enabled instances. A service's `.wants` and `.requires` links become drop-ins.
+    """
     files: dict[str, str] = {}
     enabled: list[str] = []
     aliases: dict[str, list[str]] = {}

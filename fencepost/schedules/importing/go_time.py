@@ -16,7 +16,7 @@ _ANY: Final = frozenset({"*", "*/1"})
 
 
 def translate_timing(text: str, timezone: str, field_count: int, review: Review) -> dict[str, Any]:
-    """Return the trigger fields of a `ScheduleBody`. Times in a DST gap are skipped; those in a fold run twice.
+    """Translate a Go cron schedule to `ScheduleBody` fields. Times in a DST gap are skipped; in a fold they run twice.
 
     An invalid expression flags the job in `review` and gives a placeholder `cron`.
 
@@ -60,7 +60,7 @@ def explicit_steps(field: str, first: int, last: int) -> str:
 
 
 def _translate_fields(text: str, field_count: int, review: Review) -> str:
-    """Convert five or six Go cron fields to a cron expression.
+    """Convert five or six Go cron fields to a cron expression; any other number raises Untranslatable.
 
     Flags the job for review unless there are `field_count`.
     """

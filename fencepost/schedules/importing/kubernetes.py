@@ -136,7 +136,7 @@ def _translate(document: dict[str, Any], defaults: Defaults) -> Job | Rejected:
 
 
 class _Translator:
-    """Builds the schedule of one CronJob."""
+    """Builds the schedule of one Kubernetes CronJob. Holds its spec and the review that collects notes and blockers."""
 
     def __init__(self, cronjob: _CronJob, defaults: Defaults, review: Review) -> None:
         """Choose the namespace, preferring the option, and the time zone, preferring the manifest."""
@@ -188,7 +188,10 @@ class _Translator:
         return pod_target(template, self._kubernetes_namespace, deadline_s and deadline_s * 1000, self._review)
 
     def _translate_command(self) -> CommandTarget:
-        """Return the first container's command, adding notes and blockers to the review."""
+        """Return the first container's command, adding notes and blockers to the review.
+
+        Includes its expanded environment and directory. The timeout is the shorter of the Job and pod deadlines.
+        """
         pod = self._job.template.spec
         container = pod.containers[0]
         self._review.note(f"runs without the image {container.image}")

@@ -47,7 +47,7 @@ class _Template(Struct, forbid_unknown_fields=True):
 
 
 def pod_target(template: dict[str, Any], namespace: str | None, timeout_ms: int | None, review: Review) -> PodTarget:
-    """Return a target with the whole template, adding notes and blockers to the review.
+    """Convert a pod template to a target, changing restartPolicy OnFailure to Never and adding caveats to `review`.
 
     Fields that pod targets forbid, such as `nodeName`, are kept so that validation flags the job for review.
 

@@ -45,13 +45,19 @@ _ASSIGNMENT: Final = re.compile(r"[A-Za-z_]\w*=.*", re.DOTALL)
 
 
 def program_name(line: str) -> str | None:
-    """Return the first program that is not a setup command, else the first program, else None."""
+    """Return the base name of a shell line's main program, to name its schedule; None if there is no program.
+
+    That is the first one that is not a setup command such as `cd`, or else the first one.
+    """
     programs = [name for words in _split_commands(line) if (name := _unwrapped_program(words))]
     return next((name for name in programs if name not in _SETUP_COMMANDS), programs[0] if programs else None)
 
 
 def _split_commands(line: str) -> Iterator[list[str]]:
-    """Yield the words of each command, stopping at an unterminated quote."""
+    """Split a shell line at `;`, `&`, `|` and parentheses, and yield the words of each command.
+
+    Command substitutions become `_`. Stops at an unterminated quote or after `_MAX_SCANNED_CHARS`.
+    """
     lexer = shlex.shlex(_SUBSTITUTION.sub("_", line[:_MAX_SCANNED_CHARS]), posix=True, punctuation_chars=True)
     lexer.whitespace_split, lexer.commenters = True, ""
     words: list[str] = []
@@ -68,7 +74,7 @@ def _split_commands(line: str) -> Iterator[list[str]]:
 
 
 def _unwrapped_program(words: list[str]) -> str | None:
-    """Return the program that a command runs, looking through wrappers."""
+    """Return the base name of a command's program, skipping assignments, options and wrappers such as `flock`."""
     name = None
     while words:
         first, *words = words

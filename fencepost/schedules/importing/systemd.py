@@ -57,7 +57,10 @@ def jobs(source: Source, defaults: Defaults) -> Iterator[Job | Rejected]:
 
 
 def _instantiate(names: list[str], units: UnitFiles, instances: tuple[str, ...]) -> list[str]:
-    """Replace each template with the requested instances, else its known ones, else a placeholder."""
+    """Return distinct timer names, with each template (`a@.timer`) expanded to one name per instance.
+
+    Uses `instances`, or else the instances found in `names` and in drop-ins, or else a placeholder.
+    """
     known: dict[str, list[str]] = {}
     for name in (*names, *units.configured_instances()):
         if instance := unit_names.split(name)[1]:
@@ -127,7 +130,10 @@ def _service_of(timer: Unit, units: UnitFiles, specifiers: Specifiers) -> Unit:
 
 
 def _is_system(service: Unit, defaults: Defaults) -> bool | None:
-    """Return True for a system unit, False for a user unit, and None without evidence."""
+    """Return True for a system unit, False for a user unit, and None without evidence.
+
+    `defaults.system` decides if it is set; otherwise the unit's path does, and then the presence of User=.
+    """
     if defaults.system is not None:
         return defaults.system
     if "/systemd/user/" in service.path:
@@ -156,9 +162,9 @@ def _parse_triggers(timer: Unit, specifiers: Specifiers, review: Review) -> tupl
 
 
 def _translate_timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) -> dict[str, Any]:
-    """Return the trigger fields of a `ScheduleBody`, flagging the job for review if its triggers cannot be combined.
+    """Return a timer's trigger, time zone, exclusion and DST fields; of several intervals, only the shortest is kept.
 
-    Raises Untranslatable if the timer has neither a calendar nor an interval.
+    Flags the job for review if its triggers cannot be combined. Raises Untranslatable if it has none.
     """
     calendars, intervals = _parse_triggers(timer, specifiers, review)
     triggers = [each.trigger for each in calendars]
@@ -183,9 +189,9 @@ def _translate_timing(timer: Unit, specifiers: Specifiers, timezone: str, review
 
 
 def _translate_delays(timer: Unit, review: Review) -> dict[str, Any]:
-    """Return the jitter and catch-up fields. An invalid delay flags the job for review.
+    """Return the jitter from RandomizedDelaySec=, and catch-up: the longest window if Persistent=, otherwise none.
 
-    A delay over 24 h is capped and noted.
+    A delay over 24 h is capped and noted; an invalid one flags the job for review.
     """
     delay = timer.value("Timer", "RandomizedDelaySec") or "0"
     try:

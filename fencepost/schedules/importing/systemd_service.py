@@ -71,7 +71,10 @@ class ServiceTranslator:
         self._expanded_chars = 0
 
     def command(self) -> CommandTarget:
-        """Return the command and add its caveats to the review. Raises `Untranslatable` if there is no valid one."""
+        """Return the service as a target with its argv, environment, directory, user, timeout, umask and file limit.
+
+        Adds caveats to the review. Raises `Untranslatable` if there is no valid ExecStart=.
+        """
         self._review_process()
         if not self._service.values("Service", "ExecStart"):
             raise Untranslatable(f"{self._service.name} has no ExecStart=")
@@ -128,7 +131,7 @@ class ServiceTranslator:
                     self._review.note("Environment= contains an invalid assignment, which systemd also ignores")
 
     def _timeout_ms(self) -> int | None:
-        """Return the run time limit. The start timeout covers the whole run only for `Type=oneshot`.
+        """Return the run time limit, or None: the start timeout for `Type=oneshot`, otherwise RuntimeMaxSec=.
 
         Timeouts that do not apply are noted in the review; an invalid one flags the job for review.
         """

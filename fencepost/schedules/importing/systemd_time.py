@@ -74,7 +74,9 @@ def parse_duration_s(text: str) -> float:
 
 
 def parse_calendar(text: str) -> Calendar:
-    """Translate an expression such as `Mon..Fri *-*-* 08..18:00/15 Europe/Berlin`.
+    """Translate an OnCalendar= value, such as `Mon..Fri 08:00 UTC`, to a trigger, time zone and excluded weekdays.
+
+    The trigger is a cron expression, or fixed timestamps if the value has a year or is a Unix time.
 
     Raises:
         Untranslatable: the expression is invalid or has no equivalent.
@@ -164,7 +166,10 @@ def _days_from_end(text: str) -> frozenset[int]:
 
 
 def _timestamp_trigger(text: str, weekdays: str, date: re.Match[str], clock: tuple[str, str, str]) -> TriggerBody:
-    """Return the timestamps of an expression with a year, whose components must be numbers or lists."""
+    """Return an `at` trigger with every local time that a calendar expression with a year matches.
+
+    Raises Untranslatable if it has weekdays or anything but lists of numbers, or exceeds `_MAX_TIMESTAMPS`.
+    """
     parts = [
         part.split(",")
         for part in (_cron_field(date["year"]), _cron_field(date["month"]), _cron_field(date["day"]), *clock)

@@ -31,7 +31,7 @@ class Unit:
     settings: list[Setting]
 
     def assignments(self, section: str, *keys: str) -> list[tuple[str, str]]:
-        """Return the keys and values of directives that share one list, which an empty value resets."""
+        """Return the section's (key, value) pairs for `keys`, in order; an empty value discards all earlier pairs."""
         assigned: list[tuple[str, str]] = []
         for in_section, key, value in self.settings:
             if in_section == section and key in keys:
@@ -75,7 +75,7 @@ class UnitFiles:
                 self._units.setdefault(path.name, Unit(path.name, name, settings))
 
     def timers(self) -> list[str]:
-        """Return the names of all timers; one without a header has the name ""."""
+        """Return the names of units that end in `.timer` or have a [Timer] section; "" for one without a file name."""
         return [name for name, unit in self._units.items() if name.endswith(".timer") or unit.has_section("Timer")]
 
     def configured_instances(self) -> list[str]:
@@ -88,7 +88,7 @@ class UnitFiles:
         return [alias for alias in aliases if alias in self._drop_ins]
 
     def load(self, name: str) -> Unit | None:
-        """Return the merged unit, or None if it has no file. Raises `Untranslatable` if it is masked or misnamed.
+        """Return a unit merged with its drop-ins; None without a file. Raises `Untranslatable` if masked or misnamed.
 
         An instance falls back to its template.
         Merged directives count toward a limit, beyond which it raises InputError.

@@ -80,7 +80,10 @@ def unquote(word: str) -> str:
 
 
 def split_variable(value: str) -> list[str]:
-    """Return the arguments that `$NAME` expands to. Here a backslash only protects the next character."""
+    """Split a variable's value into unquoted arguments, as systemd does for `$NAME`.
+
+    A backslash only protects the next character. Raises `Untranslatable` for an open quote.
+    """
     return [
         "".join(re.sub(r"(?s)\\(.)", r"\1", "".join(parts)) for parts in _PART.findall(word))
         for word in split_words(value)

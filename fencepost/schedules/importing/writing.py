@@ -84,7 +84,7 @@ def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defau
 
 
 def _collect_within_limits(translated: Iterable[Job | Rejected]) -> list[Job | Rejected]:
-    """Return the jobs as a list, rejecting invalid Unicode.
+    """Return the jobs as a list, replacing each one that contains invalid Unicode with `Rejected`.
 
     Raises InputError if there are none or they exceed a limit.
     """
@@ -134,8 +134,9 @@ def _review_encoding(job: Job) -> Job:
 
 
 def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> str:
-    """Reserve a job's name, complete its review and return its TOML, commented out if the job is blocked.
+    """Name and validate a job, and return its TOML below its review notes, commented out if it has blockers.
 
+    Applies the default pool and shadow mode. A validation error or an inactive `after` job adds a blocker.
     An unblocked job is added to `names.active`, so that later jobs can depend on it.
     """
     source, review = job.schedule, job.review
@@ -207,7 +208,10 @@ class _Names:
         self.active: dict[tuple[str, str], str] = {}
 
     def assign(self, job: Job) -> str:
-        """Reserve and return a name unique in the job's namespace, noting a hash or number suffix in its review."""
+        """Reserve and return a name unique in the job's namespace, noting a hash or number suffix in its review.
+
+        A job with placeholder timing gets the suffix `-draft` if a job with real timing has the same name.
+        """
         namespace, base = job.schedule.namespace, _valid_name(job.schedule.name)
         if job.schedule.cron == PLACEHOLDER and self._uses[namespace, base]:
             base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS]}-draft"  # an @reboot twin must not rename the active job
