@@ -60,7 +60,10 @@ class Listing:
     def reply(
         self, owner: str, epoch: int, output_requests: Iterable[OutputWanted] = (), *, relist: bool = False
     ) -> PollReply:
-        """Build the `PollReply`, including any requests for job output."""
+        """Build the `PollReply`, including any requests for job output.
+
+        `relist` asks the worker to list all the attempts in its ledger again.
+        """
         return PollReply(
             version=VERSION,
             owner=owner,

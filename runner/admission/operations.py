@@ -14,7 +14,10 @@ _ANSWER_KINDS: Final[dict[str, AnswerKind]] = {kind: kind for kind in get_args(A
 
 
 def permit_op(principal: Principal, request: PermitRequest) -> AdmitOp:
-    """Build a permit operation. The worker is the authenticated principal, not the one in the binding."""
+    """Build a permit operation. The worker is the authenticated principal, not the one in the binding.
+
+    The operation carries the credential's pool and namespace restrictions.
+    """
     return AdmitOp(
         worker=principal.name,
         binding=request.binding,
@@ -25,6 +28,7 @@ def permit_op(principal: Principal, request: PermitRequest) -> AdmitOp:
 
 
 def _sorted_names(names: frozenset[str] | None) -> tuple[str, ...] | None:
+    """Return the names as a sorted tuple, preserving None (unrestricted)."""
     return None if names is None else tuple(sorted(names))
 
 

@@ -94,7 +94,10 @@ def _worker_principal(request: Request) -> Principal:
 
 
 def problem_of(error: NotApplied | OutcomeUnknown | IncarnationRefused | LineageRefused) -> Problem:
-    """Convert an admission error to its HTTP response."""
+    """Convert an error to an HTTP problem: 409 for a refused worker, 429 for a full queue, 413 if too large, else 503.
+
+    Its outcome is `unknown` for `OutcomeUnknown`, and otherwise `not_done`.
+    """
     match error:
         case IncarnationRefused():
             detail = f"{error}; give each process its own worker name and data directory."

@@ -204,6 +204,7 @@ class Admission:
         """Wait until a long poll has new items or times out, and return its claims and stop requests.
 
         This also resumes lost attempts that the worker monitors again, and reports corrupt targets.
+        It also returns early when job output is requested or the epoch ends.
         """
         contact, owned, held_poll = context.contact, context.owned, context.held_poll
         resumed = False

@@ -53,7 +53,10 @@ class Translation:
 
 
 def translate(text: str) -> list[Translation]:
-    """Return an interpretation for each dialect that the text resembles. The caller validates the resulting `cron`."""
+    """Translate another scheduler's cron syntax into schedule settings, once for each dialect that it resembles.
+
+    The settings are empty if there is no equivalent. The caller validates the resulting `cron`.
+    """
     text = text.strip()
     if interval := _INTERVAL.fullmatch(text):
         with suppress(BadDuration):
@@ -102,7 +105,7 @@ def _detect_dialects(text: str) -> tuple[list[str], list[str]]:
 
 
 def _translate_seven_fields(parts: list[str], dialect: str) -> dict[str, str]:
-    """Translate seven fields, second to year, into schedule settings; empty if there is no equivalent."""
+    """Translate seven fields, second to year, into `cron` and, for years, `start` and `end`; empty if impossible."""
     second, minute, hour, day, month, weekday, year = parts
     day, weekday = ("*" if each == "?" else each for each in (day, weekday))
     years = _YEARS.fullmatch(year)

@@ -74,7 +74,7 @@ class Exclusions:
     week: tuple[tuple[int, int], ...] = ()
 
     def covering(self, wall_s: int) -> tuple[int, int] | None:
-        """Return the excluded interval that contains a wall time, if any."""
+        """Return the half-open excluded interval containing `wall_s`, or None. Times are local seconds since 1970."""
         found = _find_interval(self.dates, wall_s)
         if found is None and self.week:
             sunday_s = wall_s - (wall_s + EPOCH_WEEKDAY * DAY_S) % WEEK_S
@@ -155,6 +155,7 @@ def parse_exclusions(
 
 
 def _interval_start(interval: tuple[int, int]) -> int:
+    """Return the start of a (start, end) pair, as a key for binary search."""
     return interval[0]
 
 
@@ -181,7 +182,7 @@ def _date_interval(days: DateRange) -> tuple[int, int]:
 
 
 def _weekly_intervals(window: WeeklyWindow) -> list[tuple[int, int]]:
-    """Return a window's intervals within a week, split where one crosses from Saturday into Sunday."""
+    """Return a window as (start, end) seconds from Sunday 00:00, split where it crosses from Saturday into Sunday."""
     crosses = window.to_minute <= window.from_minute
     length_s = (window.to_minute - window.from_minute) * 60 + (DAY_S if crosses else 0)
     found: list[tuple[int, int]] = []

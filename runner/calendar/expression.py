@@ -77,7 +77,10 @@ def parse(text: str) -> Expression:
 
 
 def _dialect_advice(translations: list[Translation]) -> str:
-    """Suggest the valid translations, naming each dialect if they disagree."""
+    """Return the error text that suggests replacement settings for another scheduler's cron syntax.
+
+    It names each dialect if the translations disagree, and gives the cause if none is valid.
+    """
     suggestions: dict[Hashable, tuple[str, str]] = {}
     problem = "the supported syntax is in docs/reference/cron-and-time-zones.md"
     for each in (each for each in translations if each.settings):

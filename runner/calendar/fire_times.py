@@ -124,9 +124,9 @@ def _fire_times_in(
 def _gap_replacement(
     expression: Expression, policy: DstPolicy, period: OffsetPeriod, reached_s: int
 ) -> FireTime | None:
-    """Return the replacement for matching wall times in a gap just before the period, if there are any.
+    """Return the one fire time that stands in for cron matches in a DST gap just before the period, or None.
 
-    It falls at the period's start, and is marked as made up or skipped according to the policy. There is none for a gap
+    It falls at the period's start, and runs or is marked skipped according to the policy. There is none for a gap
     of `CORRECTION_S` or more, or if a skip would coincide with a regular match.
     """
     start_s = period.from_s + period.offset_s

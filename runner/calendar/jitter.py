@@ -20,7 +20,7 @@ def check_jitter(longest_ms: int) -> None:
 
 
 def start_ms(schedule_id: str, scheduled_for_ms: int, longest_ms: int, *, next_ms: int | None, window_ms: int) -> int:
-    """Return an occurrence's start time, spread evenly over the delays that all three limits allow.
+    """Return the scheduled time plus a deterministic jitter, hashed from the occurrence and capped by three limits.
 
     Args:
         schedule_id: lower-case UUID.

@@ -103,7 +103,10 @@ def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, cou
 
 
 def plan_skipped(timing: Timing, watermark_ms: int, until_ms: int, reason: ForcedSkip) -> Plan:
-    """Return a plan that skips the occurrences in `(watermark_ms, until_ms]`, as far as the work limits allow."""
+    """Return a plan that skips the occurrences in `(watermark_ms, until_ms]`, as far as the work limits allow.
+
+    Under `frozen`, exclusions and DST gaps keep their own skip reasons. Any other reason yields a single range.
+    """
     if until_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
     found, reached_ms = _count_ranges(timing, watermark_ms, until_ms)
@@ -126,7 +129,10 @@ def plan_shadow(timing: Timing, watermark_ms: int, now_ms: int) -> Plan:
 
 
 def _count_ranges(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Tally], int]:
-    """Count the occurrences in `(after_ms, until_ms]` up to the work limits; also return the time reached."""
+    """Return the occurrences in `(after_ms, until_ms]` as counted ranges, and the time up to which they are complete.
+
+    Counting stops early at `MAX_SPAN_MS`, `MAX_COUNTED` ranges, or `MAX_RANGES` stretches of one skip reason.
+    """
     if after_ms >= until_ms:
         return [], until_ms
     until_ms = min(until_ms, after_ms + MAX_SPAN_MS)
@@ -159,9 +165,10 @@ def _catch_up_limit(catch_up: CatchUp) -> int:
 def _count_newer(
     timing: Timing, catch_up: CatchUp, recent: Sequence[Occurrence], until_ms: int, late_ms: int, now_ms: int
 ) -> int:
-    """Count the runnable occurrences after `until_ms` that use up the catch-up limit, up to that limit.
+    """Count the runnable occurrences that are newer than the plan's misfires and use up the catch-up limit, up to it.
 
-    Under `latest`, any newer occurrence counts. Under `all`, only misfires do.
+    Under `latest`, any one due by `now_ms` counts, including the on-time ones in `recent`. Under `all`, only misfires
+    that the plan did not reach do: those in `(until_ms, late_ms]`.
     """
     limit = _catch_up_limit(catch_up)
     if catch_up.policy == "latest":

@@ -184,7 +184,11 @@ def describe_rule(timing: Timing, occurrence: Occurrence) -> str | None:
 
 
 def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after_ms: int) -> Iterator[Occurrence]:
-    """Yield a trigger's occurrences, ignoring exclusions and bounds."""
+    """Yield a trigger's occurrences after `after_ms`, with DST gaps and folds marked, ignoring exclusions and bounds.
+
+    Multiple triggers are merged without duplicates, and their recurring parts start after `timing.defined_ms`.
+    Dependency, manual and notification triggers yield none.
+    """
     if isinstance(trigger, AnyOf):
         later_ms = after_ms if timing.defined_ms is None else max(after_ms, timing.defined_ms)
         froms = ((part, after_ms if isinstance(part, At) else later_ms) for part in trigger.triggers)
@@ -225,6 +229,7 @@ def _interval_times(trigger: Every, anchor_ms: int, after_ms: int) -> range:
 
 
 def _at_ms(occurrence: Occurrence) -> int:
+    """Return the scheduled time, as the key for merging the occurrences of several triggers."""
     return occurrence.at_ms
 
 
@@ -234,7 +239,10 @@ def is_offset_stable(tz: tzinfo, at_s: int) -> bool:
 
 
 def _excluded_until_ms(exclusions: Exclusions, tz: tzinfo, at_ms: int) -> int:
-    """Given an excluded time, return a cheap lower bound on the last excluded time of its interval."""
+    """Return a time up to which everything from the excluded `at_ms` on is excluded too, so a search can skip ahead.
+
+    It may fall short of the end of the exclusion.
+    """
     at_s = at_ms // 1000
     offset, interval = offset_s(tz, at_s), exclusions.covering(_wall_time_s(at_ms, tz))
     assert interval is not None, "an excluded instant is covered"

@@ -36,6 +36,7 @@ def canonical_name(name: str) -> str:
 
 @lru_cache(maxsize=1)
 def _names_by_lower_case() -> dict[str, str]:
+    """Return a cached map from each accepted zone name in lower case to its IANA spelling."""
     return {name.lower(): name for name in sorted(names())}
 
 

@@ -143,7 +143,7 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 
 
 def event_text(templates: Mapping[str, str], fact: Fact) -> str | None:
-    """Render a fact with the most specific of these templates; None if there is none or the result is empty."""
+    """Fill the template for the fact's `CODE:REASON`, else its `CODE`; None if there is none or the text is empty."""
     return fill(templates.get(f"{fact.code}:{fact.reason}") or templates.get(fact.code, ""), fact) or None
 
 
@@ -216,14 +216,17 @@ def still_alive_text(owner_evidence: str | None, alive: Sequence[Attempt], *, of
 
 
 def quota_usage(namespace: str, unit: str, used: int, limit: int, added: int) -> str:
-    """Return the `holds` field of a `namespace_full` refusal."""
+    """Return the version 1 sentence on quota usage, for the `holds` field of a `namespace_full` refusal."""
     if unit == "definitions":
         return f"{namespace} has {used} of {limit} definitions, and this adds {added}"
     return f"the definitions of {namespace} take {used / _MIB:.1f} of {limit // _MIB} MiB, and this adds {added / _MIB:.1f}"
 
 
 def notification_body(style: str, rule: str, news: Sequence[NotificationEvent], count: int) -> str:
-    """Return the JSON body of a webhook notification."""
+    """Return a webhook notification's version 1 JSON body: event objects for style `events`, else sentences as `text`.
+
+    `count` is the total number of events, of which `news` may list only some.
+    """
     if style == "events":
         events = [_notification_json(each) for each in news]
         return _encoder.encode({"notice": rule, "count": count, "events": events}).decode()
@@ -234,7 +237,10 @@ def notification_body(style: str, rule: str, news: Sequence[NotificationEvent], 
 
 
 def notification_env(news: Sequence[NotificationEvent], count: int) -> dict[str, str]:
-    """Return the environment variables of a command notification."""
+    """Return `FENCEPOST_SUBJECT` and `FENCEPOST_NOTICE` (the events with job output) in the version 1 wording.
+
+    `count` includes events that `news` omits. Control characters other than newline and tab are removed.
+    """
     lines = [_notification_sentence(each) for each in news]
     parts = [
         f"{line}\n\n{each.output.strip()}" if each.output else line for line, each in zip(lines, news, strict=True)

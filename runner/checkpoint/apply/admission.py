@@ -183,7 +183,7 @@ def _claim_facts(
 
 
 def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None) -> int:
-    """Return when the run becomes due for a claim, taking a webhook's endpoint into account."""
+    """Return the run's `not_before_ms`, or 0 for a webhook retry whose endpoint recovered since its last attempt."""
     if endpoint is None:
         return run.not_before_ms
     return endpoint_states.due_ms(run, endpoint, was_tried=bool(history.attempts))
@@ -198,6 +198,7 @@ def _may_take_slot(commit: Commit, run: Run) -> bool:
 
 
 def _optional_set(names: tuple[str, ...] | None) -> frozenset[str] | None:
+    """Return the names as a set, preserving None (unrestricted)."""
     return None if names is None else frozenset(names)
 
 

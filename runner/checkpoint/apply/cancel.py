@@ -14,7 +14,7 @@ NO_SUCH_RUN: Final = "no_such_run"
 
 
 def cancel(commit: Commit, op: CancelOp) -> OpResult:
-    """Cancel a run. It becomes Cancelled if no job can be running, and Cancelling otherwise.
+    """Cancel and audit a run. It becomes Cancelled if no job can be running, and Cancelling otherwise.
 
     A finished run is refused. Repeating the request for a Cancelling run succeeds without a change.
     """

@@ -132,7 +132,10 @@ def join(commit: Commit, op: JoinCredential) -> OpResult:
 
 
 def join_refusal(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) -> OpResult | None:
-    """Return the refusal of a join if it needs no write; None if the join succeeds or must be audited."""
+    """Return the refusal for an unknown, expired or already contested invitation, or a token in use; else None.
+
+    Writes nothing. The first reuse of an invitation by another host returns None, because `join` must audit it.
+    """
     stored = credentials.by_name(tables, op.operation.principal)
     if stored is None or stored.invitation != op.invitation:
         return OpResult("refused", "no_such_invitation")

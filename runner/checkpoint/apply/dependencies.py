@@ -48,7 +48,11 @@ def _trigger_unchanged(spec: ScheduleSpec, stored: Schedule | None) -> bool:
 def _first_graph_error(
     db: sqlite3.Connection, namespace: str, specs: Mapping[str, ScheduleSpec], new: Mapping[str, str]
 ) -> tuple[str, str] | None:
-    """Return the reason code and schedule name of the first fault in the resulting dependency graph, or None."""
+    """Return the reason code and schedule name of the first fault in the resulting dependency graph, or None.
+
+    Faults are an unusable upstream, over `MAX_DEPENDANTS` dependants, and a cycle or a chain beyond `MAX_CHAIN`.
+    `specs` override the stored definitions; `new` maps each schedule with a new dependency to its upstream.
+    """
     for name, upstream in new.items():
         if not _can_be_upstream(specs[upstream] if upstream in specs else _live_spec(db, namespace, upstream)):
             return NO_PREDECESSOR, name

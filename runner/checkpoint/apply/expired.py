@@ -147,7 +147,11 @@ def _take_within_budget(runs: Generator[ExpiredRun, None, None], budget: int) ->
 def _expired_scheduled(
     db: sqlite3.Connection, schedule: Schedule, before_ms: int, cutoff_ms: int
 ) -> Generator[ExpiredRun, None, None]:
-    """Yield expired scheduled runs: first those beyond `keep`, then those past `retention`."""
+    """Yield expired scheduled runs: first those beyond `keep`, then those past `retention`.
+
+    The former must have finished by `before_ms`, the latter by `cutoff_ms`.
+    At most `MAX_PASSED_OVER` runs are examined in addition to those beyond `keep`.
+    """
     surplus = _runs_beyond_keep(db, schedule)
     found = db.execute(_PLANNED, (schedule.schedule_id, max(surplus, 0) + MAX_PASSED_OVER))
     for n, (run_id, state, digest, at_ms, ended_ms, attempts) in enumerate(found):
@@ -169,7 +173,10 @@ def _runs_beyond_keep(db: sqlite3.Connection, schedule: Schedule) -> int:
 def _expired_manual(
     db: sqlite3.Connection, schedule: Schedule, cutoff_ms: int, now_ms: int
 ) -> Generator[ExpiredRun, None, None]:
-    """Yield manual runs that are past retention and whose idempotency keys have expired."""
+    """Yield manual runs that are past retention and whose idempotency keys have expired.
+
+    At most `MAX_PASSED_OVER` runs are examined.
+    """
     too_old_ms = min(now_ms - RESULT_RETENTION_MS, cutoff_ms)
     stamp = f"{max(too_old_ms, 0):012x}"
     values = (schedule.schedule_id, f"{stamp[:8]}-{stamp[8:]}", MAX_PASSED_OVER)
@@ -180,7 +187,10 @@ def _expired_manual(
 
 
 def _expired_notifications(db: sqlite3.Connection, rule: Schedule, cutoff_ms: int) -> Generator[ExpiredRun, None, None]:
-    """Yield a rule's notification runs that finished or were released by `cutoff_ms`."""
+    """Yield a rule's notification runs that finished or were released by `cutoff_ms`.
+
+    At most `MAX_PASSED_OVER` runs are examined per state.
+    """
     before = RunCursor(max(cutoff_ms + 1, 0), 0, "").first_run_id
     for wanted in sorted(state.value for state in (*FINISHED, RunState.UNKNOWN)):
         found = db.execute(_NOTIFICATIONS, (rule.schedule_id, wanted, before, MAX_PASSED_OVER))

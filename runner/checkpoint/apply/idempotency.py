@@ -58,7 +58,10 @@ def key_time_ms(key: str, *, default_ms: int) -> int:
 
 
 def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
-    """Prune expired results, oldest first. Their keys are refused from then on."""
+    """Delete up to `op.limit` expired results of operation keys, oldest first, and report how many.
+
+    This advances `head.forgotten_ms`, so that these keys and older unknown ones are refused from then on.
+    """
     before_ms = min(op.before_ms, commit.now_ms - RESULT_RETENTION_MS)
     oldest = "SELECT key FROM operations WHERE kept_from_ms < ? ORDER BY kept_from_ms, key LIMIT ?"
     rows = commit.tables.execute(oldest, (before_ms, max(op.limit, 0))).fetchall()

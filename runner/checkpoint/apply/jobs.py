@@ -118,7 +118,10 @@ def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
 
 
 def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
-    """Cancel a Scheduled job or its run. The ID stays in use, and cancelling it again succeeds."""
+    """Cancel a Scheduled job or its run. The ID stays in use, and cancelling it again succeeds.
+
+    The cancellation is audited. A missing job is refused, as is one whose run finished in another state.
+    """
     job = jobs.by_name(commit.cache.db, op.namespace, op.name)
     if job is None:
         return OpResult("refused", NO_SUCH_JOB)

@@ -57,7 +57,10 @@ _FIRST_HEAD: Final = (
 
 
 class Checkpoint:
-    """Ownership and admissions in one register; implements `fencepost.cluster.ports.StateMachine`.
+    """The replicated state machine: applies Raft commands to the SQLite tables of schedules, runs and ownership.
+
+    It holds a write-back row cache, the open attempts and run counts for metrics, and implements
+    `fencepost.cluster.ports.StateMachine`.
 
     Attributes:
         on_credentials: called whenever the credentials in the tables may differ from before.
@@ -108,7 +111,7 @@ class Checkpoint:
         self._cache_on(db).flush()
 
     def committed(self) -> None:
-        """Publish flushed changes to readers, once the cluster has committed them."""
+        """Publish flushed changes to `open_attempts` and `run_counts`, once the cluster has committed them."""
         self._open_attempts.committed()
         self._run_counts.committed()
 
@@ -166,6 +169,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
     """Apply or refuse one op, trigger dependants of finished runs, and return the result with changes and events.
 
     A caller's change is checked against its target scope and applied only once per idempotency key.
+    An op with out-of-range integers is refused, as is any but `Acquire` while there is no owner.
     """
     if not _is_storable(op):
         return OpResult("refused", "out_of_range")

@@ -231,7 +231,7 @@ def _update_schedule(commit: Commit, schedule: Schedule, **updates: Unpack[Sched
 
 
 def _event_kind(run: Run) -> EventType | None:
-    """Return the notification event that a run's state and reason cause, or None."""
+    """Return `succeeded`, `failed`, `unknown` (also for an unresolved stop) or `missed` for a run's state, or None."""
     kind, required_reason = _KINDS.get(run.state, (None, None))
     return kind if required_reason in {None, run.reason} else None
 
@@ -285,6 +285,7 @@ def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
     """Return whether a notification rule matches an event by kind and schedule pattern.
 
     Endpoint failure and recovery events skip rules that send to that endpoint or have `body = "events"`.
+    Otherwise they match rules for `endpoint_off`, or for `failed` on all schedules. PagerDuty rules imply `recovered`.
     """
     trigger = rule.trigger
     assert isinstance(trigger, OnNews)
@@ -335,7 +336,11 @@ def _add_to_batch(commit: Commit, rule: Schedule, event: NotificationEvent) -> s
 def _new_notification(
     commit: Commit, rule: Schedule, event: NotificationEvent, start_ms: int, suffix: str = "", *, as_alert: bool = False
 ) -> Run:
-    """Build a notification run and write its audit event. The caller inserts the run."""
+    """Build a notification run and write its audit event. The caller inserts the run.
+
+    The run bypasses the overlap slot and is due at `start_ms`. Its notification ID ends in `suffix`, unless
+    `as_alert` selects the ID format of an unbatched notification.
+    """
     fact = Fact("notification", event.kind, event.namespace or None, event.of)
     ordinal = commit.audit(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
     # The generation keeps the id, and so the idempotency key, unique after a restore.

@@ -64,7 +64,7 @@ class SlotState:
 
     @property
     def cancels_previous(self) -> bool:
-        """Whether earlier runs must be cancelled."""
+        """Whether earlier runs block the slot under the cancel-previous policy, other than because of a backfill."""
         return self.held and self.policy == CANCEL_PREVIOUS and self.delayed is None
 
     def after_displacing(self, displaced: "Displaced") -> "SlotState":
@@ -175,7 +175,7 @@ class Displaced:
 
     @property
     def detail(self) -> dict[str, list[str]]:
-        """Return the result fields that list these runs, omitting empty lists."""
+        """Return the run IDs under `cancelled` and, for skipped Pending runs, `displaced`, omitting empty lists."""
         runs = {"cancelled": list(self.cancelled), "displaced": list(self.displaced)}
         return {key: run_ids for key, run_ids in runs.items() if run_ids}
 
@@ -209,7 +209,7 @@ def cancel_previous(commit: Commit, schedule: Schedule, actor: str, fact: Fact) 
 
 
 def _skip_if_pending(commit: Commit, run_id: str, cause: Cause) -> bool:
-    """Skip a Pending run. Return False if it is not Pending or has an unconfirmed attempt."""
+    """Store and audit a Pending run as superseded; return False if not Pending or an attempt is unconfirmed."""
     found = run_with_history(commit, run_id)
     assert found is not None, "a queued run has a row"
     run, history = found
@@ -221,7 +221,7 @@ def _skip_if_pending(commit: Commit, run_id: str, cause: Cause) -> bool:
 
 
 def _cancel_if_open(commit: Commit, run_id: str, cause: Cause) -> bool:
-    """Cancel a run; return False if it is already Cancelling or finished."""
+    """Store and audit a run's cancellation and return True; False if it is already Cancelling or finished."""
     found = run_with_history(commit, run_id)
     assert found is not None, "the slot holder has a row"
     run, history = found

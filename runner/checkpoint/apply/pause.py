@@ -23,7 +23,7 @@ _SET_ENABLED: Final = (
 
 
 def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
-    """Start or stop planning. Disabling a disabled schedule replaces or clears the time at which it resumes.
+    """Enable or disable a schedule. Disabling a disabled one replaces or clears the time at which it resumes.
 
     A change is audited. Enabling drops the occurrences of the pause unless `op.catch_up` is set.
     """

@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 
 
 def pin_zone(commit: Commit, op: PinZone) -> OpResult:
-    """Replace a schedule's offsets, unless the schedule was edited or planned since they were computed."""
+    """Store the UTC offsets that a schedule is planned with; refuse if it was edited or planned in the meantime."""
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
         return OpResult("refused", "no_such_schedule")

@@ -74,7 +74,7 @@ def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) 
 
 
 def _delete_skips(commit: Commit, schedule: Schedule, skips: Sequence[int]) -> None:
-    """Delete a schedule's skip ranges, identified by their `first_ms`, and mark them as changed."""
+    """Delete a schedule's skip ranges, identified by `first_ms`, with their audit events, and mark them as changed."""
     for statement in _DELETE_SKIPS:
         commit.tables.execute(statement, (schedule.schedule_id, _json_list(skips)))
     for first_ms in skips:
@@ -82,6 +82,7 @@ def _delete_skips(commit: Commit, schedule: Schedule, skips: Sequence[int]) -> N
 
 
 def _json_list(keys: Sequence[str | int]) -> str:
+    """Encode keys as a JSON array, to bind them as one SQL parameter."""
     return msgspec.json.encode(keys).decode()
 
 

@@ -33,7 +33,7 @@ class UsageDelta(Struct, frozen=True, gc=False):
 
 
 def schedule_usage_delta(spec: ScheduleSpec, stored: Schedule | None) -> UsageDelta:
-    """Return the usage that a schedule or rule adds. Reviving one counts as a new definition."""
+    """Return the change in the namespace's definition count and bytes. Reviving a schedule counts as a new one."""
     is_new = stored is None or stored.deleted_ms is not None
     return UsageDelta(
         spec.namespace, int(is_new), _encoded_size(spec) - (0 if stored is None else _encoded_size(stored.spec))
@@ -41,13 +41,16 @@ def schedule_usage_delta(spec: ScheduleSpec, stored: Schedule | None) -> UsageDe
 
 
 def endpoint_usage_delta(spec: EndpointSpec, stored: Endpoint | None) -> UsageDelta:
-    """Return the usage that an endpoint adds."""
+    """Return the change in the namespace's definition count and bytes if `spec` replaces `stored` (None if new)."""
     before = 0 if stored is None else _encoded_size(stored.spec)
     return UsageDelta(spec.namespace, int(stored is None), _encoded_size(spec.spec) - before)
 
 
 def check_quota(db: sqlite3.Connection, deltas: Iterable[UsageDelta], version: int = STORED_FACTS) -> OpResult | None:
-    """Return the refusal if an apply exceeds a quota. A change that adds no usage always passes."""
+    """Return a refusal if the deltas take a namespace over `MAX_DEFINITIONS` or `MAX_DEFINITION_BYTES`, else None.
+
+    A change that adds no usage always passes.
+    """
     added: dict[str, tuple[int, int]] = {}
     for each in deltas:
         definitions, size = added.get(each.namespace, (0, 0))

@@ -24,6 +24,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
 
     The retry count is reset. Refused while any attempt is unresolved; a successful run needs an override.
     A result from before a restore needs an override too: the run may have been rerun after the backup.
+    So does a job last seen alive. Webhook runs and runs of a deleted schedule are refused.
     """
     found = run_with_history(commit, op.run_id)
     if found is None:

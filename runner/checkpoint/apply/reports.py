@@ -71,6 +71,7 @@ def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *rep
     """Apply reports in order to attempt `n`, store any change, and return the result of the last report.
 
     A missing attempt, or another worker's, yields `no_such_run`. `worker` is None for the owner's own reports.
+    A change of state is audited and also updates the run and, for a webhook, its endpoint's health.
     """
     found = run_with_history(commit, run_id)
     first = None if found is None else find_attempt(found[1].attempts, n)
@@ -114,7 +115,10 @@ def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *rep
 def _store_reported(
     commit: Commit, run: Run, history: RunHistory, reported: Attempt, report: AttemptReport, cause: Cause
 ) -> None:
-    """Store the attempt; if its status changed, update the run and, for a finished delivery, endpoint health."""
+    """Store the attempt; if its status changed, update the run and, for a finished delivery, endpoint health.
+
+    A retry waits at least the `retry_after_ms` of the report.
+    """
     attempt = find_attempt(history.attempts, reported.n)
     assert attempt is not None, "it was read a moment ago"
     if (reported.state, reported.unresolved) == (attempt.state, attempt.unresolved):

@@ -48,7 +48,7 @@ class Restore(Struct, frozen=True):
 
 
 def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
-    """Start a generation inside the caller's transaction, and count the unfinished runs by their new state.
+    """Start a restored backup's new generation in the caller's transaction; count unfinished runs by their new state.
 
     Deliveries continue. Other unfinished runs become Unknown(restored) or stay Cancelling. The owner later records past
     occurrences without a run as Skipped(restored), because they may have run after the backup.

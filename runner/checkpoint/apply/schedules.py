@@ -313,6 +313,7 @@ def _is_within_limits(spec: ScheduleSpec) -> bool:
 
 
 def _refused(reason: str, **detail: str) -> OpResult:
+    """Build a `refused` result with this reason code and the keyword arguments as its detail."""
     return OpResult("refused", reason, detail=dict(detail))
 
 

@@ -41,7 +41,10 @@ def allows_run(targets: Sequence[str], run: Run) -> bool:
 
 
 class ScopeCheck:
-    """Checks one change against target patterns. Each method returns the refusal, or None, and writes nothing."""
+    """Checks one change against the patterns of targets that the caller's credential may run.
+
+    Each check returns the refusal, or None, and writes nothing. Checked schedules are remembered, so use it only once.
+    """
 
     def __init__(self, db: sqlite3.Connection, targets: Sequence[str]) -> None:
         self._db, self._targets = db, targets

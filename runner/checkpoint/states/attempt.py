@@ -269,7 +269,10 @@ def _step_new(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | No
 def _apply_transition(
     rule: Transition, attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> tuple[Attempt, Decision]:
-    """Return the next attempt and decision. If a guard fails, keep a report as evidence and deny anything else."""
+    """Return the next attempt and decision. If a guard fails, keep a report as evidence and deny anything else.
+
+    A permit is answered with its fencing token. An attestation, or a report's message, is added to the evidence.
+    """
     denial = first_denial(rule.unless, attempt, command, facts, now_ms)
     if denial is not None and isinstance(command, REPORTS):
         return with_evidence(attempt, command, facts, now_ms), Kept(denial)

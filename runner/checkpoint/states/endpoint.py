@@ -14,17 +14,23 @@ GONE: Final = 410
 
 
 def health_of(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
-    """Return an endpoint's health. It can be failing while its circuit breaker is still closed."""
+    """Return `off` if disabled, `failing` after `FAILURE_THRESHOLD` consecutive failures, and otherwise `well`.
+
+    An endpoint can be failing while its circuit breaker is still closed.
+    """
     return "failing" if endpoint.failures >= FAILURE_THRESHOLD and not endpoint.off else breaker_state(endpoint)
 
 
 def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
-    """Return the circuit breaker's state, which cluster version 1 records as the endpoint's health."""
+    """Return `off` if disabled, `failing` if the circuit breaker is open, and otherwise `well`.
+
+    Cluster version 1 records this as the endpoint's health.
+    """
     return "off" if endpoint.off else "well" if endpoint.rests_until_ms is None else "failing"
 
 
 def denial_reason(endpoint: Endpoint, now_ms: int) -> Reason | None:
-    """Return why an endpoint accepts no further attempt now, or None."""
+    """Return why an endpoint accepts no attempt now (disabled, circuit breaker open or no free slot), or None."""
     if endpoint.off:
         return Reason.ENDPOINT_OFF
     if endpoint.rests_until_ms is not None and now_ms < endpoint.rests_until_ms:
@@ -46,6 +52,7 @@ def after_attempt(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: i
     """Return the endpoint with its circuit breaker updated for a reported result. Lost attempts do not count.
 
     Consecutive 410 responses to two different runs disable the endpoint.
+    A success closes the breaker; `FAILURE_THRESHOLD` consecutive failures across at least two runs open it.
 
     Args:
         revision: the command's revision, stored if the endpoint recovers.

@@ -106,7 +106,11 @@ def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
 
 
 def may_backfill(verdict: Verdict, schedule: Schedule, *, include_skipped: bool, force: bool) -> bool:
-    """Return whether a backfill with these options runs an occurrence."""
+    """Return whether a backfill with these options runs an occurrence.
+
+    One that never launched runs, but a recorded skip needs `include_skipped`. One that may have launched needs
+    `force`, except a webhook left without a record by a restore. A forbidden one never runs.
+    """
     if verdict.forbidden:
         return False
     if verdict.launch is Launch.NEVER:
@@ -117,7 +121,10 @@ def may_backfill(verdict: Verdict, schedule: Schedule, *, include_skipped: bool,
 
 
 def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
-    """Return whether the current calendar recorded a range. Another one may share its ends and count, yet differ inside."""
+    """Return whether a skip range's times can be recomputed: the schedule's timing has not changed since it began.
+
+    Matching ends and count are not enough, because another calendar may share those, yet differ inside.
+    """
     created_ms, retimed_ms, _ = coverage_of(schedule)
     return skip.first_ms > retimed_ms or created_ms == retimed_ms
 
@@ -163,7 +170,10 @@ def coverage_of(schedule: Schedule) -> Coverage:
 
 
 def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> Coverage:
-    """Return the creation, last retiming and end of earlier definitions, as they are once `spec` is applied."""
+    """Return when the schedule was created and last retimed, and until when earlier definitions planned it.
+
+    The values are those after applying `spec`. Leaving shadow mode counts all time until now as already planned.
+    """
     if stored is None:
         return Coverage(now_ms, now_ms, now_ms)
     before = coverage_of(stored)
@@ -175,7 +185,10 @@ def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> 
 
 
 def has_same_times(spec: ScheduleSpec, stored: Schedule) -> bool:
-    """Return whether a definition yields the same times as the stored one, apart from exclusions and bounds."""
+    """Return whether a definition yields the same times as the stored one, apart from exclusions and bounds.
+
+    Reviving a deleted `every` schedule never does, because its interval restarts.
+    """
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     if stored.deleted_ms is not None and any(isinstance(part, Every) for part in parts):
         return False  # a revived interval has a new anchor

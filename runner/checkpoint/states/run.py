@@ -203,7 +203,11 @@ def is_finished_or_released(history: RunHistory, status: RunStatus) -> bool:
 
 
 def _is_forbidden(history: RunHistory, command: Command) -> bool:
-    """Return whether the run's history rules out this `Reopen` or `Displace`; other commands always pass."""
+    """Return whether the run's history rules out this `Reopen` or `Displace`; other commands always pass.
+
+    An unconfirmed attempt bars `Reopen`, as does a Skipped non-webhook run unless `command.skipped` is set.
+    An Admitted or Accepted last attempt bars `Displace`.
+    """
     match command:
         case Start() | Settle():
             return False
@@ -340,7 +344,7 @@ def _quiesced_if_attested(history: RunHistory, status: RunStatus) -> RunStatus:
 
 
 def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
-    """Return the status of the run's last launch if it has one, else Skipped with reason `why`."""
+    """Return the status of an expired or superseded run: that of its last launch, or else Skipped with reason `why`."""
     return _last_launch_status(history) or RunStatus(_SKIPPED, why)
 
 
@@ -359,7 +363,7 @@ def _is_attested(history: RunHistory) -> bool:
 
 
 def _unconfirmed_status_or(history: RunHistory, otherwise: RunStatus) -> RunStatus:
-    """Return Unknown if an attempt is unconfirmed, Quiesced if one since the last rerun is, else `otherwise`."""
+    """Return Unknown if any attempt is unconfirmed, Quiesced if one was attested since reopening, else `otherwise`."""
     uncertain = [attempt for attempt in history.attempts if attempt.state in UNCERTAIN]
     if uncertain:
         return RunStatus(_UNKNOWN, uncertain[-1].reason)

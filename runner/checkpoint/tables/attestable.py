@@ -25,17 +25,17 @@ FIRST_CURSOR: Final[Cursor] = ("", "", "", 0)
 
 
 def of_incarnation(db: sqlite3.Connection, worker: str, incarnation: str, limit: int) -> list[Attempt]:
-    """Return one incarnation's attestable attempts, ordered by run and number."""
+    """Return up to `limit` of an incarnation's Unknown attempts and unresolved stops, ordered by run and number."""
     return list(queries.attempts_where(db, _BY_INCARNATION, (worker, incarnation, limit)))
 
 
 def iter_attestable(db: sqlite3.Connection, after: Cursor = FIRST_CURSOR) -> Iterator[Attempt]:
-    """Lazily yield attestable attempts after a cursor."""
+    """Yield Unknown attempts and unresolved stops after a cursor, ordered by worker, incarnation, run and number."""
     return queries.attempts_where(db, _AFTER, after)
 
 
 def count_unresolved(db: sqlite3.Connection) -> int:
-    """Count the attestable attempts that are not released."""
+    """Count the Unknown attempts and unresolved stops that are not released, and so still hold pool capacity."""
     count: int = db.execute(_UNRESOLVED).fetchone()[0]
     return count
 

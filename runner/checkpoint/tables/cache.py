@@ -180,6 +180,7 @@ class Cache:
         """Return the enabled notification rules of a namespace, or the cluster's for None.
 
         The rows are cached, so only their definitions are current.
+        Rules for all namespaces are included in both cases.
         """
         found = self._cached.rules.get(namespace)
         if found is None:
@@ -269,7 +270,7 @@ class Cache:
         self._cached.head = self._changes.head = head
 
     def insert_run(self, run: Run) -> None:
-        """Add a run that has no attempt yet, and update the queue, retention and state counters."""
+        """Cache a new run and update the queue, retention and state counters; the next flush inserts it."""
         queue = self.queue_counts(run.schedule_id)
         queue.add(run, 1)
         if run.scheduled_for_ms is not None:
@@ -298,7 +299,7 @@ class Cache:
         self._cache_run(run, self._cached.attempts[run.run_id])
 
     def put_attempt(self, attempt: Attempt) -> None:
-        """Add the next attempt of a run, or change one, and update its pool's occupied slots."""
+        """Add or replace an attempt in the cache and update its pool's occupied slots; the next flush writes it."""
         others, key = self.attempts(attempt.run_id), (attempt.run_id, attempt.n)
         before = find_attempt(others, attempt.n)
         held = holds_capacity(attempt) - (before is not None and holds_capacity(before))
@@ -365,7 +366,7 @@ class Cache:
             self._changes.routine_rows.append(row)
 
     def _update_in_flight(self, before: Run, run: Run) -> None:
-        """Update the in-flight count of a cached endpoint."""
+        """Adjust the endpoint's in-flight count, if it is cached, when a webhook run starts or stops being sent."""
         cached = self._cached.endpoints.get((run.namespace, run.endpoint or ""))
         if cached is not None:
             held = cached.held + (run.state in SENDING) - (before.state in SENDING)

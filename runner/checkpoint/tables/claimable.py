@@ -174,7 +174,7 @@ def _concurrent_runs(
     is_runnable: Callable[[Claimable], bool],
     resume: RunPosition | None,
 ) -> tuple[list[Claimable], RunPosition | None]:
-    """Return about `limit` concurrent runs, oldest first, and the next scan's `resume`.
+    """Return claimable runs that need no overlap slot, up to `limit` per stretch scanned, and the next `resume`.
 
     Any number of one-off jobs may wait for a worker that accepts them. If the oldest runs are such, the scan also
     examines a stretch from `resume`, so that every run is reached, and the newest, so that those start on time.
@@ -245,7 +245,10 @@ def _queue_heads(
 
 
 def _pending_scopes(db: sqlite3.Connection, served: ServedScopes, after: Scope | None) -> tuple[list[Scope], bool]:
-    """Return pool and namespace pairs with Pending runs, wrapping around from `after`, and whether there are more."""
+    """Return pool and namespace pairs with Pending runs, wrapping around from `after`, and whether there are more.
+
+    At most `MAX_SCOPES` pairs are returned, all of them in `served`.
+    """
     found: list[Scope] = []
     for start in (after, None) if after is not None else (None,):
         for scope in _scopes_after(db, served, start):

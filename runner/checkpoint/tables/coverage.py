@@ -47,7 +47,11 @@ def classify(
     shifted: bool = False,
     reproduced: bool = False,
 ) -> Verdict:
-    """Read an occurrence's records and return whether it may have launched, and why. For the flags, see `Evidence`."""
+    """Read an occurrence's records and return whether it never launched, may have launched or was declined, and why.
+
+    `shifted`: a neighbouring record lies at a time that the current calendar does not yield.
+    `reproduced`: the current calendar yields exactly the skip range that holds this time.
+    """
     record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
     if isinstance(record, Run):
         evidence = Evidence(record, queries.attempts(db, record.run_id))
@@ -87,7 +91,10 @@ def _upstream_succeeded(db: sqlite3.Connection, schedule: Schedule, at_ms: int, 
 def schedule_that_ran_target(
     db: sqlite3.Connection, head: Head, spec: ScheduleSpec, at_ms: int, *, same_namespace: bool
 ) -> str | None:
-    """Return `NAMESPACE/NAME` of a retained schedule that may have run the same target at this time, or None."""
+    """Return `NAMESPACE/NAME` of a retained schedule that may have run the same target at this time, or None.
+
+    The search is limited to the namespace of `spec` if `same_namespace` is set or the target uses an endpoint.
+    """
     is_scoped = same_namespace or isinstance(spec.target, WebhookTarget | RemoteTarget)  # endpoints are per namespace
     values = {
         "digest": target_digest(default_target(spec)),
@@ -108,7 +115,10 @@ def schedule_that_ran_target(
 
 
 def skipped_since(db: sqlite3.Connection, head: Head, run: Run) -> tuple[int, int, int]:
-    """Return the first time, last time and count of the replayable skips since a run was created; zeros if none."""
+    """Return the first time, last time and count of the replayable skips since a run was created; zeros if none.
+
+    These are the skips of its schedule, after any restore, that `backfill --include-skipped` could run.
+    """
     after_ms = max(run.scheduled_for_ms or run.created_ms, head.restored_ms or 0)
     values = {"id": run.schedule_id, "run": run.run_id, "after": after_ms, "since": run.created_ms}
     found: tuple[int, int, int] = db.execute(_SKIPPED, values).fetchone()

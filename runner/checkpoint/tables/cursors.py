@@ -30,7 +30,7 @@ class RunCursor:
 
     @classmethod
     def of(cls, row: Run | SkipRange) -> Self:
-        """Return the cursor that points at this row."""
+        """Return the cursor of a run, at its scheduled or trigger time, or of a skip range, at its last time."""
         if isinstance(row, SkipRange):
             return cls(row.last_ms, 0, row.schedule_id)
         at_ms = row.scheduled_for_ms if row.scheduled_for_ms is not None else row.triggered_ms

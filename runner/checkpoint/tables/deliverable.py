@@ -57,6 +57,8 @@ def find_deliverable(
 ) -> tuple[list[Claimable], EndpointKey | None]:
     """Return claimable deliveries and the cursor for the next scan, or None to start over.
 
+    A scan covers at most `MAX_ENDPOINTS` endpoints, each limited by its circuit breaker and its share of the slots.
+
     Args:
         served: pools with capacity and a worker that sends webhooks.
         after: the cursor from the previous scan.
@@ -106,7 +108,10 @@ def _ready_deliveries(
     pool, namespace, name, _ = filter_values
 
     def fetch_runnable(query: str, bound: int, count: int) -> list[tuple[Claimable, bool]]:
-        """Return up to `count` runs of `query` that a worker can take, each with whether it was tried before."""
+        """Return up to `count` runs of `query` that a worker can take, each with whether it was tried before.
+
+        `bound` is the query's time or revision limit. At most `MAX_PASSED_OVER` extra rows are examined.
+        """
         with closing(db.execute(query, (*filter_values, bound, count + MAX_PASSED_OVER))) as rows:
             runs = ((Claimable(run_id, namespace, pool, n, endpoint=name), tried) for run_id, n, tried in rows)
             return list(islice(((run, tried) for run, tried in runs if is_runnable(run)), count))

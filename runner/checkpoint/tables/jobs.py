@@ -104,7 +104,10 @@ def due(db: sqlite3.Connection, now_ms: int, limit: int = -1) -> list[str]:
 
 
 def due_fairly(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
-    """Return up to `limit` due jobs like `due`, but alternate between namespaces if there are more."""
+    """Return the schedule IDs of up to `limit` due jobs, oldest first unless they reach the limit.
+
+    In that case, it alternates between the oldest overall and the oldest in each of up to `MAX_NAMESPACES` namespaces.
+    """
     queues, namespace = [due(db, now_ms, limit)], ("",)
     for _ in range(MAX_NAMESPACES if len(queues[0]) == limit else 0):
         if (namespace := db.execute(_NEXT_NAMESPACE, namespace).fetchone()) is None:

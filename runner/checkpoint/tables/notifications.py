@@ -75,7 +75,7 @@ class Draft(Struct, frozen=True):
 
 
 def subject_key(event: NotificationEvent) -> str:
-    """Return the key that a problem and its recovery share."""
+    """Return `TYPE/SUBJECT`, such as `schedule/NAMESPACE/NAME`: the key that a problem and its recovery share."""
     return f"{SUBJECT_TYPES.get(event.kind, 'schedule')}/{event.subject}"
 
 
@@ -91,7 +91,7 @@ def is_alert(run: Run) -> bool:
 
 
 def global_rules(db: sqlite3.Connection) -> list[ScheduleSpec]:
-    """Return the rules for all namespaces, including disabled ones."""
+    """Return the notification rules that apply to every namespace, including disabled but not deleted ones."""
     rows = db.execute("SELECT spec FROM schedules WHERE listens = 3 AND deleted_ms IS NULL")
     return [msgspec.json.decode(spec, type=ScheduleSpec) for (spec,) in rows]
 

@@ -63,6 +63,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
     """Queue a run for each selected occurrence, with the current definition. They do not count toward `max_runs`.
 
     Selected occurrences are removed from their skip ranges, and Skipped runs are reopened.
+    The result lists the runs and the omitted occurrences. A stale or invalid request, or a freeze, refuses them all.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     reason = NO_SUCH_SCHEDULE if schedule is None else _refusal_reason(commit, schedule, op)
@@ -93,7 +94,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
 
 
 def select_occurrences(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
-    """Classify each occurrence of a backfill, and choose those that its options permit. Writes nothing."""
+    """Return the occurrences that a backfill's options permit, and a report of the omitted ones. Writes nothing."""
     shifted, sliced = frozenset(op.shifted or ()), {at_ms for each in op.slices or () for at_ms in each.instants}
     verdicts = {
         at_ms: coverage.classify(db, head, schedule, at_ms, shifted=at_ms in shifted, reproduced=at_ms in sliced)
@@ -143,6 +144,7 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
     """Queue the run of a past occurrence regardless of the overlap policy, and return its id.
 
     An existing Skipped run is reopened. Queued runs that a backfill overtakes no longer expire.
+    A webhook runs concurrently instead of queuing. The change is audited under `cause`.
     """
     is_webhook = isinstance(schedule.spec.target, WebhookTarget)
     if backlog is not None and not is_webhook and not commit.cache.queue_counts(schedule.schedule_id).backfilled:
@@ -194,7 +196,7 @@ def _update_skipped_definitions(commit: Commit, schedule: Schedule, chosen: Mapp
 
 
 def backfill_unsupported_reason(schedule: Schedule, *, replays: bool = False) -> str | None:
-    """Return why a schedule cannot be backfilled, or None.
+    """Return a reason code if the schedule is manual, in shadow mode or an `after` schedule; otherwise None.
 
     Args:
         replays: `include_skipped` or `force` is set; only then does an `after` schedule have anything to run.
@@ -207,12 +209,15 @@ def backfill_unsupported_reason(schedule: Schedule, *, replays: bool = False) ->
 
 
 def backfillable_until_ms(schedule: Schedule, now_ms: int) -> int:
-    """Return the latest time that a backfill may name; planning will still reach later ones."""
+    """Return the latest time that a backfill may name: the watermark capped at now, or now for an `after` schedule."""
     return now_ms if isinstance(schedule.spec.trigger, After) else min(schedule.watermark_ms, now_ms)
 
 
 def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
-    """Return the reason code for refusing the whole backfill, or None if it may proceed."""
+    """Return the reason code for refusing the whole backfill, or None if it may proceed.
+
+    Causes are a deleted or unsupported schedule, a freeze, a stale plan and invalid times.
+    """
     if schedule.deleted_ms is not None:
         return DELETED
     reason = backfill_unsupported_reason(schedule, replays=bool(op.include_skipped or op.force))

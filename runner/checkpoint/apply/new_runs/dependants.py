@@ -37,6 +37,7 @@ def _record_dependent_occurrence(commit: Commit, schedule: Schedule, run: Run) -
     """Record a dependent occurrence as a run or a skip, once. Return the runs cancelled for it.
 
     A skip for an unsuccessful upstream run is deleted and decided again once that run has succeeded.
+    Shadow mode, pruning or a restore also cause a skip. A backfilled upstream run yields a backfilled run.
     """
     at_ms, succeeded = _scheduled_ms(run), run.state is RunState.SUCCEEDED
     if commit.cache.has_run(schedule.schedule_id, at_ms) or _predates_dependency(commit, schedule, at_ms):

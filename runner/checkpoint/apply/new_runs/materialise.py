@@ -118,7 +118,10 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
 
 
 def _write_missed(commit: Commit, planning: _BatchState, each: Missed) -> None:
-    """Record `planning.blocked`, then a missed range. Occurrences lost to a restore count toward `max_runs`."""
+    """Store the overlap skips collected in `planning.blocked`, then store `each` as a skip range.
+
+    Occurrences lost to a restore count toward `max_runs` of this schedule and of all schedules downstream.
+    """
     schedule = planning.schedule
     _write_blocked(commit, planning)
     _record_skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
@@ -153,7 +156,10 @@ def _cancel_previous(commit: Commit, planning: _BatchState, op: Materialise) -> 
 
 
 def _refusal_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
-    """Return the reason code for refusing the plan, or None if it may be applied."""
+    """Return the reason code for refusing the plan, or None if it may be applied.
+
+    Causes are a disabled schedule, a stale, future or malformed plan, pruning, a freeze and a restore.
+    """
     if not schedule.enabled and not _records_restore(commit, op):
         return "disabled"
     if (op.schedule_revision, op.after_ms) != (schedule.definition_revision, schedule.watermark_ms):
@@ -244,7 +250,7 @@ def _create_run(commit: Commit, planning: _BatchState, due: _Due, decision: Plac
 
 
 def _remaining_skips(commit: Commit, op: Materialise, index: int) -> tuple[int, ...]:
-    """Return a plan's occurrences after the skipped one at `index`, or none if they need separate decisions.
+    """Return the due times after the skipped one at `index` to skip in bulk; empty if each needs its own decision.
 
     A skip leaves the slot unchanged, so the overlap policy would skip the rest for the same reason.
     """

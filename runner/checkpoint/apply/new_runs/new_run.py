@@ -67,7 +67,11 @@ def _build_run(
     scheduled_for_ms: int | None = None,
     trigger_id: str | None = None,
 ) -> Run:
-    """Build a Pending or Skipped run with the schedule's current settings, without storing it."""
+    """Build a Pending or Skipped run with the schedule's current settings, without storing it.
+
+    Its start deadline counts from `placement.counts_from_ms`, or else `at_ms`. A run that is backfilled, or delayed
+    by a backfill, has no deadline unless it is a webhook.
+    """
     spec, retry = schedule.spec, schedule.spec.retry
     skipped = placement.skipped is not None
     from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms

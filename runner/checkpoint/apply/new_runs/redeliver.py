@@ -22,7 +22,7 @@ from fencepost.worker.protocol import WebhookTarget
 
 
 def redeliver(commit: Commit, op: Redeliver) -> OpResult:
-    """Reopen deliveries with a new deadline, and turn missed occurrences into runs.
+    """Reopen webhook runs with a new deadline and turn missed occurrences into runs; at most `MAX_WAITING` in all.
 
     The result lists the items that cannot be sent. If none can, the operation is refused.
     """

@@ -24,7 +24,10 @@ Part = tuple[int, int, int]
 
 
 def stale_slice_reason(db: sqlite3.Connection, schedule: Schedule, slices: Iterable[SkipSlice]) -> str | None:
-    """Return `stale_plan` if a slice no longer fits its range, for example after a concurrent backfill."""
+    """Return `stale_plan` if a slice no longer fits its range, for example after a concurrent backfill.
+
+    A slice lists consecutive occurrences within a stored skip range. Returns None if all slices fit.
+    """
     for each in slices:
         skip = queries.skip_at(db, schedule.schedule_id, each.first_ms)
         if skip is None or not is_partition(skip, _split_at_slice(skip, each)):
@@ -72,7 +75,10 @@ def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause:
 def ranges_with_unknown_times(
     db: sqlite3.Connection, schedule: Schedule, times_ms: Sequence[int], slices: Iterable[SkipSlice]
 ) -> list[dict[str, object]]:
-    """List the ranges around these times that hold skipped occurrences whose original times are unknown."""
+    """List the span, count and reason of skips that a backfill cannot replay because their exact times are unknown.
+
+    These lie inside the replayable skip ranges that overlap the span of `times_ms` and have no entry in `slices`.
+    """
     if not times_ms:
         return []
     sliced = {each.first_ms for each in slices}
