@@ -212,6 +212,8 @@ class Maintenance:
             case Piece():
                 is_wanted = self._integrity.wants_snapshot(message.index) and message.term <= frame.term
                 fits = self._disk_space.has_space_for(message.total - message.offset)
+                if current and not fits and message.offset == 0:
+                    self._receiver.discard_partial()  # it may occupy the space that the next retry needs
                 if current and is_wanted and fits and self._voter.leader == peer and self._voter.role == "follower":
                     answer = self._receiver.store_chunk(peer, message)
                     if answer is not None:

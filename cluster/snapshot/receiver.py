@@ -74,6 +74,11 @@ class SnapshotReceiver:
         if self._check is None or self._check.done():
             self.reset()
 
+    def discard_partial(self) -> None:
+        """Reset the transfer and delete the received file, unless it is complete."""
+        if self._check is None:
+            self.reset()
+
     def abandon_partial(self, sender: str | None = None) -> None:
         """Abandon a partial snapshot, optionally only one from `sender`. A complete one is kept for verification.
 

@@ -204,6 +204,17 @@ def test_c74_a_receiver_whose_disk_fills_up_gives_the_copy_back_and_is_sent_anot
     assert world.installed == 1
 
 
+def test_a_partial_snapshot_is_deleted_to_make_space_for_its_retry(tmp_path):
+    world, leader, late = cluster(tmp_path)
+    world.kill(late)
+    compacted_beyond(world, leader, late)
+    under_way(world, leader, late)
+    partial = world.disks[late].folder / INCOMING
+    assert partial.exists()
+    world.free[late] = RESERVE_BYTES + 1  # not full, but the transfer stalls and its retry does not fit
+    assert world.run_until(lambda: not partial.exists(), 30.0)
+
+
 def test_a_receiver_takes_no_copy_that_would_eat_its_reserve(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
