@@ -55,7 +55,7 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
         code = shell.change(Namespace(key=key, because=arguments.because), api.apply(body, force=arguments.force))
     except Unprocessable as error:
         raise Unprocessable(f"{', '.join(map(str, arguments.file))}: {error}") from error
-    return _prune(to_prune, key, shell) if to_prune else code
+    return _prune(to_prune, key, arguments.because, shell) if to_prune else code
 
 
 def _dry_run(arguments: Namespace, shell: Shell, body: msgspec.Raw, to_prune: Sequence[str]) -> Exit:
@@ -104,7 +104,7 @@ def _confirm_prune(names: Sequence[str], shell: Shell) -> None:
         raise Failure("nothing was changed")
 
 
-def _prune(names: Sequence[str], key: str, shell: Shell) -> Exit:
+def _prune(names: Sequence[str], key: str, because: str | None, shell: Shell) -> Exit:
     """Delete schedules and rules and print each result, in rounds because dependents must be deleted first.
 
     Returns REFUSED, with a warning for each name, if some cannot be deleted.
@@ -117,7 +117,7 @@ def _prune(names: Sequence[str], key: str, shell: Shell) -> Exit:
         refused.clear()
         for name in remaining:
             try:
-                shell.client.change(DELETE_SCHEDULE.call(schedule_name(name)), shell.new_key())
+                shell.client.change(DELETE_SCHEDULE.call(schedule_name(name)), shell.new_key(), because)
             except Failure as error:
                 refused[name] = str(error)
             except Uncertain as error:

@@ -127,3 +127,10 @@ def test_a_set_may_come_from_standard_input(
     monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(b"[[schedule]]\nname = 1\n")))
     assert main([*words, "--config", config]) == 2
     assert "fencepost: -:" in capsys.readouterr().err
+
+
+def test_pruning_records_the_stated_reason(tmp_path, words):
+    with ScriptedVoter(*there("ops/old"), APPLIED, responds_json(200, {})) as voter:
+        assert main([*words, "--yes", "--because=retired", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert "/v1/delete" in voter.requests[-1].line
+    assert "retired" in voter.requests[-1].headers.values()
