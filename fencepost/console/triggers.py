@@ -18,7 +18,7 @@ def describe_trigger(row: ScheduleForm) -> str:
     """Describe when a schedule runs, with its time zone if that matters."""
     words = _describe(row)
     zone = row.timezone.rpartition("/")[2].replace("_", " ")
-    has_clock = zone != "UTC" and any(letter.isdigit() for letter in words) and not row.every_s
+    has_clock = zone != "UTC" and any(letter.isdigit() for letter in words) and not (row.every_s or row.after)
     return f"{words}, {zone}" if has_clock else words
 
 

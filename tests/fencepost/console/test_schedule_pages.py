@@ -62,7 +62,7 @@ def test_a_rule_has_words_or_stands_as_it_is_written(expression: str, words: str
 def test_a_rule_names_its_time_zone_where_that_matters() -> None:
     assert describe_trigger(build(ScheduleForm, RULE | {"cron": "0 7 * * 1-5"})) == "Mon to Fri at 07:00, Berlin"
     assert describe_trigger(build(ScheduleForm, RULE | {"every_s": 5_400})) == "Every 1 h 30 min"
-    assert describe_trigger(build(ScheduleForm, RULE | {"after": "close"})) == "After close"
+    assert describe_trigger(build(ScheduleForm, RULE | {"after": "job2", "timezone": "Europe/Berlin"})) == "After job2"
 
 
 async def test_schedules_in_trouble_come_first(story: incident.IncidentDriver) -> None:
