@@ -32,7 +32,9 @@ from tests.upgrades.replay import Log, replay
 SUITES = (
     "tests/runner/checkpoint",
     "tests/runner/admission",
-    *(f"tests/runner/owner/test_{name}.py" for name in ("accepted_clock", "draining", "loop", "troubles")),
+    *(f"tests/runner/owner/test_{name}.py" for name in ("accepted_clock", "draining", "loop")),
+    *map(str, Path("tests/runner/owner").glob("test_troubles.py")),  # its name in release 3f39708
+    *map(str, Path("tests/runner/owner").glob("test_health_watch.py")),
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
