@@ -22,7 +22,7 @@ from fencepost.cli.shell import (
 )
 from fencepost.client import api
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, InputError
+from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.calls import Subject
 from fencepost.models.commands import Group
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
@@ -88,10 +88,15 @@ def _list_rules(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _test_rule(arguments: Namespace, shell: Shell) -> Exit:
-    """Trigger a test notification; with --wait, follow its first attempt."""
+    """Trigger a test notification; with --wait, follow its first attempt.
+
+    Raises Failure unless the name is a rule's: rules share the trigger route with schedules, which would run their job.
+    """
     name = schedule_name(arguments.rule, "rule")
-    body = ManualBody(name.namespace, name.name)
+    body, rule = ManualBody(name.namespace, name.name), f"{name.namespace}/{name.name}"
     sleep = _sleep_for_wait(arguments, shell)
+    if not shell.client.read(api.definition(rule)).value.notify:
+        raise Failure(f"{rule} is not a notification rule, so nothing was sent or run; see `fencepost notify list`")
     code, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body))
     return code if sleep is None or code is not Exit.DONE else wait_for_first_attempt(result.value.run_id, shell, sleep)
 

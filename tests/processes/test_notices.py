@@ -60,6 +60,8 @@ def test_who_is_on_call_hears_of_a_failure_and_of_the_recovery(tmp_path: Path) -
         flag.touch()
         cluster.cli("trigger", "ops/backup")
         wait_for("the recovery in a notice", lambda: notices(cluster) == 2)
+        mistaken = cluster.cli("notify", "test", "ops/backup")
+        assert (mistaken.returncode, mistaken.stdout) == (1, ""), "a schedule's job must not run as a test"
         cluster.cli("notify", "test", "ops/on-call")
         wait_for("the test, alone", lambda: told()[1:] == ["Test notification from ops/on-call. No action is needed."])
         assert notices(cluster) == 3

@@ -11,6 +11,7 @@ import pytest
 from fencepost.client.api import RunOrRange
 from fencepost.commands import remote
 from fencepost.main import main
+from fencepost.models.definitions import ApplyBody
 from fencepost.models.runs import ShowForm
 from fencepost.models.schedules import Triggered
 from tests.rigs.scripted_voter import ScriptedVoter, hangs_up, problem, responds, responds_json, write_operator_config
@@ -249,6 +250,9 @@ def test_who_waits_no_longer_is_told_that_the_run_goes_on(
     assert "`fencepost cancel r1`" in capsys.readouterr().err
 
 
+RULE = responds(ApplyBody, {"notify": [{"namespace": "ops", "name": "on-call", "command": {"argv": ["true"]}}]})
+
+
 @pytest.mark.parametrize(
     ("asked", "ends"),
     [(("trigger", "ops/disk"), "Skipped"), (("notify", "test", "ops/on-call"), "Skipped without an attempt")],
@@ -264,7 +268,8 @@ def test_who_waits_is_told_what_the_run_waits_for_once_it_lasts(
     words = ["its turn", "a worker", "a worker", "a worker", None]
     looks = [responds(ShowForm, {"state": "Pending", "attempts": [], "waits_for": each}) for each in words]
     ended = responds(ShowForm, {"state": "Skipped", "attempts": []})
-    with ScriptedVoter(responds(Triggered, {"run_id": "r1", "state": "Pending"}), *looks, ended) as voter:
+    lookup = [RULE] if "notify" in asked else []
+    with ScriptedVoter(*lookup, responds(Triggered, {"run_id": "r1", "state": "Pending"}), *looks, ended) as voter:
         assert main([*asked, "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     said = capsys.readouterr().err
     assert [line for line in said.splitlines() if line.startswith("fencepost: ")] == [
@@ -336,7 +341,7 @@ def test_a_test_of_a_rule_says_how_it_was_answered_although_it_is_tried_again(
         for each in ([], [under_way], [{**under_way, "ended_at": "x", **attempt}])
     ]
     with ScriptedVoter(
-        responds(Triggered, {"run_id": "r1", "state": "Pending"}), *(responds(ShowForm, run) for run in runs)
+        RULE, responds(Triggered, {"run_id": "r1", "state": "Pending"}), *(responds(ShowForm, run) for run in runs)
     ) as voter:
         assert (
             main(["notify", "test", "ops/on-call", "--wait", "--config", write_operator_config(tmp_path, voter.url)])
@@ -348,7 +353,9 @@ def test_a_test_of_a_rule_says_how_it_was_answered_although_it_is_tried_again(
 def test_a_notification_test_shows_the_warnings_of_a_successful_attempt(tmp_path, capsys):
     attempt = {"n": 1, "state": "Succeeded", "ended_at": "2026-01-01T00:00:00Z", "tail": "", "evidence": "killed 2"}
     run = {"run_id": "r1", "state": "Succeeded", "attempts": [attempt]}
-    with ScriptedVoter(responds(Triggered, {"run_id": "r1", "state": "Pending"}), responds(ShowForm, run)) as voter:
+    with ScriptedVoter(
+        RULE, responds(Triggered, {"run_id": "r1", "state": "Pending"}), responds(ShowForm, run)
+    ) as voter:
         assert (
             main(["notify", "test", "ops/on-call", "--wait", "--config", write_operator_config(tmp_path, voter.url)])
             == 0
