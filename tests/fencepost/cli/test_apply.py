@@ -132,5 +132,4 @@ def test_a_set_may_come_from_standard_input(
 def test_pruning_records_the_stated_reason(tmp_path, words):
     with ScriptedVoter(*there("ops/old"), APPLIED, responds_json(200, {})) as voter:
         assert main([*words, "--yes", "--because=retired", "--config", write_operator_config(tmp_path, voter.url)]) == 0
-    assert "/v1/delete" in voter.requests[-1].line
-    assert "retired" in voter.requests[-1].headers.values()
+    assert "/v1/delete?because=retired" in voter.requests[-1].line
