@@ -48,7 +48,7 @@ class RefusalAuditor:
         self._has_refusals = asyncio.Event()
 
     def note(self, refusal: Refusal) -> None:
-        """Count a rejection for the next summary."""
+        """Count a rejected request in memory, and wake `run` to include it in the next audit log summary."""
         self._refusals.note(refusal)
         self._has_refusals.set()
 

@@ -152,6 +152,7 @@ class Runner:
         """Return why some or all workers cannot run a target; None if they can or this voter cannot know.
 
         Without a target, check only that a worker serves the pool and namespace.
+        Only tasks and targets with extensions are checked. A new owner at first reports only rejected arguments.
         """
         owned = self._loop.owned
         if owned is None or not (isinstance(target, TaskTarget | None) or extensions_of(target)):

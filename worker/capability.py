@@ -51,10 +51,13 @@ class LaunchCapability:
         return self._token
 
     def __copy__(self) -> NoReturn:
+        """Raise CapabilityMisuse: a copy would allow a second launch."""
         raise CapabilityMisuse("a launch capability cannot be copied")
 
     def __deepcopy__(self, _memo: object) -> NoReturn:
+        """Raise CapabilityMisuse: a copy would allow a second launch."""
         raise CapabilityMisuse("a launch capability cannot be copied")
 
     def __reduce_ex__(self, _protocol: object) -> NoReturn:
+        """Raise CapabilityMisuse: a pickled capability would allow a second launch."""
         raise CapabilityMisuse("a launch capability cannot be pickled")

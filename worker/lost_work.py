@@ -28,7 +28,7 @@ class LostWorkMonitor:
         self._checks = 0
 
     async def run(self) -> None:
-        """Check periodically until cancelled."""
+        """Recheck lost attempts for late outcomes and new evidence every `CHECK_INTERVAL_S`, until cancelled."""
         while True:
             await self.check()
             await asyncio.sleep(CHECK_INTERVAL_S)

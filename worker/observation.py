@@ -26,7 +26,9 @@ class ActiveAttempt(Protocol):
         """The kind of target that the attempt runs."""
 
     @property
-    def pool(self) -> str: ...
+    def pool(self) -> str:
+        """The name of the pool that the attempt counts against."""
+        ...
 
     @property
     def outlives_worker(self) -> bool:

@@ -132,7 +132,7 @@ class OutputLog:
             self._sink.close()
 
     def _run(self) -> None:
-        """Log one chunk of each attempt in turn, until closed."""
+        """Log one chunk of each attempt in turn, and the number of dropped attempts, until closed; sleep when idle."""
         reported = 0
         with suppress(SinkClosed):
             while True:

@@ -176,7 +176,11 @@ class Worker:
         return bool(fresh)
 
     def stop(self, stop: Stop) -> None:
-        """Start stopping an attempt of any incarnation in the background, or report what is known of it."""
+        """Start stopping an attempt of any incarnation in the background, or report what is known of it.
+
+        A missing row is reported as unknown, a lost remote job is reattached and stopped, and a proof of stop is
+        resent. For any other inactive attempt, the request goes only to the ledger.
+        """
         assert self._group is not None, "stop requests arrive only while the worker runs"
         key = (stop.run_id, stop.attempt)
         active, row = self._live.get(key), self._ledger.row(*key)
@@ -202,6 +206,7 @@ class Worker:
             self._track_task(self._group.create_task(resumed.stop()))
 
     def has_disk_space(self) -> bool:
+        """Return whether the engine has enough free disk space for more work."""
         return self._engine.has_disk_space()
 
     def send_output(self, wanted: Sequence[OutputWanted]) -> None:

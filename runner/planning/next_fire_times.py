@@ -131,7 +131,7 @@ class NextFireTimes:
     def schedules_to_read(
         self, now_ms: int, is_quarantined: Callable[[str], bool] = lambda _: False, limit: int = MAX_DUE
     ) -> tuple[str, ...]:
-        """Return the schedules to read in this turn: up to `limit` due ones, then queued ones.
+        """Return this turn's schedules: `limit` due ones (at most `MAX_DUE`), then up to `MAX_COMPUTED` queued ones.
 
         Namespaces take turns in both parts, and each offers its most overdue schedule first.
 

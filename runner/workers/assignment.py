@@ -44,7 +44,7 @@ class WorkerCapacity:
         return self.free if self.occupied is None else min(self.free, self.occupied.free(kind, pool))
 
     def occupy_slot(self, kind: Kind, pool: str) -> None:
-        """Occupy one slot."""
+        """Decrement the free slot count, and count the slot against any limits for this kind and pool."""
         self.free -= 1
         if self.occupied is not None:
             self.occupied.add(kind, pool)

@@ -32,7 +32,7 @@ _RUNS: Final[tuple[Kind, ...]] = ("command", "task", "remote", "pod")
 
 
 def delivery_filter(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:
-    """Return the filter for webhook deliveries."""
+    """Return the pools, namespaces and free slots for which workers can take webhook deliveries now."""
     return _build_filter(_DELIVERIES, capacities, pools)
 
 

@@ -121,7 +121,10 @@ def _response_deadline_passed(attempt: Attempt, now_ms: int) -> bool:
 
 
 def _may_still_send(attempt: Attempt, contact: Contact | None, served_s: float, contact_s: float) -> bool:
-    """Whether a worker reports, or may yet report, that it is still sending. This guards against clock steps."""
+    """Whether a worker that has not timed out lists the webhook as unfinished, or has yet to list all its attempts.
+
+    This keeps a clock step from expiring a request that is still in flight.
+    """
     if _silence_reason(contact, served_s, contact_s) is not None:
         return False
     row = None if contact is None else contact.held.get((attempt.run_id, attempt.n))
@@ -154,7 +157,10 @@ def _since_permit_request_s(permit_request: PermitRequestSeen | None, served_s: 
 
 
 def _fence_reason(attempt: Attempt, contact: Contact | None, *, waited_s: float, timing: Timing) -> str | None:
-    """Return the reason to fence a claim, or None. Fencing is always safe: no permit exists, and none will."""
+    """Return `incarnation_replaced` if the worker restarted, `claim_deadline` after `timing.claim_s`, else None.
+
+    Fencing a claim is always safe: no permit exists, and none will.
+    """
     if contact is not None and contact.incarnation != attempt.incarnation:
         return "incarnation_replaced"
     return "claim_deadline" if waited_s >= timing.claim_s else None

@@ -23,7 +23,7 @@ class HeldPoll:
 
 
 class HeldPolls:
-    """At most one held poll per worker."""
+    """The wake-up signals of the long polls that the owner is keeping open, at most one per worker."""
 
     def __init__(self) -> None:
         self._polls: dict[str, HeldPoll] = {}

@@ -39,7 +39,11 @@ def _why_may_be_running(workers: WorkerRegistry, attempt: Attempt, served_s: flo
 
 
 def awaits_report(workers: WorkerRegistry, attempt: Attempt) -> bool:
-    """Whether the worker has yet to poll, list the attempt, or report a result or status that it has."""
+    """Whether the owner should expect more information about this attempt from its worker.
+
+    True if the worker has not polled, has sent only a partial list without the attempt, lists it as finished,
+    or cannot observe it and has no status report recorded.
+    """
     contact = workers.get(attempt.worker)
     if contact is None:
         return True

@@ -180,7 +180,9 @@ class ServedTime:
 
 
 class WorkerRegistry:
-    """The workers that have polled in this epoch, by name.
+    """The owner's in-memory record of this epoch's workers: each one's latest poll and response, by name.
+
+    It also holds the open long polls (`polls`) and each attempt's latest permit request (`permit_requests`).
 
     Attributes:
         lineage_errors: the latest lineage error of each rejected credential.

@@ -96,7 +96,7 @@ class SlotHolders:
 
 
 class PoolSlots:
-    """A pool's free slots during one turn."""
+    """A pool's free slot count during one turn, and the namespaces that compete for its last slot."""
 
     __slots__ = ("_free", "_holders")
 
@@ -109,7 +109,7 @@ class PoolSlots:
         return self._free > 1 or (self._free == 1 and self._holders.may_take_last(namespace))
 
     def take(self, namespace: str) -> None:
-        """Assign a slot to a namespace."""
+        """Decrement the free slot count, and record that the namespace holds a slot."""
         self._free -= 1
         self._holders.take(namespace)
 

@@ -42,7 +42,10 @@ class TargetSupport:
         return replace(run, extensions=self._by_digest[digest])
 
     def is_runnable(self, run: Claimable) -> bool:
-        """Return whether at least one worker supports the run's target and accepts its arguments."""
+        """Return whether at least one worker supports the run's target and accepts its arguments.
+
+        A run with neither task arguments nor extensions to check always passes, even without workers.
+        """
         return self._any_worker_accepts(self.with_extensions(run))
 
 

@@ -36,7 +36,10 @@ class HeldListing:
         self._due = dict.fromkeys((row.binding.run_id, row.binding.attempt) for row in self._ledger.unanswered())
 
     def next_entries(self) -> list[Held]:
-        """Return the next poll's entries and remember them for `acknowledge`. At `MAX_ITEMS`, more may remain."""
+        """Return the attempts changed since the last acknowledged poll, and remember them for `acknowledge`.
+
+        A listed attempt whose final report was acknowledged has the phase `gone`. At `MAX_ITEMS`, more may remain.
+        """
         self._due.update(dict.fromkeys(sorted(self._changed)))
         self._changed.clear()
         self._sent.clear()

@@ -85,6 +85,7 @@ class HttpAdmission:
     async def __aexit__(
         self, kind: type[BaseException] | None, fault: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Close the HTTP session, if it is open."""
         if self._session is not None:
             await self._session.close()
             self._session = None
@@ -193,7 +194,7 @@ class HttpAdmission:
     def _decode_response(
         self, url: str, status: int, headers: Mapping[str, str], raw: bytes, decode: Callable[[bytes], T]
     ) -> T:
-        """Decode a 200 response with `decode`, or raise RequestFailed. A 421 also updates the route."""
+        """Decode a 200 response with `decode`, or raise RequestFailed. A 421 also puts the owner's URLs first."""
         try:
             if status == _OK:
                 return decode(raw)

@@ -34,7 +34,11 @@ _log = get_logger("worker.pods")
 
 
 def may_purge(pod: Pod, row: LedgerRow | None, answer: Answer | None) -> bool:
-    """Return whether a pod is no longer needed as evidence. `answer` is the owner's latest for a lost row."""
+    """Return whether a pod is no longer needed as evidence. `answer` is the owner's latest for a lost row.
+
+    Without a row, the pod must still be gated; otherwise its final report must be acknowledged. A lost attempt
+    must also be resolved, or have a pruned run and a pod that is not running.
+    """
     if row is None:
         return pod.is_gated  # left by a delayed create; any other pod is for an operator to examine
     if row.answer is None:
@@ -98,7 +102,10 @@ class PodReconciler:
                 _log.warning("pod_cleanup_failed", pod=pod.qualified_name, why=str(error))
 
     async def _report_statuses(self) -> None:
-        """Send the owner each pod's new problems, and its start if a problem preceded it."""
+        """Send the owner each pod's new problems, and its start if a problem preceded it.
+
+        A pod's problems are no longer sent after `_MAX_STATUS_REPORTS` distinct statuses.
+        """
         pods = self._engine.cache.pods
         self._reported = {key: texts for key, texts in self._reported.items() if key in pods}
         reports: dict[Key, AnyReport] = {}

@@ -49,7 +49,7 @@ class LedgerPruner:
         self._timing = timing
 
     async def run(self) -> None:
-        """Prune until cancelled."""
+        """Until cancelled, delete the ledger rows and files of old attempts whose runs the owner has pruned."""
         while True:
             delay_s = await self._prune_batch()
             await asyncio.sleep(delay_s)
@@ -58,6 +58,7 @@ class LedgerPruner:
         """Resend a batch of old reports, delete attempts that the owner has pruned, and return the seconds to wait.
 
         Retention is extended for the other attempts.
+        With more than `MAX_ANSWERED_ROWS` acknowledged rows, the retention period is ignored.
         """
         too_many = self._ledger.answered_count > MAX_ANSWERED_ROWS
         before_ms = self._clock.wall_ms() - (0 if too_many else int(self._timing.retention_s * 1_000))

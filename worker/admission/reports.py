@@ -92,7 +92,10 @@ def status_report(row: LedgerRow, status: str) -> Accept:
 
 
 def command_for_answer(report: PendingReport, answer: Answer) -> Command | None:
-    """Return the ledger command that records an answer, or None if the report must be repeated."""
+    """Return the ledger command that records an answer, or None if the report must be repeated.
+
+    A fence request or forfeit that does not settle the attempt instead records whether a permit exists.
+    """
     if isinstance(report, Accept):
         return AcknowledgeAccept()  # not retried even if denied: the final report supersedes it
     if answer.kind in FINAL:

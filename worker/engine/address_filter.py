@@ -44,12 +44,12 @@ def proxy_connector() -> TCPConnector:
 
 
 async def resolve_allowed(host: str, allowed: Sequence[Network]) -> list[ResolveResult]:
-    """Return the addresses of a host. Raises Forbidden if any is not allowed, and OSError if the lookup fails."""
+    """Return a host's addresses. Raises AddressBlocked if any is not allowed, and OSError if the lookup fails."""
     return await _Resolver(allowed).resolve(host)
 
 
 def check_address(text: str, allowed: Sequence[Network]) -> None:
-    """Raise Forbidden unless an IP address is public or in an allowed network."""
+    """Raise AddressBlocked unless an IP address is public or in an allowed network."""
     address = _unwrap_ipv4(ip_address(text.partition("%")[0]))
     if any(address in network for network in allowed) or _is_public(address):
         return
@@ -85,7 +85,7 @@ class _Resolver(AbstractResolver):
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[ResolveResult]:
-        """Resolve a name in a new thread. Raises Forbidden if any address is blocked, or OSError if lookup fails."""
+        """Resolve a name in a new thread. Raises AddressBlocked if any address is blocked, or OSError on failure."""
         future: Future[list[Any]] = Future()
         threading.Thread(
             target=_getaddrinfo_into, args=(future, host, port, family), name=f"name-{host}"[:40], daemon=True

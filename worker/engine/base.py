@@ -26,7 +26,10 @@ def claim_to_store(claim: Claim) -> Claim | None:
 
 
 class Refused(Exception):
-    """The engine definitely did not start the work. The message is shown to the operator."""
+    """The engine definitely did not start the work. The message is shown to the operator.
+
+    `retry_after_ms` is the delay that a remote service requested before a retry, if any.
+    """
 
     def __init__(self, why: str = "", *, retry_after_ms: int | None = None) -> None:
         super().__init__(why)

@@ -101,7 +101,10 @@ class CommandEngine:
             await asyncio.sleep(_RETRY_S)
 
     def _encode_job(self, claim: Claim, token: int, *, expires_at_s: float) -> bytes:
-        """Resolve a claim's environment and secrets and encode the `Job` for a keeper. Raises Refused."""
+        """Resolve a claim's environment and secrets and encode the `Job` for a keeper. Raises Refused.
+
+        A job is refused for an unusable secret, a user that is not allowed, or a size over `MAX_JOB_BYTES`.
+        """
         binding, target = claim.binding, claim.target
         assert isinstance(target, CommandTarget), "engines get targets of their kind"
         if target.user is not None and target.user not in self._users:
@@ -151,6 +154,7 @@ class CommandEngine:
         raise (TemporarilyRefused if record.not_now else Refused)(record.why)
 
     def has_disk_space(self) -> bool:
+        """Return whether the data directory has enough free space for more work, and log when that changes."""
         return self._disk.is_sufficient()
 
     def read_output(
@@ -200,7 +204,7 @@ class CommandEngine:
 
 
 class CommandWork:
-    """A command started by this or an earlier incarnation. Implements `base.Work`."""
+    """A handle to stop or await a command through its keeper, whichever incarnation started it (`base.Work`)."""
 
     def __init__(self, keeper: Keeper, record: Record, limits: Limits) -> None:
         self._keeper = keeper
@@ -294,7 +298,10 @@ def _default_environment(host_env: Mapping[str, str]) -> dict[str, str]:
 
 
 def _merge_environment(defaults: Mapping[str, str], job_env: Mapping[str, str], user: str | None) -> dict[str, str]:
-    """Return the schedule's variables plus the defaults that do not contradict them."""
+    """Return the schedule's variables plus the defaults that do not contradict them.
+
+    A `user` drops the worker's account variables. Locale defaults that would override the job's are dropped too.
+    """
     dropped = set(_IDENTITY if user is not None else ())  # the keeper looks up the other user's
     if "LANG" in job_env:
         dropped.update(filter(_overrides_lang, defaults))

@@ -78,7 +78,7 @@ class CommandTree:
         return None
 
     def _finish(self) -> None:
-        """Complete the record, append any warnings to standard error, and close the output."""
+        """Mark the record final, with an output tail on failure; append any warnings to stderr and close the output."""
         record, (out, err) = self._record, self._streams
         record.state, record.trouble = "over", ""
         if (record.cause, record.exit_code) != ("exited", 0):
@@ -150,7 +150,10 @@ class CommandTree:
         return self._scan_delay_s
 
     def _next_scan_delay_s(self, past_grace_s: float, *, grows: bool) -> float:
-        """Return a doubling delay, reset if the tree grows past the kill deadline; `past_grace_s` is negative before it."""
+        """Return the delay before the next process scan: it doubles up to `_MAX_SCAN_S` or the grace period's end.
+
+        After that period (`past_grace_s` >= 0), new processes reset it. A reported problem makes it `_STUCK_SCAN_S`.
+        """
         if self._record.trouble:
             return _STUCK_SCAN_S
         if past_grace_s >= 0:  # rescan quickly, before new processes can fork again

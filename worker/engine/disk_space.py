@@ -20,7 +20,7 @@ class DiskSpace:
         self._is_full = False
 
     def is_sufficient(self) -> bool:
-        """Return whether there is enough free space for more work, and log when that changes."""
+        """Return whether `_RESERVE_BYTES` are free, plus `_RECOVERY_BYTES` after a shortage; log each change."""
         found = os.statvfs(self._folder)
         free = found.f_bavail * found.f_frsize
         full = free < _RESERVE_BYTES + (_RECOVERY_BYTES if self._is_full else 0)

@@ -53,6 +53,7 @@ class Engines:
         return Liveness(_UNSUPPORTED_KIND, alive=False) if engine is None else engine.check_liveness(ref)
 
     def has_disk_space(self) -> bool:
+        """Return whether the command engine has enough free disk space for more work."""
         return self._host.has_disk_space()
 
     def read_output(

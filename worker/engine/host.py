@@ -52,6 +52,7 @@ class Process:
 
 
 def boot_id() -> str:
+    """Return the kernel's random boot ID, which changes at every reboot."""
     return (_PROC / "sys/kernel/random/boot_id").read_text().strip()
 
 

@@ -115,7 +115,10 @@ def _submit_to_pool(tracker: Tracker, init: Original, result: Any, pool: Any, /,
 
 
 def _pool_job_is_running(pool: Any, job: int, first_workers: list[Any]) -> bool:
-    """Check a job in the pool's private state, because a terminated or crashed job's result never becomes ready."""
+    """Return whether a `multiprocessing` pool's job may be running; a crash among `first_workers` means it is not.
+
+    In a terminated pool, any live worker counts. Reads private state, as such jobs' results never become ready.
+    """
     if job not in pool._cache:  # noqa: SLF001
         return False
     if pool._state == TERMINATE:  # noqa: SLF001
@@ -210,7 +213,7 @@ async def _await_converting_exit(coro: Any) -> Any:
 
 
 def _called_by_application(tracker: Tracker) -> bool:
-    """Return whether application code is starting the work.
+    """Return whether the nearest caller, skipping `_FORWARDERS`, is in the task's package or outside any library.
 
     Libraries start threads, processes and asyncio tasks that never finish, such as the workers of a connection pool.
     """

@@ -50,7 +50,7 @@ def check_importable(tasks: Mapping[str, Signature]) -> None:
 
 
 class IsolatedTaskEngine:
-    """Implements `base.Engine`.
+    """Runs each attempt of an isolated task in a new Python process, as a command. Implements `base.Engine`.
 
     Attributes:
         names: the isolated tasks.

@@ -50,6 +50,7 @@ class HttpClient:
         """Send a request and return once the response headers have arrived. The caller sets the overall timeout.
 
         Uses the proxy unless the host bypasses it, and never follows redirects.
+        Raises if the address is blocked. If the proxy rejects CONNECT to one address, the host's next one is tried.
         """
         proxy, url, host = self._proxy, request.url, request.url.raw_host or ""
         is_direct = proxy is None or host_matches(host, proxy.bypass)
@@ -67,7 +68,10 @@ class HttpClient:
         return await send(last)
 
     async def _checked_urls(self, url: URL, timeout_s: float | None) -> list[URL]:
-        """Return the URL once for each address of its host, IPv4 first. Raises Forbidden or _LookupFailed."""
+        """Return the URL once for each address of its host, IPv4 first. Raises AddressBlocked or _LookupFailed.
+
+        Plain HTTP is blocked unless the host is an IP address.
+        """
         host = url.raw_host or ""
         # A proxy replaces Host with the URL's host (RFC 9112, 3.2.2), so a name cannot be pinned.
         if url.scheme == "http":

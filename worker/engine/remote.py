@@ -97,6 +97,7 @@ class RemoteEngine:
         self.polled_jobs = 0
 
     async def __aenter__(self) -> Self:
+        """Open the HTTP client."""
         self._client = HttpClient(self._networks, self._proxy)
         return self
 
@@ -269,7 +270,7 @@ class PollFailures:
         self._missing_s: float | None = None
 
     def record(self, fault: InconclusiveResponse, now_s: float) -> None:
-        """Record a failed poll. Raises OutcomeUnknown if the failures have lasted too long."""
+        """Record a failed poll; raise OutcomeUnknown after `missing_s` of JobNotFound or `silent_s` of any failure."""
         if not isinstance(fault, JobNotFound):
             self._missing_s = None
         elif self._missing_s is None:
@@ -373,6 +374,7 @@ class RemoteJob:
                 await self._stop_requested.wait()
 
     def _reason_to_stop(self) -> Literal["stopped", "timeout"] | None:
+        """Return `stopped` after a stop request, else `timeout` once the job's deadline has passed, else None."""
         if self._stop_requested.is_set():
             return "stopped"
         return "timeout" if self._now_s() >= self._deadline_s else None

@@ -197,7 +197,7 @@ def _path_schema(kind: type) -> dict[str, Any]:
 def _describe_parameter(
     parameter: inspect.Parameter, schema: Mapping[str, Any], definitions: Mapping[str, Any]
 ) -> Parameter:
-    """Return the part of a parameter's type that the owner can check without importing the application."""
+    """Return a parameter's name, JSON types, choices and whether it is required, for the owner to check arguments."""
     parts = list(_schema_alternatives(schema, definitions))
     shapes = {each for part in parts for each in _json_types(part)}
     choices = [each for part in parts for each in part.get("enum", ())]

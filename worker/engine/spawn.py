@@ -28,7 +28,10 @@ class NotStarted(Exception):
 
     @classmethod
     def from_os_error(cls, fault: OSError, what: str = "") -> Self:
-        """Convert an OSError, naming `what` if the error has no file name."""
+        """Convert an OSError, naming `what` if the error has no file name.
+
+        Running out of host resources sets `not_now`.
+        """
         named = fault.filename or what
         why = fault.strerror or str(fault)
         return cls(f"{named}: {why}" if named else why, not_now=fault.errno in _OUT_OF_RESOURCES)

@@ -39,7 +39,10 @@ def _needs_loop(function: Function) -> bool:
 
 
 async def _call_in_thread(call: Callable[[], object]) -> object:
-    """Run `call` in a thread and copy its context variables back. Even if cancelled, wait: it may complete the work."""
+    """Run `call` in a thread and copy its context variables back. Even if cancelled, wait: it may complete the work.
+
+    The cancellation is re-raised only if `call` returns a coroutine, which is then closed.
+    """
     context = contextvars.copy_context()
 
     def run() -> object:

@@ -123,6 +123,7 @@ class TaskEngine:
         )
 
     def has_disk_space(self) -> bool:
+        """Return whether the data directory has enough free space for more work, and log when that changes."""
         return self._disk.is_sufficient()
 
     def read_output(
@@ -218,7 +219,10 @@ class Call:
             _log.warning("task_blocks_event_loop", task=self._run.task, run_id=self._run.id, location=location, fix=fix)
 
     def _interrupt(self, cause: str) -> None:
-        """Ask the function to stop and start its grace period. Only the first cause counts."""
+        """Ask the function to stop and start its grace period. Only the first cause counts.
+
+        Tracks its subprocesses' descendants, sets `run.cancelled` and cancels its asyncio task, if any.
+        """
         if self._cause is None and not self._tracker.is_closed:
             self._cause = cause
             self._grace_until_s = self._clock.mono_s() + STOP_GRACE_S

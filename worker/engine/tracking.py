@@ -111,6 +111,7 @@ class Tracker:
                     self._prune()
 
     def _discard(self, key: object) -> None:
+        """Stop tracking the item with this key, if any."""
         with self._lock:
             self._items.pop(key, None)
 

@@ -33,10 +33,12 @@ class WebhookEngine:
         self._clock = clock
 
     async def __aenter__(self) -> Self:
+        """Open the HTTP client."""
         self._client = HttpClient(self._networks, self._proxy)
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        """Close the HTTP client and its connections."""
         await self._client.close()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "Delivery":
@@ -130,7 +132,7 @@ class Delivery:
         return replace(outcome, before_stop=not self._is_stopped)
 
     def _error_outcome(self, fault: Exception, status: int | None) -> Outcome:
-        """Return the outcome for a connection error, without its text, which may contain a secret URL."""
+        """Return a refusal for a blocked address, else a `no_answer` failure; neither quotes a secret URL."""
         if (why := blocked_reason(fault)) is not None:
             return refused_outcome(f"{self._request.host}: {why}", self._clock.wall_ms())
         return self._failure_outcome("no_answer", describe_error(fault), status)

@@ -83,6 +83,7 @@ def retry_after_ms(text: str | None, date: str | None, *, now_ms: int) -> int | 
 
 
 def _parse_http_date_ms(text: str) -> int | None:
+    """Return an HTTP date as Unix milliseconds, assuming UTC if it has no zone; None if it is invalid."""
     try:
         found = parsedate_to_datetime(text)
         # HTTP dates are always GMT, but the asctime format names no zone.

@@ -156,6 +156,7 @@ def update_metadata_checksum(db: sqlite3.Connection) -> None:
 
 
 def _checksum(values: Sequence[object]) -> int:
+    """Return the CRC-32 of the ledger's metadata rows, computed from their repr."""
     return crc32(repr(tuple(values)).encode(errors="replace"))
 
 

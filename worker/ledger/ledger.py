@@ -91,6 +91,7 @@ class Ledger:
             self._close_locks()
 
     def _close_locks(self) -> None:
+        """Close this process's descriptors of the data directory's lock files. Idempotent."""
         while self._locks:
             os.close(self._locks.pop())
 

@@ -8,7 +8,7 @@ _LIVE_PROCESSES: Final = re.compile(r"\balive(?: now)?: process\(es\) \d")
 
 
 def reports_live_processes(evidence: str) -> bool:
-    """Return whether evidence lists processes that were still running. That release recorded this only as text."""
+    """Return whether evidence lists processes that were still running. Old ledgers recorded this only as text."""
     return _LIVE_PROCESSES.search(evidence) is not None
 
 

@@ -226,7 +226,11 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
 
 
 def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[LedgerRow | None, Decision]:
-    """Apply a command to a row (None if it does not exist); return the resulting row and the decision."""
+    """Apply a command to a row (None if it does not exist); return the resulting row and the decision.
+
+    Pure. Denies moves outside `TRANSITIONS` and most changes to an acknowledged row. A late outcome or new evidence
+    for a lost row requires its acknowledgement and clears it, so that the row is reported again.
+    """
     state = row.state if row is not None else None
     target = TRANSITIONS.get((state, type(command)))
     if target is None:
@@ -258,7 +262,10 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
 
 
 def _denial_reason(row: LedgerRow, command: Command) -> Reason | None:
-    """Return the reason to deny a command that the transition table allows, if there is one."""
+    """Return the reason to deny a command that the transition table allows, if there is one.
+
+    Denies consuming an expired or another incarnation's permit, and stopping lost work that is not remote or a pod.
+    """
     if isinstance(command, RecordStop) and row.state is RowState.LOST and row.claim is None and row.kind != "pod":
         return Reason.ILLEGAL_MOVE  # only a remote job or a pod can still be stopped
     if not isinstance(command, Consume):

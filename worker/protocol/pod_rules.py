@@ -109,6 +109,7 @@ def _container_violations(container: Mapping[str, Any], keys: Keys) -> Iterator[
 
 
 def _is_list_of_named_tables(value: object) -> bool:
+    """Return whether the value is a list of dicts that each have a string `name`."""
     return isinstance(value, list) and all(
         isinstance(each, dict) and isinstance(each.get("name"), str) for each in value
     )

@@ -61,7 +61,7 @@ class Taken(Struct, frozen=True):
 
 
 class Occupancy:
-    """Counts a worker's occupied slots."""
+    """Holds a worker's slot limits (`places`) and counts its active attempts by kind and pool, to find free slots."""
 
     __slots__ = ("_by_kind", "_by_pool", "_counts", "_reserved", "_unreserved_by_kind", "places")
 
@@ -109,7 +109,10 @@ class Occupancy:
             self._unreserved_by_kind[of_kind] += count
 
     def _free_in_group(self, group: SlotGroup) -> int:
-        """Return a group's free slots: the smaller of what its kind and its pool have left."""
+        """Return a group's free slots: the smaller of what its kind and its pool have left.
+
+        Pools without dedicated slots share the kind's limit minus all pool reservations, but at least one slot.
+        """
         kind, pool = group
         limit = self.places.of_kind(kind)
         if pool is None:

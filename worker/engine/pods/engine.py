@@ -152,7 +152,7 @@ class PodEngine:
     def _register_job(
         self, key: AttemptKey, execution_id: str | None, began_ms: int, lift_until_s: float = -inf
     ) -> PodJob:
-        """Return a new job that is woken whenever its pod changes, until it is released."""
+        """Create a job with its log, and store it in `_jobs` so that pod changes wake it until it is released."""
         log = PodLog(self.api, self._output, key, self._downloads)
         job = PodJob(self._context, key, log, execution_id=execution_id, began_ms=began_ms, lift_until_s=lift_until_s)
         self._jobs[key] = job

@@ -35,7 +35,11 @@ class Unproven:
 
 
 def assess(pod: Pod) -> Exited | NeverStarted | Unproven | None:
-    """Return what a pod's state proves; None while it is waiting or running normally."""
+    """Return what a pod's state proves; None while it is waiting or running normally.
+
+    `Exited` needs observed container exits, and `NeverStarted` a deletion before the pod had a node. Any other
+    finished or deleted pod, or one on an unreachable node, is `Unproven`.
+    """
     if not pod.spec.node_name:
         return NeverStarted() if pod.is_deleted else None
     if pod.status.phase in _TERMINAL_PHASES:

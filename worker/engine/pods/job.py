@@ -158,7 +158,10 @@ class PodJob:
                 raise
 
     async def _raise_if_unproven(self, verdict: Unproven | None) -> None:
-        """Track how long evidence is overdue; once it is too long, save the log and raise OutcomeUnknown."""
+        """Save the log and raise OutcomeUnknown once the pod is unproven for its grace period plus `engine_missing_s`.
+
+        A verdict without a grace period raises at once. None resets the timer.
+        """
         if verdict is None:
             self._unproven_since_s = inf
             return
