@@ -20,7 +20,7 @@ class CredentialSync:
     """Updates the listeners' credentials whenever they change or a rotated token expires."""
 
     def __init__(self, *, node: Node, memory: CredentialHook, clock: Clock, bearers: Authenticator) -> None:
-        """Install the hooks `memory.on_credentials` and `bearers.catch_up`. `run` fills the listeners' `bearers`."""
+        """Install the hooks `memory.on_credentials` and `bearers.refresh_replicated`. `run` fills `bearers`."""
         self._node, self._clock, self._bearers = node, clock, bearers
         self._changed = asyncio.Event()
         self._caught_up_s = -CATCH_UP_EVERY_S

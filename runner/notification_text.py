@@ -124,7 +124,10 @@ def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, obje
 
 
 def _command_env(draft: Draft) -> dict[str, str]:
-    """Return the subject line and the full text with job output, without control characters."""
+    """Return FENCEPOST_SUBJECT (first headline) and FENCEPOST_NOTICE (events with job output) for a command rule.
+
+    Control characters below the space are removed, except newline and tab.
+    """
     parts = [f"{event_text(each)}\n\n{each.output.strip()}".rstrip() for each in draft.news]
     subject = _headline_and_advice(draft.news[0])[0] + (f", and {draft.count - 1} more" if draft.count > 1 else "")
     env = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *_overflow_lines(draft)])}

@@ -51,7 +51,10 @@ def type_of(value: ParamValue) -> ParamType:
 def resolve_values(
     declared: Mapping[str, Param], given: Mapping[str, ParamValue]
 ) -> dict[str, ParamValue] | ParamError:
-    """Return the typed value or default of every declared parameter, sorted by name, or the first error."""
+    """Return the typed value or default of every declared parameter, sorted by name, or the first error.
+
+    Undeclared names, and values over `MAX_VALUES_BYTES` in total, are errors too.
+    """
     if unknown := given.keys() - declared.keys():
         return ParamError(min(unknown), "unknown", tuple(sorted(declared)))
     values: dict[str, ParamValue] = {}
@@ -89,7 +92,10 @@ def variable_name(name: str) -> str:
 
 
 def bind_values(target: Target, values: Mapping[str, ParamValue]) -> Target:
-    """Return the target with the values added. Its definition was checked to have none of these names."""
+    """Return the target with the values added. Its definition was checked to have none of these names.
+
+    They become PARAM_* variables of a command or pod, arguments of a task, or fields of a JSON request body.
+    """
     if not values:
         return target
     match target:

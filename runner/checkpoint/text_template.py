@@ -12,7 +12,10 @@ _FIELD: Final = re.compile(r"\{(\w+)(?::(.*?))?\}")
 
 
 def fill(template: str, fields: object) -> str:
-    """Substitute the attributes of `fields`. Their values are never interpreted as template syntax."""
+    """Substitute the attributes of `fields`. Their values are never interpreted as template syntax.
+
+    Placeholders are written `{name}`. A `[section]` is dropped if any field in it is None.
+    """
 
     def include(part: re.Match[str]) -> str:
         """Return an optional section's text if all of its fields are set, else an empty string."""

@@ -26,7 +26,7 @@ class DueJobs:
     next_ms: int | None = None
 
     def ops(self, *, may_start: bool, may_prune: bool) -> Iterator[StartJobs | PruneJobs]:
-        """Yield the operations that are needed and allowed."""
+        """Yield the prepared operations to start due one-off jobs and to prune expired ones, each only if allowed."""
         if may_start and self.start is not None:
             yield self.start
         if may_prune and self.prune is not None:
@@ -34,7 +34,11 @@ class DueJobs:
 
 
 def find_due_jobs(db: sqlite3.Connection, now_ms: int, expired_ms: int) -> DueJobs:
-    """Find the jobs that are due by `now_ms` or may have expired by `expired_ms`; one query if there are none."""
+    """Build the ops to start one-off jobs due by `now_ms` and prune those expired by `expired_ms`, where needed.
+
+    They are capped at `MAX_STARTED` and `MAX_PRUNED` jobs. The result also has the earliest job's due time.
+    This takes one query if none is due.
+    """
     next_ms, check_ms = jobs.next_times(db)
     is_due = next_ms is not None and next_ms <= now_ms
     return DueJobs(

@@ -33,7 +33,7 @@ class HealthWatch:
     ) -> Iterator[ClusterTrouble]:
         """Schedule the next check; yield ops that record problems lasting `MIN_DURATION_S` and clear resolved ones.
 
-        Iterating also starts timers for newly `problems` problems and drops those of resolved ones.
+        Iterating also starts timers for new problems and drops those of resolved ones.
         """
         self.next_check_s = served_s + CHECK_EVERY_S
         self._since_s = {each: self._since_s.get(each, served_s) for each in problems}

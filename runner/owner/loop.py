@@ -171,7 +171,7 @@ class Loop:
             self._wake_in(None)
 
     async def _pause_for_quiet_launch(self, owned: OwnedEpoch) -> None:
-        """While a namespace is busy, wait briefly for a quiet one's imminent occurrence or permit request."""
+        """While a namespace has a backlog, wait briefly for an imminent occurrence or permit request of one without."""
         if owned.ended or not owned.backlogs.is_any_busy:
             return
         now_ms = self._estimate_time(owned.time_estimate, owned.now_ms).now_ms
@@ -217,7 +217,10 @@ class Loop:
     async def _plan(
         self, owned: OwnedEpoch, entries: Sequence[QueuedOp], estimate: TimeEstimate, budget: int
     ) -> TurnBatch:
-        """Update the epoch from the checkpoint and choose about `budget` operations; raise `Overtaken` if stale."""
+        """Update the epoch from the checkpoint and choose about `budget` operations; raise `Overtaken` if stale.
+
+        This logs schedules that cannot be planned. A new cluster version makes it list all enabled schedules again.
+        """
         if owned.cluster_version != self._node.cluster_version:
             # Revisit every schedule: the new version may store more about it.
             owned.cluster_version = self._node.cluster_version

@@ -71,7 +71,7 @@ class QueuedOp:
 
 
 class OpQueue:
-    """Lanes of operations, served round-robin. Closed while this voter is not the owner."""
+    """Callers' operations that await a turn, in lanes (`lane_of`) served round-robin. Closed on a non-owner."""
 
     def __init__(self) -> None:
         """Start empty and closed: `put` fails until `open`."""
@@ -82,6 +82,7 @@ class OpQueue:
         self._length = self._bytes = 0
 
     def __len__(self) -> int:
+        """Count the operations in all lanes, including cancelled ones that `drain` has not dropped yet."""
         return self._length
 
     def open(self) -> None:
@@ -94,7 +95,7 @@ class OpQueue:
         self._fail_lanes(list(self._lanes), error)
 
     def close_ordinary(self, error: NotApplied) -> None:
-        """Fail queued and new ordinary operations with `error`, until `open`."""
+        """Fail queued and future edits and new work (the "ordinary" lanes) with `error`, until `open`."""
         self._ordinary_closed = error
         self._fail_lanes([lane for lane in self._lanes if lane[0] == "ordinary"], error)
 
@@ -196,4 +197,5 @@ async def await_results(entries: Sequence[QueuedOp]) -> tuple[OpResult, ...]:
 
 
 def _errors_of_type(outcomes: Iterable[Outcome], kind: type[NotApplied | OutcomeUnknown]) -> Iterator[Exception]:
+    """Lazily yield the outcomes that are instances of `kind`, in order."""
     return (result for result in outcomes if isinstance(result, kind))

@@ -54,7 +54,7 @@ class Backlogs:
 
     @property
     def is_any_busy(self) -> bool:
-        """Whether a namespace was busy as of the last turn."""
+        """Whether, as of the last turn, any namespace was behind on planning or claims within `BUSY_FOR_MS`."""
         return bool(self._busy_until_ms)
 
     def record_turn(self, now_ms: int, unplanned: Collection[str], unclaimed: Iterable[str]) -> None:
@@ -71,19 +71,22 @@ class Backlogs:
         self.launching = _unexpired(self.launching, now_ms)
 
     def record_claim(self, namespace: str, run_id: str, now_ms: int) -> None:
-        """Add a run to `launching` for `LAUNCH_MS` and request a pause, if its namespace is quiet and another busy."""
+        """Add a run to `launching` for `LAUNCH_MS` and request a pause, if its namespace is quiet and another busy.
+
+        Busy means behind on its work within `BUSY_FOR_MS`, and quiet means not busy.
+        """
         if self._busy_until_ms and namespace not in self._busy_until_ms:
             self.launching[run_id] = now_ms + LAUNCH_MS
             self._has_new_claim = True
 
     def record_skips(self, namespace: str, count: int, now_ms: int) -> bool:
-        """Count overlap skips; return whether the namespace has so many that they should be batched."""
+        """Add overlap skips to a leaky bucket; return whether to batch them, above `MANY_SKIPS` a second sustained."""
         drain_ms = max(self._skips_drain_ms.get(namespace, 0), now_ms) + count * 1000 // MANY_SKIPS
         self._skips_drain_ms[namespace] = min(drain_ms, now_ms + 2 * SKIP_BATCH_MS)
         return drain_ms > now_ms + OVERLOADED_AFTER_MS
 
     def overloaded(self, now_ms: int) -> dict[str, int]:
-        """Return the overloaded namespaces in order of name, each with the time when it fell behind."""
+        """Map the namespaces behind for at least `OVERLOADED_AFTER_MS`, in order of name, to when they fell behind."""
         behind = sorted(self.behind_since_ms.items())
         return {name: since_ms for name, since_ms in behind if now_ms - since_ms >= OVERLOADED_AFTER_MS}
 
@@ -129,7 +132,7 @@ class Backlogs:
         return pause_ms
 
     def _quiet_waits_ms(self, now_ms: int, due_ms: Mapping[str, int]) -> list[int]:
-        """Return the time until each quiet namespace in `due_ms` is due; negative if it is overdue."""
+        """Return the time until each namespace in `due_ms` without a recent backlog is due; negative if overdue."""
         return [at_ms - now_ms for name, at_ms in due_ms.items() if name not in self._busy_until_ms]
 
 

@@ -154,6 +154,8 @@ class OwnedEpoch:
     def on_committed(self, op: Op, result: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
         """Update in-memory state and wake polls after an operation has committed.
 
+        A permit request removes its run from `launching`; other operations resume postponed schedules that they change.
+
         Args:
             fire_times: the next occurrence of each schedule planned in the same command.
         """

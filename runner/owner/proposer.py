@@ -59,6 +59,8 @@ class Proposer:
     async def propose(self, owned: OwnedEpoch, items: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
         """Commit ops in order, answer callers and return applied results; bisect to reject or quarantine bad ops.
 
+        Unsupported ops are rejected first. Bisection stops after `MAX_REFUSED` failures, and the rest get `NotApplied`.
+
         Raises:
             Overtaken: another owner's command intervened.
             NotApplied: the node accepts no commands now; unanswered operations were not proposed.
@@ -118,7 +120,7 @@ class Proposer:
 
 
 def _supported_ops(items: Sequence[BatchItem], version: int) -> list[BatchItem]:
-    """Return the operations that the cluster version supports, and reject callers' unsupported ones.
+    """Return the operations that the cluster version supports; reject callers' others and drop the owner's.
 
     Fields that an older version can do without are removed first.
     """

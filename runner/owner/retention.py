@@ -89,6 +89,8 @@ class RetentionScan:
     def due_prunes(self, served_s: float, before_ms: int, is_quarantined: Callable[[str], bool]) -> tuple[Prune, ...]:
         """Return `Prune` operations for the first few queued schedules, if pruning is due. They stay queued.
 
+        At most `MAX_PRUNES` schedules share a budget of `MAX_ROWS` rows.
+
         Args:
             before_ms: runs that finished later are kept.
             is_quarantined: whether pruning a schedule is quarantined.

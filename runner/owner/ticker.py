@@ -18,7 +18,7 @@ def wait_s(until_mono_s: float | None, mono_s: float, pulse_s: float) -> float:
 
 
 class Ticker:
-    """The runner's single scheduling timer."""
+    """The runner's single timer: holds one requested wake-up time, and otherwise ticks every `pulse_s` seconds."""
 
     def __init__(self, *, clock: Clock, pulse_s: float) -> None:
         self._clock = clock

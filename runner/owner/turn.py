@@ -113,7 +113,7 @@ def _is_planning_overdue(owned: OwnedEpoch, now_ms: int) -> bool:
 
 
 def _planning_limit(owned: OwnedEpoch, now_ms: int, budget: int) -> int:
-    """Return how many runs a turn may plan: half its budget, leaving the rest to claim them, or more if overdue."""
+    """Return how many runs a turn may plan: half its budget, leaving the rest to claim them, or 3x if overdue."""
     return budget * 3 if _is_planning_overdue(owned, now_ms) else budget // 2
 
 
@@ -121,6 +121,7 @@ def update_epoch(owned: OwnedEpoch, view: TurnView, timing: Timing, *, check_dea
     """Update the epoch's state from a view; return (schedule ID, error) for schedules that cannot be planned.
 
     This refreshes attempt timers, scan cursors and fire times, and evicts departed workers.
+    It also queues pruning, counts open attempts during shutdown, and after a takeover defers planning for reports.
     """
     if owned.served.served_s < FRESH_POLLS * timing.poll_s:
         _defer_planning_until_reported(owned, view)
@@ -230,6 +231,7 @@ def plan_turn(
     """Choose this turn's operations, without I/O.
 
     This also updates the health watch in `owned`. Edits that must wait are returned in `put_back`.
+    It sets `should_transfer`, rather than declaring workers lost, if most are silent and another voter can take over.
 
     Args:
         entries: callers' operations, in queue order.
@@ -322,7 +324,11 @@ def _plan_before_edit(
 def _deadline_ops(
     view: TurnView, owned: OwnedEpoch, context: TurnContext, timing: Timing, *, lose_silent: bool
 ) -> Iterator[Op]:
-    """Yield the operations for expired attempts, runs, expectations and pauses."""
+    """Yield the operations for expired attempts, runs, expectations and pauses.
+
+    Attempts are checked only with `context.check_deadlines`, and the rest not after an untrusted clock step.
+    `lose_silent` allows declaring the attempts of silent workers lost.
+    """
     contacts, served_s = owned.workers, owned.served.served_s
     if context.check_deadlines:
         yield from overdue_attempt_ops(
@@ -345,7 +351,10 @@ def _deadline_ops(
 def _owner_ops(
     batch: TurnBatch, view: TurnView, owned: OwnedEpoch, caught_up: set[str], context: TurnContext, timing: Timing
 ) -> Iterator[Op]:
-    """Yield health, job, planning, claim and prune ops; record fire times, claims and leftover work in `batch`."""
+    """Yield health, job, planning, claim and prune ops; record fire times, claims and leftover work in `batch`.
+
+    Low disk space and shutdown stop planning and claims. A freeze or clock step stops planning.
+    """
     served_s = owned.served.served_s
     if view.health is not None:
         yield from _health_ops(view.health, owned, context, timing)
@@ -388,7 +397,10 @@ def _plan_due(
 
 
 def _claim_costs(view: TurnView) -> Counter[str]:
-    """Estimate each namespace's claims of existing runs, counted as new runs, which take two operations each."""
+    """Return each namespace's charge against the planning limit: half its claimable runs that fit their pool.
+
+    The limit counts new runs, which take two operations each, whereas an existing run needs only a claim.
+    """
     costs = Counter[str]()
     for (namespace, pool), ready in Counter((run.namespace, run.pool) for run in view.claimable).items():
         if pool in view.pools:
@@ -399,7 +411,10 @@ def _claim_costs(view: TurnView) -> Counter[str]:
 def _claim_ready(
     batch: TurnBatch, view: TurnView, owned: OwnedEpoch, planned: Sequence[Materialise], context: TurnContext
 ) -> list[ClaimOp]:
-    """Return claims for existing and just planned runs; record them and the namespaces left waiting in `batch`."""
+    """Return claims for existing and just planned runs; record them and the namespaces left waiting in `batch`.
+
+    Quarantined claims are left out. The limit is the budget that planning left, but at least half of it.
+    """
     rows, served_s = {row.schedule_id: row for row in view.schedules}, owned.served.served_s
     created = predict_new_runs(planned, rows, view.head.cluster_id, context.now_ms) if view.capacities else ()
     offered = [one for one in (*view.claimable, *created) if not owned.quarantine.contains(claim_key(one), served_s)]

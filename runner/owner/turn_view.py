@@ -113,7 +113,7 @@ class TurnView:
 
 
 def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> TurnView:
-    """Read a turn's data from the checkpoint, all at one revision."""
+    """Read a turn's schedules, open attempts, capacity, claimable runs, deadlines and due jobs, at one revision."""
     head = queries.head(db)
     by_worker = memory.open_attempts(db)
     capacities = _worker_capacity(db, query, by_worker)

@@ -116,7 +116,7 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
 
 
 def _fire_time(row: Schedule, watermark_ms: int, next_ms: int | None, error: str | None = None) -> NextFireTime:
-    """Build a fire time for the schedule's current definition."""
+    """Wrap these times in a `NextFireTime`, with the schedule's namespace, revision and whether runs may overlap."""
     namespace, exclusive = intern(row.spec.namespace), row.spec.overlap != "allow"
     return NextFireTime(namespace, exclusive, row.definition_revision, watermark_ms, next_ms, error)
 
@@ -236,7 +236,7 @@ def planning_cost(row: Schedule, planned: Sequence[Materialise]) -> int:
 
 
 def plan_catch_up(row: Schedule, now_ms: int, skip_cutoffs: Sequence[Cutoff] = ()) -> tuple[list[Materialise], bool]:
-    """Plan a schedule's due occurrences; return the operations and whether they reach `now_ms`.
+    """Plan due occurrences in up to `MAX_CHAINED` operations; return them and whether they reach `now_ms`.
 
     An edit moves the watermark to now, so earlier occurrences must be recorded first or they would be lost. A disabled
     schedule has none.
@@ -297,7 +297,7 @@ def _consecutive_plans(
 
 
 def _plan_once(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, skip_cutoffs: Sequence[Cutoff]) -> Plan:
-    """Make one plan from the watermark, first skipping up to any cutoff.
+    """Make one plan from the watermark: skip up to a pending cutoff, else apply the shadow, webhook or catch-up rule.
 
     A restore skips no webhooks: receivers deduplicate them, and their deadline restarts at the restore.
     """

@@ -24,7 +24,7 @@ class OpenAttempts:
         self._may_cache = False
 
     def flushed(self, attempts: Iterable[Attempt]) -> None:
-        """Buffer changes until their transaction commits."""
+        """Buffer attempts that were written to the open transaction; `committed` moves them into the index."""
         self._flushed.extend(attempts)
 
     def committed(self) -> None:

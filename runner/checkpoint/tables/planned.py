@@ -37,6 +37,7 @@ def scopes_with_work(db: sqlite3.Connection) -> tuple[WorkScope, ...]:
     """Return each combination of pool, kind and namespace that has an enabled schedule or a retained job.
 
     Finished jobs count, because an application that submits without a delay has no job waiting in advance.
+    Schedules and jobs each contribute at most `MAX_PLANNED` scopes.
     """
     return tuple(dict.fromkeys(_distinct_scopes(db, _NEXT) + _distinct_scopes(db, _NEXT_OF_JOBS)))
 

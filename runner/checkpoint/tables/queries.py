@@ -196,7 +196,7 @@ def latest_run_id(db: sqlite3.Connection, schedule_id: str) -> str | None:
 
 
 def run_ids(db: sqlite3.Connection, state: RunState, *, before: str | None = None, limit: int = -1) -> list[str]:
-    """Return the ids of runs in a state, newest first."""
+    """Return up to `limit` (-1 for all) IDs of runs in a state, newest first, starting below the run ID `before`."""
     found = "SELECT run_id FROM runs WHERE state = ? AND run_id < ? ORDER BY run_id DESC LIMIT ?"
     return [row[0] for row in db.execute(found, (state.value, "~" if before is None else before, limit))]
 
@@ -219,7 +219,7 @@ def target(db: sqlite3.Connection, digest: str) -> Target:
     """Return the frozen target that a run or claim names by digest.
 
     Raises:
-        KeyError: no run or schedule ever froze such a target.
+        KeyError: no target with this digest is stored.
     """
     row = db.execute("SELECT target FROM payloads WHERE digest = ?", (digest,)).fetchone()
     if row is None:
@@ -351,7 +351,7 @@ def runs(
 ) -> list[Run | SkipRange]:
     """Return a page of runs and skip ranges, newest first.
 
-    `since_ms` and `until_ms` are inclusive, and `without` lists schedule ids to exclude.
+    `since_ms` and `until_ms` are inclusive, and `without` lists schedule IDs to exclude. `with_jobs` includes one-offs.
 
     With a namespace or schedule filter, each state gets its own index seek, so the cost depends only on the page size.
     """
@@ -431,7 +431,7 @@ def recorded_times(
     """Return the scheduled times of runs and the ends of skip ranges within an inclusive span.
 
     Args:
-        limit: of each kind, the newest or the oldest.
+        limit: applies separately to runs, range starts and range ends; `newest` keeps the latest, else the earliest.
     """
     span = f"schedule_id = ? AND {{0}} BETWEEN ? AND ? ORDER BY {{0}} {'DESC' if newest else 'ASC'} LIMIT ?"
     columns = (("runs", "scheduled_for_ms"), ("skips", "first_ms"), ("skips", "last_ms"))

@@ -48,7 +48,10 @@ def run_key(run_id: str) -> tuple[int, int] | None:
 
 
 def encode(event: Event) -> RoutineRow | None:
-    """Return an event as a row of `routine_events`, or None if that would lose information."""
+    """Return an event as a row of `routine_events`, or None if that would lose information.
+
+    Only event types in `KINDS` qualify, and only with a run ID and without a reason, evidence or fact.
+    """
     kind = KINDS.get((event.op, event.from_state, event.to_state, event.run_state))
     has_details = event.why is not None or event.evidence is not None or event.fact is not None
     if kind is None or has_details or event.attempt == 0 or (key := run_key(event.run_id or "")) is None:

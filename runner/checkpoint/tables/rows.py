@@ -128,5 +128,5 @@ SKIPS: Final = TableWriter("skips", SkipRange)
 
 
 def add_to_run_totals(db: sqlite3.Connection, changes: Iterable[tuple[RunState, int]]) -> None:
-    """Add deltas to the per-state run totals."""
+    """Add deltas to the per-state run totals in the `tallies` table."""
     db.executemany(_COUNT, [(state.value, by) for state, by in changes])

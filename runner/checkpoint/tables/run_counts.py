@@ -16,7 +16,7 @@ RunCount = tuple[str, RunState]
 
 
 class RunCounts:
-    """Counts committed transitions in memory, which saves a write per run.
+    """Counts committed run transitions by schedule ID and state, in memory, which saves a write per run.
 
     The counters reset with the process and may miss transitions at a leader change. Use them for rates, not totals.
     """
@@ -26,7 +26,7 @@ class RunCounts:
         self._flushed: Counter[RunCount] = Counter()
 
     def flushed(self, deltas: Mapping[RunCount, int]) -> None:
-        """Buffer changes until their transaction commits."""
+        """Buffer the open transaction's count deltas; `read` includes them only after `committed`."""
         self._flushed.update(deltas)
 
     def committed(self) -> None:

@@ -56,7 +56,7 @@ class ScheduleHealth(Struct, frozen=True, gc=False):
 def by_name(
     db: sqlite3.Connection, namespaces: Collection[str] | None, after: tuple[str, str], limit: int
 ) -> list[ScheduleHealth]:
-    """Return a page of schedules, ordered by namespace and name."""
+    """Return the health of up to `limit` live schedules after a (namespace, name), without rules or one-off jobs."""
     remaining, values = page_condition(namespaces, after)
     where = f"deleted_ms IS NULL AND listens = 0 AND {remaining}"
     return _select(db, where, (*values, limit), "INDEXED BY schedules_listed")  # others include one-off jobs
@@ -87,6 +87,6 @@ def _namespace_filter(namespaces: Collection[str] | None) -> tuple[str, tuple[st
 
 
 def _select(db: sqlite3.Connection, where: str, values: tuple[object, ...], hint: str = "") -> list[ScheduleHealth]:
-    """Return the schedules that match a trusted SQL condition, by name. The last value is the limit."""
+    """Return health rows matching trusted SQL, by name. The last value is the limit; `hint` is an INDEXED BY clause."""
     rows = db.execute(f"{_SELECT_HEALTH} {hint} WHERE {where} ORDER BY namespace, name LIMIT ?", values)
     return [ScheduleHealth(*row) for row in rows]

@@ -58,6 +58,7 @@ def page(
         limit: how many; -1 for all.
         rules: list notification rules instead.
         match: a substring of NAMESPACE/NAME.
+        only: list just the disabled or the unhealthy schedules.
     """
     kind = "listens > 0" if rules else "listens = 0"  # matches the partial index
     remaining, values = page_condition(namespaces, after)

@@ -79,7 +79,7 @@ def queue_counts(db: sqlite3.Connection, schedule_id: str) -> QueueCounts:
 
 
 def next_queued_run(db: sqlite3.Connection, schedule_id: str) -> str | None:
-    """Return the run that gets a schedule's free slot next, or None."""
+    """Return the ID of the run next in line for the overlap slot, or None: oldest first, with Pending runs last."""
     found = db.execute(_NEXT, (schedule_id,)).fetchone()
     return None if found is None else str(found[0])
 

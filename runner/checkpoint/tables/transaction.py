@@ -141,7 +141,7 @@ class Commit:
         self.mark_changed(f"attempt:{attempt.run_id}.{attempt.n}")
 
     def set_slot_holder(self, schedule_id: str, run_id: str | None) -> None:
-        """Give the schedule's overlap slot to a run, or free it."""
+        """Give the schedule's overlap slot to a run, or free it; update its row revision and mark it as changed."""
         self.cache.update_schedule(schedule_id, slot_run_id=run_id, revision=self.revision)
         self.mark_changed(f"schedule:{schedule_id}")
 

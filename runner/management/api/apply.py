@@ -51,7 +51,7 @@ from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
 
 class InvalidItem(Exception):
-    """An invalid item in the request body."""
+    """An invalid definition in an apply request. Its message is `ITEM: WHY.`, for a 422."""
 
     def __init__(self, item: str, why: str) -> None:
         super().__init__(f"{item}: {why}.")
@@ -72,13 +72,13 @@ class Definitions:
     force: bool | UnsetType = UNSET
 
     def build_op(self, operation: Operation, new_id: NewId) -> Apply:
-        """Build the operation. Each schedule gets a fresh id, used only if its name is new."""
+        """Build the `Apply` of the pools, schedules and endpoints. Each schedule gets a fresh ID, used only if new."""
         schedules = tuple(replace(each, schedule_id=new_id()) for each in self.schedules)
         return Apply(operation, self.pools, schedules, self.endpoints, self.bounded, force=self.force)
 
 
 def check_request(body: ApplyBody, principal: Principal) -> None:
-    """Check an apply's permissions, duplicate names and pool limits.
+    """Check an apply's permissions, and reject an empty body, duplicate names and excessive pool limits.
 
     Raises:
         Problem: 403 or 422, naming the first invalid item.
@@ -110,7 +110,7 @@ def preview(
 ) -> Steps[Read]:
     """Validate the definitions, yielding between them; return the read that lists what an apply would change.
 
-    `targets` are the caller's target patterns, if any.
+    `targets` are the caller's target patterns, if any. `bounded` and `force` are as in `prepare`.
 
     Raises:
         Problem: 422 for an invalid definition, an unknown pool or a schedule with no future run; 409 over quota. The
@@ -124,7 +124,8 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: boo
     """Validate the definitions, yielding between them; return the read that builds the apply's `Change`.
 
     Args:
-        bounded: as in `Apply`.
+        bounded: enforce namespace quotas.
+        force: allow a past `at` that would repeat a run.
 
     Raises:
         Problem: 422 for the first schedule that is invalid or has no future run.
@@ -139,7 +140,10 @@ def empty_op(operation: Operation, _: NewId) -> Apply:
 
 
 def _validate(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Definitions]:
-    """Validate and convert each definition, yielding regularly; raise a 422 for the first invalid one."""
+    """Validate and convert each definition, yielding regularly; raise a 422 for the first invalid one.
+
+    Notification rules become schedules. `bounded` and `force` are only copied into the result.
+    """
     calendars = Calendars()
     found: list[ScheduleSpec] = []
     for i, calendar in enumerate(body.calendars):
@@ -233,7 +237,10 @@ def _prepare(db: sqlite3.Connection, definitions: Definitions, diagnose: Diagnos
 def _check_past_times(
     db: sqlite3.Connection, definitions: Definitions, rows: Sequence[Schedule | None], now_ms: int
 ) -> tuple[list[str], OpResult | None]:
-    """Return a warning for each schedule with a new past `at`, and the refusal if one repeats a run."""
+    """Return a warning for each schedule with a new past `at`, and the refusal if one repeats a run.
+
+    The refusal is for the first such schedule, and is None if `definitions.force` is set.
+    """
     head, warnings, repeated = queries.head(db), list[str](), None
     head = replace(head, now_ms=max(head.now_ms, now_ms))
     for spec, row in zip(definitions.schedules, rows, strict=True):

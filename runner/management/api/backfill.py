@@ -107,7 +107,10 @@ def _build_op(
     skips: Sequence[SkipRange],
     recorded: set[int],
 ) -> Steps[Read]:
-    """Build the span's backfill op and return the read that yields its change or dry run; raise 422 if too large."""
+    """Build the span's backfill op and return the read that yields its change or dry run; raise 422 if too large.
+
+    The op covers the calendar's occurrences, the `recorded` times and the reproducible times in `skips`.
+    """
     enumerated = yield from _enumerate_occurrences(span, schedule, now_ms)
     unplanned = {each.at_ms for each in enumerated.unplanned}
     planned = sorted({*enumerated.instants, *unplanned})
@@ -132,7 +135,10 @@ def _build_op(
 def _change_or_preview(
     db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: Sequence[int]
 ) -> BackfillForm | Change:
-    """Return the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built."""
+    """Return the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built.
+
+    Both take account of `planned` times that an earlier calendar recorded at a shifted time.
+    """
     schedule, head = _backfillable_schedule(db, body), queries.head(db)
     if schedule.definition_revision != op.schedule_revision:
         raise refusal_problem("stale_plan")

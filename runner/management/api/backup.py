@@ -17,6 +17,8 @@ MAX_LAG_ENTRIES: Final = 1_000
 async def get_backup(node: Member, request: Request) -> Reply:
     """Respond with a copy of the database and its SHA-256 digest (RFC 9530).
 
+    A voter over `MAX_LAG_ENTRIES` behind refuses. One that knows no leader responds, but marks the copy as stale.
+
     Raises:
         Problem: 503 if this voter has no usable copy now.
     """

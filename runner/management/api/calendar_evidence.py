@@ -78,7 +78,11 @@ def shifted_occurrences(db: sqlite3.Connection, schedule: Schedule, planned: Seq
 
 
 def _definition_period(schedule: Schedule, at_ms: int) -> tuple[int, int]:
-    """Return the period around `at_ms`, start excluded, as divided by the schedule's creation and last retiming."""
+    """Return the (exclusive, inclusive) bounds within which to look for a shifted record of the occurrence `at_ms`.
+
+    After the last retiming, that is all time since it. Otherwise it is all time up to the schedule's creation or that
+    retiming, whichever is the first at or after `at_ms`.
+    """
     created_ms, retimed_ms, _ = coverage_of(schedule)
     if at_ms > retimed_ms:
         return retimed_ms, MAX_TIMESTAMP_MS

@@ -194,7 +194,10 @@ def _require_enabled(endpoint: Endpoint | None) -> None:
 
 
 def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Selection]:
-    """Return a generator to select the oldest deliveries to resend; raise if the endpoint is not visible or is off."""
+    """Return a generator to select the oldest deliveries to resend; raise if the endpoint is not visible or is off.
+
+    It takes Failed, Skipped and missed deliveries, and Succeeded ones too if `request.delivered` is set.
+    """
     _require_enabled(_visible_endpoint(db, principal, request.endpoint))
     states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if request.delivered else ()))
     since_ms = max(
@@ -218,6 +221,7 @@ def _take_oldest(
 
     Run IDs sort by time and are known before a missed occurrence has a run, so the last one is an exact cursor.
     Deliveries with the same time stay in one batch, unless they alone exceed it.
+    Ranges that the current calendar does not reproduce are left out and returned in `unclear`.
     """
 
     def future_run_id(missed_range: _MissedRange, at_ms: int) -> str:
@@ -276,7 +280,7 @@ def _missed_times(missed: _MissedRange, limit: int) -> Steps[list[int] | None]:
 
 
 def _split_range(missed: _MissedRange, times_ms: Sequence[int]) -> Steps[MissedInstants]:
-    """Split a missed range into these occurrences and the remainder."""
+    """Return the consecutive `times_ms` to redeliver, with the skip ranges that remain before and after them."""
     row, skip = missed.schedule, missed.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     before = yield from _skip_ranges_between(timing, skip.first_ms - 1, times_ms[0] - 1)

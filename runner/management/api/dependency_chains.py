@@ -63,7 +63,10 @@ class DependencyChains:
         return None
 
     def _own_blocker(self, row: Schedule) -> BlockedForm | None:
-        """Return why this schedule itself is blocked, or None. The result is cached per schedule."""
+        """Return why this schedule itself is blocked, or None. The result is cached per schedule.
+
+        Runs with an unconfirmed outcome block it only if they fill its concurrency limit.
+        """
         if row.schedule_id not in self._blockers:
             if row.schedule_id not in self._uncertain:
                 self._uncertain |= slot_queue.unresolved_runs(self._db, [row.schedule_id])
@@ -88,7 +91,10 @@ class DependencyChains:
 
 
 def describe_slot_holder(db: sqlite3.Connection, row: Schedule) -> str | None:
-    """Describe the run that holds a schedule's overlap slot, or return None."""
+    """Return a "blocked by a run that ..." note on the overlap slot's holder, or None if the slot is free.
+
+    The note starts with "skipped if" when the overlap policy would skip the next occurrence.
+    """
     holder = None if row.slot_run_id is None else queries.run(db, row.slot_run_id)
     if holder is None:
         return None

@@ -25,7 +25,7 @@ HOW_TO_GENERATE: Final = (
 
 
 def operation_of(request: Request) -> Operation:
-    """Return the principal, the key and the digest of a change.
+    """Build a change's `Operation`: caller, target patterns, Idempotency-Key, request digest and `because` comment.
 
     The digest covers path, query and body: the same key on another path is another request.
 
@@ -54,7 +54,7 @@ def is_future_key(operation: Operation, now_ms: int) -> bool:
 
 
 def reject_future_key(db: sqlite3.Connection, *, operation: Operation) -> None:
-    """Raise a 400 for a key that is also ahead of checkpoint time, unless it has a stored result."""
+    """Raise a 400 for an idempotency key dated over `SKEW_MS` after checkpoint time, unless it has a stored result."""
     if is_future_key(operation, queries.head(db).now_ms) and queries.stored_result(db, operation.key) is None:
         raise _bad_request(
             "Idempotency-Key is dated over an hour in the future; correct this host's or the client's clock."

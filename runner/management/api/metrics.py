@@ -81,7 +81,8 @@ async def schedule_series(
 
     Args:
         counts: run counters per schedule and state.
-        max_schedules: maximum number of schedules listed by name.
+        max_schedules: maximum number of schedules listed by name, in addition to up to `DEFAULT_SCHEDULE_LIMIT`
+            unhealthy ones; 0 lists neither.
     """
     series, namespaces = _ScheduleSeries(counts, wall_ms), principal.namespaces
     if max_schedules > 0:
@@ -103,7 +104,7 @@ async def schedule_series(
 
 
 class _ScheduleSeries:
-    """Lines of text by family.
+    """Accumulates one scrape's per-schedule Prometheus lines by metric family, adding each schedule only once.
 
     Formatted by hand, because the library takes 8 us per line and a scrape may have 50,000. Names need no escaping.
     """
@@ -148,7 +149,7 @@ class _ScheduleSeries:
 
 
 class _StatusCollector(Collector):
-    """Exposes a status response as metrics."""
+    """A Prometheus collector over one status response, the drained and valid worker names, and the scrape time."""
 
     def __init__(
         self, form: StatusForm, drained: Collection[str], valid_workers: Collection[str], wall_s: float
@@ -215,6 +216,7 @@ class _StatusCollector(Collector):
 
 
 def _gauge(name: str, help_text: str, value: float) -> GaugeMetricFamily:
+    """Build a Prometheus gauge with one unlabelled sample."""
     return GaugeMetricFamily(name, help_text, value=value)
 
 

@@ -41,7 +41,10 @@ def require_access(principal: Principal, namespace: str) -> None:
 
 
 def may_read_output(principal: Principal, run: Run | None = None) -> bool:
-    """Return whether the principal may read the output and evidence of `run`, or of all runs. They can hold secrets."""
+    """Return whether the principal may read the output and evidence of `run`, or of all runs. They can hold secrets.
+
+    Viewers never may. A credential with target patterns may only for a given run that matches them.
+    """
     if principal.targets is not None and (run is None or not allows_run(principal.targets, run)):
         return False
     return principal.role != VIEWER

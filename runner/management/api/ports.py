@@ -53,7 +53,9 @@ class Contact(Protocol):
     """A worker that polls the owner."""
 
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The worker's name, `CREDENTIAL[/INSTANCE]`."""
+        ...
 
     @property
     def incarnation(self) -> str:
@@ -204,10 +206,16 @@ class Voter(Protocol):
     """The parts of this voter that a route may use."""
 
     @property
-    def node(self) -> Member: ...
+    def node(self) -> Member:
+        """This voter's Raft node, which also reads its tables."""
+        ...
 
     @property
-    def owner(self) -> Owner: ...
+    def owner(self) -> Owner:
+        """This voter's interface to the scheduler, present even while another voter is the owner."""
+        ...
 
     @property
-    def bearers(self) -> Authenticator: ...
+    def bearers(self) -> Authenticator:
+        """The authenticator that maps bearer tokens to principals."""
+        ...

@@ -102,7 +102,10 @@ def _typed_response(fields: dict[str, object], model: type) -> dict[str, object]
 
 
 def refusal_problem(code: str, detail: Mapping[str, object] = MappingProxyType({})) -> Problem:
-    """Return the error for one of the state machine's reason codes."""
+    """Return the HTTP error, with advice, for a state machine reason code: 403, 404, 422 or by default 409.
+
+    Its outcome is `not_done`, except for the code `OUTCOME_UNKNOWN`.
+    """
     status = 404 if code.startswith("no_such_") else 422 if code in UNPROCESSABLE else CONFLICT
     if code == OUT_OF_SCOPE:
         status = 403
@@ -122,7 +125,10 @@ def not_found(kind: str, name: str) -> Problem:
 
 
 def not_applied(error: NotApplied) -> Problem:
-    """Return the error for a change that never entered the log."""
+    """Return the error for a change that never entered the log.
+
+    413 if too large, 500 for a failed trial, 429 for a full queue, 409 for low disks or a pending upgrade, else 503.
+    """
     if error.why is NotAppliedReason.TOO_LARGE:
         return Problem(413, "Content Too Large", "The change is too large for one command; split it.", "not_done")
     if error.why is NotAppliedReason.FAILED_TRIAL:

@@ -38,7 +38,7 @@ class Endpoint:
 
 
 class Router:
-    """Collects the endpoints of one resource through decorators."""
+    """Collects one API resource's routes in `endpoints`, through the `get` and `post` decorators."""
 
     def __init__(self) -> None:
         self.endpoints: list[Endpoint] = []
@@ -55,7 +55,10 @@ class Router:
         precondition: Precondition | None = None,
         known_refusal: KnownRefusal | None = None,
     ) -> Callable[[Parse], Parse]:
-        """Return a decorator that registers a request parser for a mutation; `preview` is its dry-run response."""
+        """Return a decorator that registers a request parser for a mutation; `preview` is its dry-run response.
+
+        Before submission, `precondition` may raise a `Problem`, and `known_refusal` may refuse without a log entry.
+        """
         path, body = mutation.path, mutation.body
         responses = (mutation.model,) if preview is None else (mutation.model, preview)
         return lambda parse: self._add(Endpoint("POST", path, parse, responses, body, precondition, known_refusal))

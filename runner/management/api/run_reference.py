@@ -28,6 +28,8 @@ DiagnosingQuery = Callable[[sqlite3.Connection, str, DiagnoseTarget], object]
 def resolve_run(reference: str, principal: Principal, answer: DiagnosingQuery) -> Read:
     """Return a read that resolves a run reference and passes the id to `answer`.
 
+    A reference is a run ID, a unique ID suffix, or NAMESPACE/NAME for the latest run that was not skipped.
+
     Raises:
         Problem: when evaluated: 404 for no visible match, 409 for several.
     """
@@ -84,6 +86,7 @@ class _SuffixSearch:
         return self._continue_search() if self._remaining_states else self._answer_match(db)
 
     def _add_suffix_matches(self, ids: Iterable[str]) -> None:
+        """Add the run IDs that end with the suffix to `_matches`, without checking their visibility."""
         self._matches.update(each for each in ids if each.endswith(self._suffix))
 
     def _continue_search(self) -> Steps[Read]:

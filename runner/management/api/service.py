@@ -171,7 +171,7 @@ class Management:
         """
 
         def query(db: sqlite3.Connection) -> object:
-            """Prepare the change, or return `parsed.again` if its idempotency key already has a stored result."""
+            """Prepare the change, or return `parsed.retry` if its idempotency key already has a stored result."""
             stored = queries.stored_result(db, operation.key)
             return parsed.query(db) if stored is None else parsed.retry
 
@@ -182,7 +182,10 @@ class Management:
     async def _answer_as_owner(
         self, endpoint: Endpoint, parsed: Change | DeferredChange | OwnerRequest, request: Request
     ) -> Reply:
-        """Submit a change or run an owner-only request on this voter, and return the reply."""
+        """Submit a change or run an owner-only request on this voter, and return the reply.
+
+        Any change first has its idempotency key validated and is charged to the caller's rate limit.
+        """
         if not isinstance(parsed, OwnerRequest):
             return await self._submit_change(endpoint, parsed, request)
         if parsed.is_change:
@@ -202,6 +205,7 @@ class Management:
         """Submit a change and return its result, or raise a `Problem` that says whether it may have taken effect.
 
         This charges the rate limit. A failed precondition is checked again after confirming leadership.
+        A refusal that the endpoint's `known_refusal` predicts is returned without a log entry.
         """
         operation = await self._check_key_and_rate(request)
         try:
@@ -231,7 +235,10 @@ class Management:
         )
 
     def _enforce_rate_limit(self, principal: Principal) -> None:
-        """Charge one change to the credential's rate limit, or raise a 429. Standard input is exempt."""
+        """Charge one change to the credential's rate limit, or raise a 429. Standard input is exempt.
+
+        While disks are nearly full, namespace-scoped credentials are limited to `LOW_DISK_CHANGES_PER_S`.
+        """
         if principal is not LOCAL:
             is_disk_low = principal.namespaces is not None and not has_disk_space(self.node.status())
             per_s = LOW_DISK_CHANGES_PER_S if is_disk_low else principal.rate_limit or CHANGES_PER_S

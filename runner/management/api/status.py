@@ -48,6 +48,8 @@ def workers_form(
 ) -> WorkersForm:
     """Return the owner's view of its workers, tasks without a worker, overloaded namespaces and clock state.
 
+    It also lists refused workers and undrained ones that have not polled. Tasks and namespaces stop at `MAX_LISTED`.
+
     Args:
         valid_workers: the names of valid worker credentials; other workers are omitted.
     """

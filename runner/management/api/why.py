@@ -87,6 +87,8 @@ def _enumerate_occurrences(
 ) -> Steps[Read]:
     """Enumerate the stored definition's occurrences in a range, yielding regularly; return the read that explains them.
 
+    Beyond `MAX_WAITING` occurrences, `newest` keeps the latest ones instead of raising.
+
     Args:
         forms: yields the occurrences after a time.
 
@@ -161,6 +163,7 @@ def _explain_all(
     """Explain each occurrence, including recorded ones from earlier definitions.
 
     Raises `Problem` if a definition changed meanwhile, or if there are too many and `newest` is not set.
+    Each explanation includes whether it launched and any backfill command that would run it.
     """
     row = queries.schedule_named(db, span.namespace, span.name)
     chains = DependencyChains(db, diagnose)
@@ -195,6 +198,7 @@ def _deciding_schedule(
     """Return the schedule in a dependency chain that ran or stopped an occurrence, and whether it launched.
 
     Returns None if the occurrence is still undecided.
+    `shifted`: an earlier calendar recorded it at another time. `reproduced`: the calendar places it in a skip range.
     """
     for row, upstream in zip(chain, (*chain[1:], None), strict=True):
         verdict = coverage.classify(db, head, row, at_ms, shifted=shifted and upstream is None, reproduced=reproduced)

@@ -16,7 +16,7 @@ MAX_TIMEOUT_MS: Final = 600_000
 
 
 def endpoint_spec(body: EndpointBody) -> EndpointSpec:
-    """Return an endpoint's definition.
+    """Validate an endpoint's URL, headers, signing secrets, timeout and slots, and return its stored definition.
 
     Raises:
         InvalidDefinition: a part of it is not valid.

@@ -23,7 +23,10 @@ DEFAULT_DELIVERIES: Final = 300
 
 
 def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
-    """Return the definition of a job due at `at_ms`, without a schedule ID; raise `InvalidDefinition` if it is invalid."""
+    """Return the definition of a job due at `at_ms`, without a schedule ID; raise `InvalidDefinition` if it is invalid.
+
+    A webhook job with neither a deadline nor an attempt limit gets `DEFAULT_DELIVERIES` attempts.
+    """
     if not body.id.isprintable():
         raise InvalidDefinition(("id",), "contains a line break or another unprintable character; remove or encode it")
     if body.at is not None and body.delay_ms is not None:

@@ -10,7 +10,10 @@ from fencepost.worker.protocol import WebhookTarget
 
 
 def rule_spec(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
-    """Return a rule as a schedule that events trigger. Raises InvalidDefinition if its settings conflict."""
+    """Return a rule as a schedule that events trigger. Raises InvalidDefinition if its settings conflict.
+
+    A webhook rule retries until its deadline. A command rule gets one attempt, which is released if Unknown.
+    """
     _check_events(body)
     _check_destination(body)
     _check_format(body)

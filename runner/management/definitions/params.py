@@ -20,7 +20,11 @@ _NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,63}")
 
 
 def checked_params(body: ScheduleBody, target: Target) -> dict[str, Param] | UnsetType:
-    """Return the declarations with explicit types, or UNSET if there are none; raise `InvalidDefinition` if one is invalid."""
+    """Validate a schedule's parameters and return them with explicit types, or UNSET if there are none.
+
+    Raises `InvalidDefinition` if they are invalid or too large, clash with a name that the target sets, or lack a
+    default on a schedule that is not manual.
+    """
     if not body.params:
         return UNSET
     if len(body.params) > MAX_PARAMS or len(msgspec.json.encode(body.params)) > MAX_DECLARATION_BYTES:

@@ -41,7 +41,7 @@ _NON_WEBHOOK_KEYS: Final = ("overlap", "max_concurrent", "queue_limit", "catch_u
 
 
 def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> ScheduleSpec:
-    """Return a schedule's stored definition.
+    """Validate a schedule's request body and convert it to its stored definition, filling in defaults.
 
     Args:
         calendars: those of the same request.
@@ -90,7 +90,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
 
 
 def _checked_target(body: ScheduleBody) -> Target:
-    """Return the schedule's single target; raises InvalidDefinition if a setting does not apply to its kind."""
+    """Return the schedule's validated target; raise InvalidDefinition unless it has exactly one and settings fit it."""
     written = [each for each in (body.command, body.webhook, body.call, body.remote, body.pod) if each is not None]
     if len(written) != 1:
         raise InvalidDefinition((), "write exactly one of command, webhook, call, remote and pod")
@@ -124,7 +124,7 @@ def _checked_schedule_webhook(body: ScheduleBody, target: WebhookTarget) -> Webh
 
 
 def checked_webhook(target: WebhookTarget) -> WebhookTarget:
-    """Return a webhook target in its stored form, or raise `InvalidDefinition`."""
+    """Validate a webhook's body and secret fields, or raise `InvalidDefinition`; return it with a POST method unset."""
     _check_body("webhook", target.body)
     if target.method == "GET" and target.body not in {"", "{}"}:
         raise InvalidDefinition(("webhook", "body"), "a GET request has no body; put parameters in the endpoint's url")
@@ -206,11 +206,12 @@ def command_warning(spec: ScheduleSpec) -> str | None:
 
 
 def _has_nul(*parts: Value) -> bool:
+    """Return whether any string contains a NUL character. Secret references are ignored."""
     return any(isinstance(part, str) and "\0" in part for part in parts)
 
 
 def check_command(command: CommandTarget) -> None:
-    """Raise InvalidDefinition if a command could not be launched as written."""
+    """Raise InvalidDefinition for an invalid argv, env, cwd or timeout, a reserved variable or an oversized command."""
     for i, argument in enumerate(command.argv):
         if "\0" in argument or not command.argv[0]:
             raise InvalidDefinition(("command", "argv", i), "an argument holds a NUL byte, or the program has no name")

@@ -65,6 +65,8 @@ class Normalizer:
     def normalize(self, value: object, struct: type[Struct], keys: Keys = ()) -> object:
         """Return a copy of `value`, found at path `keys`, that is ready for conversion to `struct`.
 
+        Recursively, schedule-file keys become field names, durations become integers, and `shell` becomes `argv`.
+
         Raises:
             InvalidDefinition: a value is invalid or ambiguous. Its path uses the keys as they were written.
         """
@@ -88,7 +90,10 @@ class Normalizer:
         return result
 
     def _normalize_field(self, value: object, name: str, struct: type[Struct] | None, keys: Keys) -> object:
-        """Return one field's normalized value, recursing into `struct`; raise `InvalidDefinition` for an overlong list."""
+        """Return one field's normalized value, recursing into `struct`; raise `InvalidDefinition` for an overlong list.
+
+        Dates and the scalars in `STRING_MAPS` become strings, time zones get canonical names, and `params` are checked.
+        """
         if struct is not None:
             if not isinstance(value, list) or struct is CommandTarget:
                 return self.normalize(value, struct, keys)

@@ -183,7 +183,7 @@ def _validated(trigger: SimpleTrigger, timezone: str, keys: Keys) -> SimpleTrigg
 
 
 def _parse_timestamps(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, ...]:
-    """Parse and sort timestamps, rejecting duplicates."""
+    """Parse `at` times to sorted Unix milliseconds; raise InvalidDefinition unless 1 to `MAX_TIMESTAMPS` distinct."""
     if not 1 <= len(texts) <= MAX_TIMESTAMPS:
         raise InvalidDefinition(keys, f"{len(texts)} times are out of range; use 1 to {MAX_TIMESTAMPS}")
     found: dict[int, str] = {}
@@ -213,7 +213,7 @@ def _parse_calendar_entry(index: int, position: int, text: str) -> DateRange:
 
 
 def _with_key_path(keys: Keys, check: Callable[[], T]) -> T:
-    """Call a calendar function, converting its error to a InvalidDefinition at `keys`."""
+    """Return `check()`, converting `BadExpression` to InvalidDefinition at `keys`, or at `timezone` if it is wrong."""
     try:
         return check()
     except BadExpression as error:

@@ -33,6 +33,8 @@ def blocked_form(
 ) -> BlockedForm | None:
     """Return the first condition that blocks a schedule, or None.
 
+    The order is: deleted, disabled, shadow mode, freeze, `uncertain` run, no compatible worker.
+
     Args:
         uncertain: a blocking run with an unconfirmed outcome.
         problem: why workers cannot run its target.
@@ -66,6 +68,7 @@ def _form_from_advice(
     advice: Advice,
     run_id: str | None = None,
 ) -> BlockedForm:
+    """Describe why a schedule is blocked, with the advice's text, summary and command, and any blocking run."""
     return BlockedForm(why, run_id, str(advice), advice.summary, advice.command)
 
 

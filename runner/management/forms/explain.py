@@ -21,7 +21,10 @@ _CAPABILITIES: Final = {REMOTE: "reaches remote engines", POD: "has a [kubernete
 
 
 def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
-    """Explain each unconfirmed or attested outcome. Quoted evidence always has its own paragraph."""
+    """Return paragraphs on a run's unconfirmed attempts, their impact and the next step; if none, on Quiesced ones.
+
+    Quoted evidence always has its own paragraph.
+    """
     uncertain = [attempt for attempt in attempts if _is_uncertain(attempt)]
     if not uncertain:
         return [
@@ -73,6 +76,8 @@ def waiting_reason(
     shared: bool = False,
 ) -> WaitingForm | None:
     """Return what a Pending run waits for; None for any other run.
+
+    The first that applies wins: overlap slot, earlier queued run, backoff, full pool, and otherwise a worker.
 
     Args:
         slot_run_id: the run that owns the schedule's overlap slot.
@@ -156,7 +161,10 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
 
 
 def _may_be_recovered(run: Run, attempt: Attempt) -> bool:
-    """Return whether the job outlives its worker, so that a restarted worker may still recover its result."""
+    """Return whether the job outlives its worker, so that a restarted worker may still recover its result.
+
+    True only if the attempt was lost because its worker fell silent, and has no `last_word`.
+    """
     outlives_worker = run.needs in {REMOTE, POD} or (run.needs is None and run.endpoint is None) or has_keeper(attempt)
     return outlives_worker and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
 
@@ -194,6 +202,7 @@ def _attest_command(attempt: Attempt) -> str:
 
 
 def _with_full_stop(text: str) -> str:
+    """Append a period unless the text ends with `.`, `!` or `?`."""
     return text if text.endswith((".", "!", "?")) else f"{text}."
 
 

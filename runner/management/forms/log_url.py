@@ -13,7 +13,7 @@ _MARGIN_MS: Final = 3_600_000  # for clock skew, and for lines that reach the lo
 
 
 def check_log_url(template: str) -> None:
-    """Raise ValueError unless a template is usable. The message does not quote the URL."""
+    """Raise ValueError, without quoting the URL, unless it is HTTP(S) with no credentials or unknown placeholders."""
     if not template.isprintable() or re.fullmatch(r"https?://[^/?#@\s]+([/?#]\S*)?", template) is None:
         raise ValueError("expected an http:// or https:// URL without spaces or credentials")
     for name in _PLACEHOLDER.findall(template):
@@ -30,4 +30,5 @@ def render_log_url(template: str, run: ShowForm, now_ms: int) -> str:
 
 
 def _unix_ms(timestamp: str) -> int:
+    """Parse an ISO 8601 timestamp to Unix milliseconds."""
     return round(datetime.fromisoformat(timestamp).timestamp() * 1000)

@@ -172,7 +172,7 @@ _NOTES: Final = {"heard": "last report: {}", "after": "the permit expires at {}"
 
 
 def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
-    """Return the problem, with the values from `detail`, and its fix."""
+    """Turn a state machine reason code into a readable summary and fix, naming the values in `detail`."""
     if "param" in detail:
         return Advice(f"parameter {describe_param_error(msgspec.convert(detail['param'], ParamError))}")
     advice, detail = _ADVICE.get(reason, Advice(reason.replace("_", " "))), with_text_fields(detail)

@@ -213,4 +213,5 @@ def _attempt_details(attempt: Attempt) -> AttemptInFull:
 
 
 def _optional_timestamp(ms: int | None) -> str | None:
+    """Format Unix milliseconds as a UTC timestamp; None stays None."""
     return None if ms is None else format_timestamp(ms)

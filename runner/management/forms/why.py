@@ -50,7 +50,7 @@ _MAY_HAVE_RUN: Final = MappingProxyType(
 
 
 def explain_run(at: str, run: Run, blocked: BlockedForm | None) -> WhyForm:
-    """Explain an occurrence that has a run."""
+    """Explain the occurrence `at` by its run's state or, if it is Pending with no compatible worker, by `blocked`."""
     if run.state is RunState.PENDING and blocked is not None and blocked.why == "no_task":
         return WhyForm(at, run.state.value, run.run_id, blocked.says)
     return WhyForm(at, run.state.value, run.run_id, f"its run {describe_run(run)}")
@@ -106,7 +106,7 @@ def explain_dependent(form: ExplainedForm, upstream_record: Run | SkipRange) -> 
 
 
 def explain_unplanned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm:
-    """Return why planning passed an occurrence without recording it."""
+    """Explain a past occurrence with no record: calendar skip, before creation or an edit, `max_runs`, or disabled."""
     created_ms = coverage_of(row).created_ms
     if form.skipped is not None:
         return _explain_without_run(form.at, form.skipped, form.because)
@@ -150,7 +150,10 @@ def with_verdict(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> 
 
 
 def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
-    """Return a backfill command with a `{span}` placeholder, or None if backfill does not apply."""
+    """Return a backfill command with a `{span}` placeholder, or None if backfill does not apply.
+
+    It is offered only for an occurrence since the schedule's creation that certainly never launched.
+    """
     record = verdict.record
     can_run = row.deleted_ms is None and backfill_unsupported_reason(row, replays=True) is None
     if verdict.launch is not Launch.NEVER or verdict.reason == BEFORE_CREATION or not can_run:
@@ -176,7 +179,7 @@ def with_backfill_commands(rows: Iterable[tuple[WhyForm, str | None]]) -> list[W
 
 
 def explain_future(form: ExplainedForm, row: Schedule, blocked: BlockedForm | None, *, is_due: bool) -> WhyForm:
-    """Explain an occurrence that is not planned yet."""
+    """Explain an occurrence that is not planned yet: blocked, over `max_runs`, skipped, due, or going to run."""
     if is_due and form.skipped is None and blocked is not None:
         return WhyForm(form.at, blocked.why, blocked.run_id, blocked.says)
     if is_due and row.reached_max_runs:

@@ -110,7 +110,7 @@ def list_jobs(
 
 
 def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:
-    """Read a job's run, if it has one, and return the response for both."""
+    """Describe a one-off job's settings and state, reading its run if it has one."""
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
     return JobForm(

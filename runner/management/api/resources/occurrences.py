@@ -87,7 +87,7 @@ def get_upcoming(request: Request) -> ParsedRequest:
 
 @router.get("/v1/why", WhyForm)
 def get_why(request: Request) -> ParsedRequest:
-    """Parse a request to explain why a schedule's occurrences in a range ran or not; by default, the last day's."""
+    """Parse a request to explain why a schedule's occurrences ran or not. `from` defaults to a day before `to`."""
     reject_unknown_params(request, {"namespace", "name", "from", "to"})
     full_name, last = parameters.schedule_param(request), request.query.get("to", "")
     if "from" not in request.query:
@@ -187,7 +187,10 @@ def _upcoming_form(
 def _waiting_for_upstream(
     db: sqlite3.Connection, row: Schedule, upstream: Sequence[Schedule], limit: int
 ) -> Iterator[tuple[int, PlannedForm]]:
-    """Return the occurrences that wait for an unfinished upstream run, oldest first."""
+    """Return the occurrences that wait for an unfinished upstream run, oldest first.
+
+    `limit` applies per upstream schedule. There are none once `row` has reached `max_runs`.
+    """
     found = [
         run for each in upstream for run in queries.open_scheduled_runs(db, each.schedule_id, row.watermark_ms, limit)
     ]

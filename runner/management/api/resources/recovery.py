@@ -121,6 +121,7 @@ def parse_cursor(text: str | None) -> Cursor:
 
 
 def attest_op(body: AttestBody, operation: Operation) -> AttestOp:
+    """Convert a request body to the operation which attests that one attempt has stopped."""
     return AttestOp(
         operation=operation,
         run_id=body.run_id,
@@ -134,6 +135,7 @@ def attest_op(body: AttestBody, operation: Operation) -> AttestOp:
 
 
 def attest_incarnation_op(body: AttestIncarnationBody, operation: Operation) -> AttestIncarnationOp:
+    """Convert a request body to the operation which attests that an incarnation's listed attempts have stopped."""
     return AttestIncarnationOp(
         operation=operation,
         worker=body.worker,

@@ -95,7 +95,7 @@ def get_runs(request: Request) -> ParsedRequest:
 
 @router.get("/v1/runs/{id}", ShowForm)
 def get_run(request: Request) -> ParsedRequest:
-    """Parse a request for one run's details, by its ID or a unique suffix of it."""
+    """Parse a request for one run's details: by ID, unique ID suffix, or NAMESPACE/NAME for a schedule's latest run."""
     reject_unknown_params(request, set())
     principal = request.principal
     return resolve_run(

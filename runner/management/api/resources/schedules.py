@@ -217,5 +217,6 @@ def export_definition(db: sqlite3.Connection, principal: Principal, full_name: t
 
 
 def _is_missing_or_deleted(db: sqlite3.Connection, full_name: tuple[str, str]) -> bool:
+    """Return whether no live schedule or notification rule has this (namespace, name)."""
     schedule = queries.schedule_named(db, *full_name)
     return schedule is None or schedule.deleted_ms is not None

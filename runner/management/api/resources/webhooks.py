@@ -86,7 +86,7 @@ def get_notify(request: Request) -> ParsedRequest:
 
 
 def _parse_list_request(request: Request, query: Callable[..., Page]) -> Read:
-    """Parse a request for a list that is ordered by namespace and name."""
+    """Parse the `after` (NAMESPACE/NAME) and `limit` parameters; return a read of `query` with them and the caller."""
     reject_unknown_params(request, {"after", "limit"})
     after, limit = qualified_name_param(request, "after") or ("", ""), int_param(request, default=MAX_ROWS)
     return Read(partial(query, principal=request.principal, after=after, limit=limit))
