@@ -312,7 +312,7 @@ def is_valid_entry(entry: bytes) -> bool:
 
 
 def _check_entries(term: int, append: Append) -> None:
-    """Raise `Malformed` if terms decrease or exceed the leader's, or an entry has an invalid type or size."""
+    """Raise `Malformed` for an invalid entry type or size, or unless terms ascend from 0 to at most the leader's."""
     if append.prev_index == 1 and append.prev_term != 0:
         raise Malformed("the initial entry must have term 0")
     previous = append.prev_term

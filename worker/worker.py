@@ -157,6 +157,7 @@ class Worker:
     async def start_claims(self, claims: Sequence[Claim]) -> bool:
         """Reserve claims in one commit and start the new ones; return whether any was started.
 
+        Each takes a slot, and its output is logged if that is enabled.
         During shutdown they are fenced immediately, so that their runs need not wait for the claim deadline.
         """
         assert self._group is not None, "claims arrive only while the worker runs"
@@ -196,7 +197,7 @@ class Worker:
             self._track_task(self._group.create_task(self._ledger.step(*key, RecordStop())))
 
     def _stop_lost_remote_job(self, row: LedgerRow) -> None:
-        """Resume polling a lost remote job in the background, occupying a slot, and request its stop."""
+        """If a lost remote job can be reattached, poll it in the background, occupying a slot, and request its stop."""
         assert self._group is not None, "stop requests arrive only while the worker runs"
         work = self._engine.reattach(recovery.work_ref(row))
         if work is not None:

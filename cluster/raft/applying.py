@@ -75,7 +75,10 @@ class ApplyScheduler:
         return self._yielded
 
     def must_apply_now(self, *, follows: bool) -> bool:
-        """Return whether a committed entry must be applied now, updating a follower's backlog counters."""
+        """Return whether a committed entry must be applied now, updating a follower's backlog counters.
+
+        Only a follower may defer: a small, recent backlog of commands and no-ops that no read is waiting for.
+        """
         applied, committed = self._checkpoint.applied_index, self._apply_limit
         if committed <= applied:
             return False

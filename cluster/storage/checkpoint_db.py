@@ -461,7 +461,7 @@ class CheckpointStore:
     def close_for_replacement(self) -> None:
         """Close the file and remove its empty WAL, so that a snapshot can replace it. Call `reopen()` next.
 
-        Its checksums and any quarantined corrupt file are deleted too.
+        Its checksums and any quarantined corrupt file are deleted too, durably. Raises `FailStop` on failure.
         """
         self.close()
         with fail_stop_on_error("removing the WAL of checkpoint.db"):

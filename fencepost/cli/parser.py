@@ -70,7 +70,7 @@ class Parser(argparse.ArgumentParser):
         raise InputError(f"{message} (see `{self.prog} --help`)")
 
     def _check_value(self, action: argparse.Action, value: object) -> None:
-        """Report a usage error for an invalid choice, suggesting the nearest one instead of listing all."""
+        """Report a usage error for an invalid choice, suggesting a synonym or the nearest one, or else listing all."""
         if action.choices is not None and value not in action.choices:
             kind = "command" if isinstance(action.choices, dict) else action.dest
             word, known = str(value), list(map(str, action.choices))

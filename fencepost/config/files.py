@@ -298,7 +298,10 @@ def sibling_recovery_config(path: Path) -> str | None:
 def _load_node_tls(
     file: TomlFile, form: _NodeForm, listen: Listen, voters: Mapping[str, str], admission_urls: tuple[str, ...]
 ) -> NodeTls | None:
-    """Load a voter's TLS files, if any. Raises InputError if a listener would be exposed without encryption."""
+    """Load a voter's TLS files, if any.
+
+    Raises InputError for an exposed listener without encryption or, with TLS, an HTTP URL or a non-DNS voter name.
+    """
     if form.tls is None:
         require_encryption(file, "cluster", listen.cluster.host, form.insecure_network)
         if listen.probes is not None:

@@ -463,7 +463,10 @@ def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:
 
 
 def _check_management(voters: Mapping[str, Probe], *, voter_runs: bool) -> Check:
-    """Check that some management listener accepts the credential. They use loopback, so only local ones respond."""
+    """Check that some management listener accepts the credential. They use loopback, so only local ones respond.
+
+    If all refuse the connection, that is an error only if a voter runs on this host (`voter_runs`).
+    """
     accepting = [url for url, probe in voters.items() if probe.status == HTTPStatus.OK]
     if accepting:
         return (

@@ -175,7 +175,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
 def _worker_capacity(
     db: sqlite3.Connection, query: TurnQuery, attempts: AttemptsByWorker
 ) -> tuple[WorkerCapacity, ...]:
-    """Return the free capacity of the workers in `query.available_workers`, excluding drained and retired ones."""
+    """Return the free capacity of `query.available_workers`, omitting full, stale, drained and retired ones."""
     incarnations = {(contact.worker, contact.incarnation) for contact in query.available_workers}
     excluded = {key for key in incarnations if queries.is_drained_or_retired(db, *key)}
     return tuple(

@@ -38,7 +38,10 @@ class ChildTaskExit(BaseException):
 
 @cache
 def install() -> None:
-    """Patch thread, process and pool APIs process-wide, once, so that work started by a task is tracked."""
+    """Patch thread, process and pool APIs process-wide, once, so that work started by a task is tracked.
+
+    Children that a task forks also get the default SIGTERM and SIGINT handling.
+    """
     forks.reset_signals_in_children(
         lambda: CURRENT_TRACKER.get() is not None or hasattr(threading.current_thread(), _MARK)
     )

@@ -87,7 +87,7 @@ def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None) -> str
 
 
 def loss_command(row: LedgerRow, engine: Engine) -> MarkLost:
-    """Return the command that marks a row lost, with its last phase and the host's current state as evidence."""
+    """Return the command that marks a row lost, citing its last phase and, if it was consumed, the host's state."""
     if row.state is RowState.RESERVED:
         return MarkLost(
             "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"

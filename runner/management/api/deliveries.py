@@ -249,7 +249,7 @@ def _take_oldest(
         candidates = [run_id for at_ms, run_id in runs if at_ms <= last_ms]
         candidates += [future_run_id(missed_range, at_ms) for missed_range, times_ms in missed for at_ms in times_ms]
         cursor = sorted(candidates)[:MAX_WAITING][-1]
-        runs = [missed_range for missed_range in runs if missed_range[1] <= cursor]
+        runs = [run for run in runs if run[1] <= cursor]
         missed = [
             (missed_range, [at_ms for at_ms in times_ms if future_run_id(missed_range, at_ms) <= cursor])
             for missed_range, times_ms in missed
