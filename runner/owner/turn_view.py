@@ -120,7 +120,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     pools = memory.pools(db) if capacities else {}
     support = TargetSupport(db, [each.contact for each in capacities])
     found: list[Claimable] = []
-    scan_cursors: dict[Kind, ScanCursor] = {}
+    scan_cursors = dict(query.scan_cursors)  # kinds without a free slot keep their position
     for kind, runs in run_filters(capacities, pools).items():
         ready, scan_cursors[kind] = find_claimable(
             db,

@@ -138,12 +138,17 @@ def find_claimable(
     `Run.needs` values ("" for commands), and `is_runnable` a further filter. Set `only_notifications` during a freeze.
     Up to `spare` concurrent runs beyond `free_slots` are returned, because the oldest may be quarantined.
     """
+    if not served:
+        return (), cursor
     scopes, more = _pending_scopes(db, served, cursor.scope)
     capability_list = "\n".join(("", *sorted(capabilities), ""))  # a name holds no newline
     per_scope = max(MAX_SCHEDULES // max(len(scopes), 1), 1)
     found: dict[str, Claimable] = {}
-    within: dict[Scope, str] = {}
-    concurrent: dict[Scope, RunPosition] = {}
+    # A scope that is not scanned keeps its position. Restarting would starve its later schedules when slots are scarce.
+    unscanned = {each for each in (*cursor.within, *cursor.concurrent) if more or not _is_served(each, served)}
+    unscanned.difference_update(scopes)
+    within = {scope: position for scope, position in cursor.within.items() if scope in unscanned}
+    concurrent = {scope: position for scope, position in cursor.concurrent.items() if scope in unscanned}
     for pool, namespace in scopes:
         values = {
             "pool": pool,
@@ -165,6 +170,13 @@ def find_claimable(
         if end is not None:
             within[pool, namespace] = end
     return tuple(found.values()), ScanCursor(scopes[-1] if more else None, within, concurrent)
+
+
+def _is_served(scope: Scope, served: ServedScopes) -> bool:
+    """Return whether `served` includes this pool and namespace."""
+    pool, namespace = scope
+    namespaces = served.get(pool, frozenset())
+    return namespaces is None or namespace in namespaces
 
 
 def _concurrent_runs(

@@ -66,6 +66,8 @@ def find_deliverable(
         is_runnable: whether an available worker supports a delivery.
         only_notifications: the cluster is frozen, and no other delivery would be granted a claim.
     """
+    if not served:
+        return [], after  # restarting would starve the later endpoints when slots are scarce
     found: list[Claimable] = []
     free = dict(free_slots)
     for seen, key in enumerate(_waiting_endpoints(db, served, after), 1):

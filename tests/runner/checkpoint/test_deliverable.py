@@ -73,3 +73,8 @@ def test_a_look_costs_the_same_however_much_waits() -> None:
         return counted[0]
 
     assert steps(500) <= steps(5) + 2
+
+
+def test_a_scan_without_free_slots_keeps_its_position():
+    driver, position = waiting(), ("b", "x", "hook")
+    assert looks.find_deliverable(driver.db, {}, driver.now_ms, position, {}) == ([], position)

@@ -4,6 +4,8 @@ import asyncio
 
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.runner.checkpoint.tables.claimable import ScanCursor, find_claimable
+from tests.rigs.checkpoint import owned_checkpoint
 from tests.rigs.clock import simulate
 from tests.rigs.rows import spec
 from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
@@ -86,3 +88,27 @@ def test_what_nobody_serves_holds_up_nobody() -> None:
             assert await claimed(FakeWorker(one, slots=1, pools=frozenset({"default"})), 2) == ["a2", "a2"]
 
     simulate(story)
+
+
+def test_frequent_schedules_take_turns_for_a_scarce_slot():
+    async def story():
+        one = voter()
+        async with running(one):
+            specs = [spec(f"s{n}", schedule_spec.Every(1), schedule_id=f"id-{n}") for n in range(6)]
+            await one.apply(*specs, pools=(schedule_spec.PoolSpec("default", 64),))
+            worker, started = FakeWorker(one, slots=1), set()
+            for _ in range(12):
+                claim = await worker.launched()
+                started.add(claim.schedule)
+                await asyncio.sleep(1.5)
+                await worker.report(worker.finish(claim))
+                worker.drop(claim)
+            assert len(started) == 6
+
+    simulate(story)
+
+
+def test_a_full_pool_keeps_its_scan_position_and_an_emptied_one_drops_it():
+    driver, cursor = owned_checkpoint(), ScanCursor(within={("full", "a"): "id-3", ("empty", "a"): "id-5"})
+    _, after = find_claimable(driver.db, {"empty": None}, driver.now_ms, cursor)
+    assert after.within == {("full", "a"): "id-3"}
