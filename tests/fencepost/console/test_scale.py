@@ -1,6 +1,6 @@
 """Each page costs the same, however many schedules and runs there are."""
 
-import time
+import cProfile
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
@@ -10,11 +10,11 @@ from tests.rigs import payouts
 from tests.rigs.bulk_rows import insert_bulk_rows
 from tests.rigs.console import console
 
-MOST_S = 0.05
+MAX_CALLS = 70_000  # about 50 ms, counted in function calls so that machine load does not matter
 
 
 @pytest.mark.host
-async def test_with_ten_thousand_schedules_a_page_is_drawn_within_50_ms_of_cpu() -> None:
+async def test_with_ten_thousand_schedules_rendering_a_page_takes_bounded_work() -> None:
     voters = payouts.voters(bad=True)
     insert_bulk_rows(voters[0])
     async with console(voters) as site:
@@ -24,10 +24,8 @@ async def test_with_ten_thousand_schedules_a_page_is_drawn_within_50_ms_of_cpu()
             if "{" in page.path:
                 continue
             facts = await site.site._page_data(page, make_mocked_request("GET", f"/{page.path}"), session)
-            took = []
-            for _ in range(5):
-                began_s = time.process_time()
+            site.site.renderer.render(page.template, facts)  # compiles the templates
+            with cProfile.Profile() as profile:
                 text = site.site.renderer.render(page.template, facts)
-                took.append(time.process_time() - began_s)
-            assert min(took) < MOST_S, page.path
+            assert sum(each.callcount for each in profile.getstats()) < MAX_CALLS, page.path
             assert len(text) < 500_000, f"{page.path} shows more than anybody reads"
