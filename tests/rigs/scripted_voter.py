@@ -27,32 +27,43 @@ class ScriptedVoter:
 
     def __init__(self, *responders: Responder) -> None:
         self._responders = responders
-        self._listening = socket.create_server(("127.0.0.1", 0))
+        self._reserved = socket.socket()  # keeps other tests off the port after listening stops
+        self._reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self._reserved.bind(("127.0.0.1", 0))
+        self._listening = socket.create_server(self._reserved.getsockname())
         self._thread = threading.Thread(target=self._serve)
         self.url = f"http://127.0.0.1:{self._listening.getsockname()[1]}"
         self.requests: list[ReceivedRequest] = []
+        if not responders:
+            self._stop_listening()
 
     def __enter__(self) -> Self:
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        with suppress(OSError):
-            self._listening.shutdown(socket.SHUT_RDWR)  # unblocks accept() if the script is unfinished
+        self._stop_listening()
         self._thread.join()
         self._listening.close()
+        self._reserved.close()
 
     def _serve(self) -> None:
-        """Accept and record one request for each responder, call it, and finally stop listening."""
-        for responder in self._responders:
+        """Accept and record one request for each responder, and call it."""
+        for number, responder in enumerate(self._responders, 1):
             try:
                 connection, _ = self._listening.accept()
             except OSError:
                 return
+            if number == len(self._responders):
+                self._stop_listening()  # before responding, or the client's next connection could be queued and reset
             with connection:
                 self.requests.append(_read_request(connection))
                 responder(connection)
-        self._listening.close()
+
+    def _stop_listening(self) -> None:
+        """Refuse further connections and unblock `accept`. Idempotent."""
+        with suppress(OSError):
+            self._listening.shutdown(socket.SHUT_RDWR)
 
 
 def closed_url() -> str:
