@@ -135,8 +135,6 @@ class Loop:
                 or the command was rejected.
             OutcomeUnknown: at least one may or may not be applied; only the checkpoint will show.
         """
-        if any(map(_needs_disk_space, batch)) and not has_disk_space(self._node.status()):
-            raise NotApplied(NotAppliedReason.STORE_LOW, "the disks of the voters are nearly full")
         entries = self._queue.put(batch)
         launching = () if self._owned is None else self._owned.backlogs.launching
         if launching and any(type(op) is AdmitOp and op.binding.run_id in launching for op in batch):
@@ -190,7 +188,7 @@ class Loop:
         estimate = self._update_time(owned)
         due_ms = owned.fire_times.due_namespaces(estimate.now_ms + LOOKAHEAD_MS)
         budget = owned.backlogs.take_budget(owned.batch_limit, estimate.now_ms, due_ms)
-        entries = unproposed = self._queue.drain(min(budget, MAX_DRAINED), MAX_OP_BYTES)
+        entries = unproposed = self._dequeue(min(budget, MAX_DRAINED))
         could_commit = again = False
         try:
             batch = await self._plan(owned, entries, estimate, budget)
@@ -213,6 +211,15 @@ class Loop:
             owned.end()
         self._wake_in(owned.next_turn_in_s(could_commit=could_commit))
         return could_commit and (again or len(self._queue) > 0 or not owned.fire_times.complete)
+
+    def _dequeue(self, limit: int) -> list[QueuedOp]:
+        """Take up to `limit` queued operations. While disk space is low, reject and omit those that would add data."""
+        entries = self._queue.drain(limit, MAX_OP_BYTES)
+        adding = [entry for entry in entries if _needs_disk_space(entry.op)]
+        if not adding or has_disk_space(self._node.status()):
+            return entries
+        answer_all(adding, NotApplied(NotAppliedReason.STORE_LOW, "the disks of the voters are nearly full"))
+        return [entry for entry in entries if not _needs_disk_space(entry.op)]
 
     async def _plan(
         self, owned: OwnedEpoch, entries: Sequence[QueuedOp], estimate: TimeEstimate, budget: int
