@@ -7,6 +7,7 @@ addresses; a foreign page cannot have this host's address as its name.
 
 import ipaddress
 from collections.abc import Collection, Sequence
+from functools import lru_cache
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -43,8 +44,11 @@ def check_host_and_origin(hosts: Sequence[str], origins: Sequence[str], names: C
 
 def is_allowed_host(host: str, names: Collection[str]) -> bool:
     """Whether a host is `localhost`, an IP address or one of `names`."""
-    if host == LOCALHOST or host in names:
-        return True
+    return host == LOCALHOST or host in names or _is_ip_address(host)
+
+
+@lru_cache(maxsize=64)  # checked on every request
+def _is_ip_address(host: str) -> bool:
     try:
         ipaddress.ip_address(host)
     except ValueError:

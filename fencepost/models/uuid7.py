@@ -1,9 +1,11 @@
 """UUIDv7, the format of idempotency keys and schedule IDs."""
 
+import re
 from typing import Final, Protocol
 from uuid import UUID
 
 _VERSION: Final = 7
+_CANONICAL: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}")
 
 
 class RandomBits(Protocol):
@@ -21,8 +23,4 @@ def uuid7(now_ms: int, randomness: RandomBits) -> str:
 
 def uuid7_ms(text: str) -> int | None:
     """Return a canonical UUIDv7's timestamp; None for any other string."""
-    try:
-        found = UUID(text)
-    except ValueError:
-        return None
-    return found.int >> 80 if str(found) == text and found.version == _VERSION else None
+    return int(text[:8] + text[9:13], 16) if _CANONICAL.fullmatch(text) else None

@@ -44,3 +44,16 @@ def test_another_text_is_no_key(text: str) -> None:
     with pytest.raises(InputError, match="is invalid") as caught:
         parse_key(text)
     assert str(caught.value).isprintable()
+
+
+def test_key_validation_agrees_with_the_uuid_module_for_every_changed_character():
+    valid = "01890a5d-ac96-774b-bcce-b302099a8057"
+    for at in range(len(valid) + 1):
+        for character in "0789abcfgAB-\n\u0667":
+            text = valid[:at] + character + valid[at + 1 :]
+            try:
+                parsed = uuid.UUID(text)
+            except ValueError:
+                parsed = None
+            is_valid = parsed is not None and str(parsed) == text and parsed.version == 7
+            assert uuid7_ms(text) == (parsed.int >> 80 if is_valid else None), text
