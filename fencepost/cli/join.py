@@ -50,7 +50,7 @@ def redeem_invitation(
     key, request, context = (b"", None, None) if invitation.ca is None else _prepare_tls(invitation.ca)
     if invitation.role != "worker":
         request = None  # the management API is on loopback
-    client = http_client(config, retry, context)
+    client = http_client(config, retry, context, cluster_ca=True)
 
     def register(digest: str) -> str | None:
         """Register the token's digest and return any certificate with its key. Idempotent, so it retries.

@@ -185,15 +185,21 @@ def _call_in_background(function: Callable[[], T]) -> Future[T]:
 
 
 def http_client(
-    config: Settings, retry: RetryPolicy, tls: ssl.SSLContext | None = None, sink: FileSink | None = None
+    config: Settings,
+    retry: RetryPolicy,
+    tls: ssl.SSLContext | None = None,
+    sink: FileSink | None = None,
+    *,
+    cluster_ca: bool = False,
 ) -> Client:
     """Return an HTTP client. The token appears in no error and no repr.
 
     Args:
         tls: context for https URLs; None for the system's defaults.
         sink: receives successful response bodies instead of the JSON parser.
+        cluster_ca: the URLs are listeners with certificates from the cluster's CA; selects the advice in TLS errors.
     """
-    voters = {url: partial(_connect, url, config, tls, sink) for url in config.management_urls}
+    voters = {url: partial(_connect, url, config, tls, sink, cluster_ca=cluster_ca) for url in config.management_urls}
     return Client(
         voters,
         retry,
@@ -202,14 +208,16 @@ def http_client(
     )
 
 
-def _connect(url: str, config: Settings, tls: ssl.SSLContext | None, sink: FileSink | None) -> Exchange | None:
+def _connect(
+    url: str, config: Settings, tls: ssl.SSLContext | None, sink: FileSink | None, *, cluster_ca: bool
+) -> Exchange | None:
     """Connect and return a function that sends one request; None if unreachable. Raises Failure if TLS fails."""
     try:
         connection = open_connection(url, tls, CONNECT_TIMEOUT_S)
     except ssl.SSLError as error:
         from fencepost.tls.faults import describe_tls_error  # noqa: PLC0415 - loads aiohttp, which is slow
 
-        raise Failure(f"{url}: {describe_tls_error(error)}") from error
+        raise Failure(f"{url}: {describe_tls_error(error, cluster_ca=cluster_ca)}") from error
     if connection is None:
         return None
     connection.sock.settimeout(READ_TIMEOUT_S if sink is None else DOWNLOAD_TIMEOUT_S)

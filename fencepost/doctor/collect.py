@@ -97,7 +97,7 @@ def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts 
             case "client":
                 config = load_client(file)
                 urls = {url: url for url in config.management_urls}
-                probes = probe_all(urls, api.status().target, config.token, clocks.wall_s, config.tls)
+                probes = probe_all(urls, api.status().target, config.token, clocks.wall_s, config.tls, cluster_ca=False)
                 return ClientFacts(file=file, config=config, voters=probes)
             case _:
                 pass

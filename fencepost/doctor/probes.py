@@ -23,30 +23,43 @@ WallClock = Callable[[], float]
 
 
 def probe_all(
-    urls: Mapping[str, str], path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None = None
+    urls: Mapping[str, str],
+    path: str,
+    token: bytes,
+    wall_s: WallClock,
+    tls: ssl.SSLContext | None = None,
+    *,
+    cluster_ca: bool = True,
 ) -> dict[str, Probe]:
     """GET `path` from all URLs in parallel with a bearer token; return each response or failure under its key.
 
-    Takes about `TIMEOUT_S` at most, plus any DNS delay.
+    Takes about `TIMEOUT_S` at most, plus any DNS delay. See `describe_tls_error` for `cluster_ca`.
     """
     with ThreadPoolExecutor(max_workers=len(urls)) as threads:
-        futures = {name: threads.submit(_probe, url, path, token, wall_s, tls) for name, url in urls.items()}
+        futures = {
+            name: threads.submit(_probe, url, path, token, wall_s, tls, cluster_ca=cluster_ca)
+            for name, url in urls.items()
+        }
         return {name: each.result() for name, each in futures.items()}
 
 
-def _probe(url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None) -> Probe:
+def _probe(
+    url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None, *, cluster_ca: bool
+) -> Probe:
     """Send one authenticated GET; return the response and clock offset, or the kind of connection failure."""
     sent_s = wall_s()
     try:
         with closing(new_connection(url, tls, TIMEOUT_S)) as connection:
             response = send_request(connection, token, Request(url, "GET", path, {}, b""))
     except ResponseLost as lost:
-        return _classify_failure(lost.__cause__ or lost, uses_tls=urlsplit(url).scheme == "https")
+        return _classify_failure(
+            lost.__cause__ or lost, uses_tls=urlsplit(url).scheme == "https", cluster_ca=cluster_ca
+        )
     ahead_s = _clock_offset_bounds_s(response.headers.get("date"), sent_s, wall_s())
     return Probe(outcome="answered", status=response.status, body=_json_object(response.body), ahead_s=ahead_s)
 
 
-def _classify_failure(error: BaseException, *, uses_tls: bool) -> Probe:
+def _classify_failure(error: BaseException, *, uses_tls: bool, cluster_ca: bool) -> Probe:
     """Return the probe result for a socket, TLS or HTTP error, with an explanation if TLS caused it."""
     match error:
         case ConnectionRefusedError():
@@ -58,7 +71,7 @@ def _classify_failure(error: BaseException, *, uses_tls: bool) -> Probe:
         case _:
             was_reached = isinstance(error, ConnectionError | ssl.SSLError)
             unreachable = isinstance(error, OSError) and error.errno is not None and not was_reached
-            tls_error = describe_tls_error(error) if uses_tls else None
+            tls_error = describe_tls_error(error, cluster_ca=cluster_ca) if uses_tls else None
             return Probe(outcome="silent" if unreachable else "broken", tls_error=tls_error or "")
 
 

@@ -10,16 +10,16 @@ import aiohttp
 
 _CLOCK: Final = "check `date` on both hosts"
 _FOREIGN: Final = "its certificate is from another CA: both hosts need the ca.pem from the same `fencepost init`"
+_UNTRUSTED: Final = (
+    'its certificate is self-signed or from an untrusted CA: set tls = { ca = "FILE" } in the client configuration,'
+    " as `fencepost credential issue --ca FILE` does (docs/how-to/remote-access.md)"
+)
+_UNKNOWN_ISSUER: Final = frozenset({7, 18, 19, 20, 21})  # OpenSSL's X509_V_ERR_…
 
 _VERIFY: Final[Mapping[int, str]] = MappingProxyType(
     {  # OpenSSL's X509_V_ERR_…
         9: f"its certificate is not valid yet: {_CLOCK}",
         10: f"its certificate has expired: {_CLOCK}; a worker that was off for most of a year needs a new one (docs/how-to/tls.md)",
-        18: _FOREIGN,
-        19: _FOREIGN,
-        20: _FOREIGN,
-        21: _FOREIGN,
-        7: _FOREIGN,
         26: "it presented a client-only certificate: this is not a voter's address",
     }
 )
@@ -33,8 +33,12 @@ _REASONS: Final[Mapping[str, str]] = MappingProxyType(
 )
 
 
-def describe_tls_error(error: BaseException) -> str | None:
-    """Describe a connection failure, with "it" meaning the other host; None if TLS cannot be the cause."""
+def describe_tls_error(error: BaseException, *, cluster_ca: bool = True) -> str | None:
+    """Describe a connection failure, with "it" meaning the other host; None if TLS cannot be the cause.
+
+    Args:
+        cluster_ca: the other host's certificate should be from the cluster's CA. A console's or a proxy's is not.
+    """
     if isinstance(error, aiohttp.ServerDisconnectedError | ConnectionResetError) or _is_reset(error):
         return "it closed the connection without responding: if it is running, see its log"
     ssl_errors = [each for each in _causes(error) if isinstance(each, ssl.SSLError)]
@@ -42,6 +46,8 @@ def describe_tls_error(error: BaseException) -> str | None:
         return None
     ssl_error = ssl_errors[-1]  # the earlier ones are library wrappers
     if isinstance(ssl_error, ssl.SSLCertVerificationError):
+        if ssl_error.verify_code in _UNKNOWN_ISSUER:
+            return _FOREIGN if cluster_ca else _UNTRUSTED
         detail = ssl_error.verify_message or "no reason given"
         return _VERIFY.get(ssl_error.verify_code, f"its certificate is not accepted ({detail.rstrip('.')})")
     reason = ssl_error.reason or "no reason given"
