@@ -313,8 +313,8 @@ def _add_doctor(commands: Commands) -> None:
         action="append",
         metavar="FILE|DIR",
         help=(
-            "configuration file or directory; repeatable (default: the directory of $FENCEPOST_CONFIG, or else "
-            "/etc/fencepost and /etc/fencepost-worker)"
+            "configuration file or directory; repeatable (default: the directory of $FENCEPOST_CONFIG, then "
+            ".fencepost, then /etc/fencepost and /etc/fencepost-worker)"
         ),
     )
     doctor.add_argument("--json", action="store_true", help="print JSON")

@@ -14,11 +14,11 @@ from fencepost.admin import init, prepare
 from fencepost.admin.requirements import kernel_warning
 from fencepost.cli.output import as_json
 from fencepost.client.sync import RetryPolicy
-from fencepost.commands.remote import ETC
+from fencepost.commands.remote import ETC, is_loopback_only, is_own_file, untrusted_config_error
 from fencepost.commands.stdio import is_terminal, render_page, report_done, warn, write_stdout
 from fencepost.config.files import load_node
 from fencepost.config.invitation import MAX_CHARS, Invitation
-from fencepost.config.layout import Layout, display_name
+from fencepost.config.layout import FOLDER, Layout, display_name
 from fencepost.errors import Exit, InputError
 from fencepost.runner.ids import uuid7
 
@@ -136,11 +136,28 @@ def run_doctor(arguments: Namespace) -> Exit:
     from fencepost.doctor.collect import Clocks, collect_facts  # noqa: PLC0415 - the same
     from fencepost.doctor.report import as_page  # noqa: PLC0415 - the same
 
-    config = os.environ.get("FENCEPOST_CONFIG")
-    installed = [each for each in ETC if any(each.glob("*.toml"))] or [*ETC[:1]]
-    paths = arguments.config or ([Path(config).parent] if config else installed)
+    paths = arguments.config or _default_doctor_folders()
     findings = evaluate(collect_facts(paths, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)))
     write_stdout(
         as_json([asdict(each) for each in findings]) if arguments.json else render_page(as_page(findings), False)  # noqa: FBT003 -- signature of `Render`
     )
     return Exit.REFUSED if any(each.verdict == "wrong" for each in findings) else Exit.DONE
+
+
+def _default_doctor_folders() -> list[Path]:
+    """Return the directory of $FENCEPOST_CONFIG, the working directory's cluster folder, or the installed ones.
+
+    Raises:
+        InputError: the working directory's cannot be trusted. Each of its files counts, since all are probed.
+    """
+    from fencepost.doctor.collect import probed_urls  # noqa: PLC0415 - keeps other commands fast
+
+    if config := os.environ.get("FENCEPOST_CONFIG"):
+        return [Path(config).parent]
+    local = Path(FOLDER)
+    if not os.access(local / "operator.toml", os.F_OK):
+        return [each for each in ETC if any(each.glob("*.toml"))] or [*ETC[:1]]
+    for file, urls in probed_urls(local).items():
+        if not is_own_file(file) or not is_loopback_only(urls):
+            raise untrusted_config_error(file, local)
+    return [local]

@@ -6,7 +6,7 @@ import shlex
 import sys
 import time
 from argparse import Namespace
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -16,7 +16,7 @@ from fencepost.cli.job_output import redirected_streams
 from fencepost.cli.shell import Shell
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.commands.stdio import ask_yes_no, is_terminal, render_page, warn, write_line, write_stdout
-from fencepost.config.client_file import ClientConfig, load_client
+from fencepost.config.client_file import load_client
 from fencepost.config.files import sibling_recovery_config
 from fencepost.config.layout import FOLDER, LOOPBACK
 from fencepost.errors import Exit, InputError
@@ -71,9 +71,21 @@ def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
             return installed
         suggested = _suggest_config() or "DIR/operator.toml"
         raise InputError(f"no configuration: give --config {suggested}, or set FENCEPOST_CONFIG to it")
-    if found.stat().st_uid != os.geteuid() or not _is_loopback_only(load_client(found)):
-        raise InputError(f"{found} is another user's, or names another machine; if you trust it, pass --config {found}")
+    if not is_own_file(found) or not is_loopback_only(load_client(found).management_urls):
+        raise untrusted_config_error(found, found)
     return found
+
+
+def is_own_file(file: Path) -> bool:
+    """Return whether the file exists and belongs to this process's user."""
+    return file.exists() and file.stat().st_uid == os.geteuid()
+
+
+def untrusted_config_error(file: Path, option: Path) -> InputError:
+    """Return the error for a file in the working directory that is used only if `--config option` selects it."""
+    return InputError(
+        f"{file} belongs to another user or refers to another host; if you trust it, pass --config {option}"
+    )
 
 
 def _suggest_config() -> str | None:
@@ -83,9 +95,9 @@ def _suggest_config() -> str | None:
     return next((shlex.quote(str(file)) for file in files if os.access(file, os.R_OK)), None)
 
 
-def _is_loopback_only(config: ClientConfig) -> bool:
+def is_loopback_only(urls: Iterable[str]) -> bool:
     """Return whether all URLs are local. An untrusted directory could otherwise send any file away as the token."""
-    return all(urlsplit(url).hostname == LOOPBACK for url in config.management_urls)
+    return all(urlsplit(url).hostname == LOOPBACK for url in urls)
 
 
 def _client_from_config(path: Path) -> Client:

@@ -1,6 +1,7 @@
 """Finds this host's configuration files and gathers facts about each."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import version
 from pathlib import Path
@@ -60,6 +61,32 @@ def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
     return facts
 
 
+def probed_urls(folder: Path) -> dict[Path, Sequence[str]]:
+    """Return, for each TOML file in a directory, the URLs to which `collect_facts` would send its token."""
+    return {file: _configured_urls(file) for file in _toml_files(folder)}
+
+
+def _configured_urls(file: Path) -> Sequence[str]:
+    """Return the URLs in a voter, worker or client configuration; none for an invalid file or one of another kind."""
+    with suppress(InputError, Unfit):
+        match _file_kind(file):
+            case "node":
+                return tuple(load_node(file).voters.values())
+            case "worker":
+                return load_worker(file).admission_urls
+            case "client":
+                return load_client(file).management_urls
+            case _:
+                pass
+    return ()
+
+
+def _file_kind(file: Path) -> str | None:
+    """Return a value of `_KINDS`, or None for another TOML file. Raises InputError if it cannot be parsed."""
+    table = TomlFile.read(file).table
+    return next((kind for key, kind in _KINDS.items() if key in table), None)
+
+
 def peer_generation(config: NodeConfig, clocks: Clocks) -> int | None:
     """Return the highest generation that another voter reports; None if none responds.
 
@@ -86,8 +113,7 @@ def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts 
     An invalid file gives `Unreadable`. So does a file of another kind if `explicit`; otherwise that gives None.
     """
     try:
-        kind = next((kind for key, kind in _KINDS.items() if key in TomlFile.read(file).table), None)
-        match kind:
+        match _file_kind(file):
             case "node":
                 return _collect_voter_facts(file, clocks)
             case "worker":

@@ -1,5 +1,7 @@
 """The commands that a new user tries first find the local cluster, and their errors name the right fix."""
 
+import json
+import os
 import socket
 import ssl
 import threading
@@ -17,7 +19,8 @@ from fencepost.config.invitation import Invitation
 from fencepost.errors import Failure
 from fencepost.main import main
 from fencepost.tls.authority import Authority
-from tests.rigs.scripted_voter import KEY, write_operator_config
+from tests.rigs.processes import free_base_port
+from tests.rigs.scripted_voter import KEY, closed_url, write_operator_config
 
 
 def new_ca(name: str) -> tuple[bytes, bytes]:
@@ -63,3 +66,56 @@ def test_a_host_that_joins_another_cluster_is_pointed_to_the_cluster_ca(self_sig
     retry = RetryPolicy(mono_s=lambda: 0.0, sleep=lambda _: None)
     with pytest.raises(Failure, match=r"need the ca\.pem from the same `fencepost init`"):
         redeem_invitation(tmp_path / "vera", invitation, retry, lambda: KEY, token_hex)
+
+
+@pytest.fixture
+def local_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Path:
+    """Create a stopped cluster in `.fencepost` of the working directory, and an installed client configuration."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "etc").mkdir()
+    write_operator_config(tmp_path / "etc", closed_url())
+    monkeypatch.setattr("fencepost.commands.host.ETC", (tmp_path / "etc",))
+    assert main(["init", ".fencepost", "--voters", "1", "--base-port", str(free_base_port(1))]) == 0
+    capsys.readouterr()
+    return Path(".fencepost")
+
+
+def test_doctor_prefers_the_variable_then_the_local_folder_then_the_installed_one(
+    local_folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def examined() -> set[str]:
+        main(["doctor", "--json"])
+        return {each["about"] for each in json.loads(capsys.readouterr().out)}
+
+    assert examined() >= {"node1.toml", "worker.toml", "operator.toml"}
+    with monkeypatch.context() as patch:
+        patch.setenv("FENCEPOST_CONFIG", "etc/operator.toml")
+        assert examined() == {"operator.toml"}
+    local_folder.rename("moved")
+    assert examined() == {"operator.toml"}
+
+
+@pytest.mark.parametrize("name", ["node1.toml", "worker.toml", "operator.toml", "recovery.toml"])
+def test_doctor_refuses_a_local_folder_in_which_any_file_names_another_host(
+    name: str, local_folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = local_folder / name
+    file.write_text(file.read_text().replace("//127.0.0.1", "//localhost"))  # only the literal address is trusted
+    assert main(["doctor"]) == 2
+    error = capsys.readouterr().err
+    assert f"{file} belongs to another user or refers to another host" in error
+    assert error.endswith("pass --config .fencepost\n")
+
+
+def test_doctor_refuses_the_local_folder_of_another_user(local_folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: local_folder.stat().st_uid + 1)
+    assert main(["doctor"]) == 2
+
+
+def test_doctor_reports_an_invalid_file_in_the_local_folder(
+    local_folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (local_folder / "worker.toml").write_text("[")
+    assert main(["doctor", "--json"]) == 1
+    findings = json.loads(capsys.readouterr().out)
+    assert [each["verdict"] for each in findings if each["about"] == "worker.toml"] == ["wrong"]
