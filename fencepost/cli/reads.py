@@ -203,7 +203,7 @@ def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
         first=_query_time(arguments.first, now_ms, "--from"),
         last=_query_time(arguments.last, now_ms, "--to") or format_timestamp(now_ms),
     )
-    return shell.show(arguments, shell.client.read(call), schedule_text.why)
+    return shell.show(arguments, shell.client.read(call), partial(schedule_text.why, schedule=arguments.schedule))
 
 
 def _add_next(commands: Commands) -> None:

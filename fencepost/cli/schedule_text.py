@@ -157,10 +157,11 @@ def planned(rows: Sequence[PlannedForm]) -> Page:
     return [Table(("AT", "LOCAL", "RUNS", *(["STARTS"] if has_jitter else []), "RULE", "BECAUSE"), cells)]
 
 
-def why(rows: Sequence[WhyForm]) -> Page:
-    """Format the outcomes of occurrences, merging consecutive identical ones."""
+def why(rows: Sequence[WhyForm], schedule: str = "NS/NAME") -> Page:
+    """Format the outcomes of occurrences, merging consecutive identical ones. Without any, point to `runs`."""
     groups = [list(group) for _, group in groupby(rows, key=lambda row: (row.what, row.says))]
     cells = [
         (first.at, rest[-1].at if rest else None, 1 + len(rest), first.what, first.says) for first, *rest in groups
     ]
-    return [Table(("AT", "UNTIL", "TIMES", "OUTCOME", "WHY"), cells, empty=NO_OCCURRENCES)]
+    empty = f"{NO_OCCURRENCES}; for manual triggers, see `fencepost runs --schedule {schedule}`"
+    return [Table(("AT", "UNTIL", "TIMES", "OUTCOME", "WHY"), cells, empty=empty)]

@@ -20,7 +20,7 @@ from fencepost.errors import Failure
 from fencepost.main import main
 from fencepost.tls.authority import Authority
 from tests.rigs.processes import free_base_port
-from tests.rigs.scripted_voter import KEY, closed_url, write_operator_config
+from tests.rigs.scripted_voter import KEY, ScriptedVoter, closed_url, responds_json, write_operator_config
 
 
 def new_ca(name: str) -> tuple[bytes, bytes]:
@@ -119,3 +119,17 @@ def test_doctor_reports_an_invalid_file_in_the_local_folder(
     assert main(["doctor", "--json"]) == 1
     findings = json.loads(capsys.readouterr().out)
     assert [each["verdict"] for each in findings if each["about"] == "worker.toml"] == ["wrong"]
+
+
+def test_why_without_occurrences_points_to_the_runs_of_the_schedule(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with ScriptedVoter(*[responds_json(200, [])] * 3) as voter:
+        config = ["--config", write_operator_config(tmp_path, voter.url)]
+        assert main(["why", "shop/export", "--json", *config]) == 0
+        assert json.loads(capsys.readouterr().out) == []
+        assert main(["why", "shop/export", *config]) == 0
+        text, suggested, _ = capsys.readouterr().out.split("`")
+        assert text == "no occurrences in this range; for manual triggers, see "
+        assert suggested == "fencepost runs --schedule shop/export"
+        assert main([*suggested.split()[1:], *config]) == 0
