@@ -28,6 +28,7 @@ RETRY_TIMEOUT_S: Final = 10.0
 """How long a change that was definitely not done is retried, for example during an election."""
 RETRY_DELAY_S: Final = 0.3
 """Delay between two rounds over the voters."""
+UNREACHABLE_ADVICE: Final = "check that one is running and reachable from this host. If all disks are lost, see docs/how-to/disaster-recovery.md"
 _ERRORS: Final[dict[int, type[Failure]]] = {
     HTTPStatus.FORBIDDEN: Forbidden,
     HTTPStatus.UNPROCESSABLE_ENTITY: Unprocessable,
@@ -104,7 +105,9 @@ request may have been sent, it throws `ResponseLost` or the interrupting excepti
 """
 
 
-def read_steps(voters: Sequence[str], call: Read[T], key: str | None = None) -> Steps[Result[T]]:
+def read_steps(
+    voters: Sequence[str], call: Read[T], key: str | None = None, *, unreachable_advice: str = UNREACHABLE_ADVICE
+) -> Steps[Result[T]]:
     """Yield a request for each voter in turn, for the caller to send, until one gives a definite response.
 
     Raises:
@@ -127,7 +130,7 @@ def read_steps(voters: Sequence[str], call: Read[T], key: str | None = None) -> 
         error = refusal_error(voter, response)
         if response.status < HTTPStatus.INTERNAL_SERVER_ERROR and not _is_transient(response):
             raise error
-    raise error or NoResponse(_unreachable_message(voters))
+    raise error or NoResponse(_unreachable_message(voters, unreachable_advice))
 
 
 def change_steps(
@@ -137,6 +140,8 @@ def change_steps(
     mono_s: Callable[[], float],
     total_s: float = RETRY_TIMEOUT_S,
     step_s: float = RETRY_DELAY_S,
+    *,
+    unreachable_advice: str = UNREACHABLE_ADVICE,
 ) -> Steps[Result[T]]:
     """Yield the requests and delays that send a change under `key`, retrying transient refusals for up to `total_s`.
 
@@ -150,7 +155,7 @@ def change_steps(
         if isinstance(outcome, Result):
             return outcome
         if outcome is None:
-            raise Failure(_unreachable_message(voters))
+            raise Failure(_unreachable_message(voters, unreachable_advice))
         voter, refusal = outcome
         delay_s = max(step_s, refusal.retry_after_s)
         if mono_s() + delay_s - started_s > total_s:
@@ -186,12 +191,9 @@ def _try_each_voter(voters: Sequence[str], call: Change[T], key: str) -> Steps[R
     return last
 
 
-def _unreachable_message(voters: Sequence[str]) -> str:
+def _unreachable_message(voters: Sequence[str], advice: str) -> str:
     """Return the error text for when no voter accepts a connection: their URLs and what to check."""
-    return (
-        f"cannot connect to any voter at {', '.join(voters)}; check that one is running and reachable from this host."
-        " If all disks are lost, see docs/how-to/disaster-recovery.md"
-    )
+    return f"cannot connect to any voter at {', '.join(voters)}; {advice}"
 
 
 def parse_result(call: Call[T], response: Response, invalid: Exception) -> Result[T]:

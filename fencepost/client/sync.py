@@ -20,6 +20,7 @@ from fencepost.client.failover import (
     READ_TIMEOUT_S,
     RETRY_DELAY_S,
     RETRY_TIMEOUT_S,
+    UNREACHABLE_ADVICE,
     Request,
     Response,
     ResponseLost,
@@ -90,6 +91,7 @@ class Client:
         is_retry: an earlier change went unanswered; try the voters in reverse, because the first may hang.
         page: `limit` and `after`; if given, `read_all` returns only that page.
         prefetch: `read_pages` requests the next page in a thread while the caller processes the current one.
+        unreachable_advice: the fix to suggest if no voter accepts a connection.
     """
 
     voters: Mapping[str, Connect]
@@ -99,10 +101,11 @@ class Client:
     is_retry: bool = False
     page: Mapping[str, str] | None = None
     prefetch: bool = False
+    unreachable_advice: str = UNREACHABLE_ADVICE
 
     def read(self, call: Read[T], key: str | None = None) -> Result[T]:
         """Send a query or dry run. A dry run may carry the idempotency key of the change that follows it."""
-        return self._run(read_steps(self._voter_order, call, key))
+        return self._run(read_steps(self._voter_order, call, key, unreachable_advice=self.unreachable_advice))
 
     def read_all(self, call: Read[list[T]]) -> Result[list[T]]:
         """Fetch every page of a list that is paged with `after`. The result is stale if any page is.
@@ -141,7 +144,17 @@ class Client:
     def change(self, call: Change[T], key: str, because: str | None = None) -> Result[T]:
         """Send a change. Repeating it with the same key returns the first result; `because` goes into the audit log."""
         call, retry = call.with_query(because=because), self.retry
-        return self._run(change_steps(self._voter_order, call, key, retry.mono_s, retry.total_s, retry.step_s))
+        return self._run(
+            change_steps(
+                self._voter_order,
+                call,
+                key,
+                retry.mono_s,
+                retry.total_s,
+                retry.step_s,
+                unreachable_advice=self.unreachable_advice,
+            )
+        )
 
     @property
     def _voter_order(self) -> Sequence[str]:
@@ -191,6 +204,7 @@ def http_client(
     sink: FileSink | None = None,
     *,
     cluster_ca: bool = False,
+    unreachable_advice: str = UNREACHABLE_ADVICE,
 ) -> Client:
     """Return an HTTP client. The token appears in no error and no repr.
 
@@ -198,13 +212,17 @@ def http_client(
         tls: context for https URLs; None for the system's defaults.
         sink: receives successful response bodies instead of the JSON parser.
         cluster_ca: the URLs are listeners with certificates from the cluster's CA; selects the advice in TLS errors.
+        unreachable_advice: see `Client`.
     """
     voters = {url: partial(_connect, url, config, tls, sink, cluster_ca=cluster_ca) for url in config.management_urls}
     return Client(
         voters,
         retry,
         lambda text: hmac.new(config.token, text.encode(), hashlib.sha256).hexdigest(),
-        lambda sink: http_client(config, retry, tls, sink).read(Read("/v1/backup", dict[str, str])),
+        lambda sink: http_client(config, retry, tls, sink, unreachable_advice=unreachable_advice).read(
+            Read("/v1/backup", dict[str, str])
+        ),
+        unreachable_advice=unreachable_advice,
     )
 
 

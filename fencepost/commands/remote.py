@@ -14,15 +14,17 @@ from urllib.parse import urlsplit
 
 from fencepost.cli.job_output import redirected_streams
 from fencepost.cli.shell import Shell
+from fencepost.client.failover import UNREACHABLE_ADVICE
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.commands.stdio import ask_yes_no, is_terminal, render_page, warn, write_line, write_stdout
 from fencepost.config.client_file import load_client
 from fencepost.config.files import sibling_recovery_config
-from fencepost.config.layout import FOLDER, LOOPBACK
+from fencepost.config.layout import FOLDER, LOOPBACK, NAMES_FILE
 from fencepost.errors import Exit, InputError
 
 ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
 """The Debian package's directories for a voter and a worker."""
+RESTART_ADVICE = "if `fencepost dev` or `fencepost up` has stopped, start it again with the same arguments"
 GC_THRESHOLD = 100_000
 """Allocations between cycle collections. At Python's default, a long list's rows are scanned many times."""
 SWITCH_INTERVAL_S = 0.0001
@@ -103,5 +105,9 @@ def is_loopback_only(urls: Iterable[str]) -> bool:
 def _client_from_config(path: Path) -> Client:
     """Return a retrying, prefetching HTTP client for the configuration file at `path`."""
     config = load_client(path)
-    client = http_client(config, RetryPolicy(mono_s=time.monotonic, sleep=time.sleep), config.tls)
+    is_dev_folder = path.absolute().parent.name == FOLDER or os.access(path.parent / NAMES_FILE, os.F_OK)
+    retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
+    client = http_client(
+        config, retry, config.tls, unreachable_advice=RESTART_ADVICE if is_dev_folder else UNREACHABLE_ADVICE
+    )
     return replace(client, prefetch=True)

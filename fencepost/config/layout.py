@@ -9,6 +9,8 @@ from fencepost.config.address import bracketed
 
 FOLDER: Final = ".fencepost"
 """The default cluster folder of `dev` and `up`, next to the schedule file."""
+NAMES_FILE: Final = "followed"
+"""File in the cluster folder in which `dev` and `up` list the names last applied from the schedule file."""
 LOOPBACK: Final = "127.0.0.1"
 VOTERS: Final = (1, 3, 5)
 MAX_WORKERS: Final = 100

@@ -32,6 +32,7 @@ from fencepost.config.layout import (
     FOLDER,
     LOOPBACK,
     MANAGEMENT_OFFSET,
+    NAMES_FILE,
     Layout,
     display_name,
 )
@@ -41,8 +42,6 @@ from fencepost.process.schedule_follower import ScheduleFollower, load_watched_f
 from fencepost.process.sign_in_link import fetch_sign_in_link
 from fencepost.process.supervised_process import SupervisedProcess
 
-NAMES_FILE: Final = "followed"
-"""File in the cluster folder that lists the names last applied from the schedule file."""
 BASE_PORTS: Final = range(20_000, 30_000, 10)
 """Below the ephemeral port range. Chosen at random, because several clusters may start at once."""
 POLL_S: Final = 0.3

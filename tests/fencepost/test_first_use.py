@@ -16,6 +16,7 @@ import pytest
 from fencepost.cli.join import redeem_invitation
 from fencepost.client.sync import RetryPolicy
 from fencepost.config.invitation import Invitation
+from fencepost.config.layout import NAMES_FILE
 from fencepost.errors import Failure
 from fencepost.main import main
 from fencepost.tls.authority import Authority
@@ -133,3 +134,28 @@ def test_why_without_occurrences_points_to_the_runs_of_the_schedule(
         assert text == "no occurrences in this range; for manual triggers, see "
         assert suggested == "fencepost runs --schedule shop/export"
         assert main([*suggested.split()[1:], *config]) == 0
+
+
+@pytest.mark.parametrize("words", [["runs"], ["trigger", "shop/export"], ["backup", "--into", "backups"]])
+@pytest.mark.parametrize(
+    ("name", "was_followed", "is_dev"), [(".fencepost", False, True), ("data", True, True), ("cluster", False, False)]
+)
+def test_a_stopped_dev_cluster_is_to_be_started_rather_than_restored(
+    words: list[str],
+    name: str,
+    was_followed: bool,
+    is_dev: bool,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    folder = tmp_path / name
+    folder.mkdir()
+    if was_followed:  # as after `dev --data`
+        (folder / NAMES_FILE).touch()
+    assert main([*words, "--config", write_operator_config(folder, closed_url())]) == 1
+    error = capsys.readouterr().err
+    assert "cannot connect to any voter" in error
+    assert ("`fencepost dev` or `fencepost up` has stopped, start it again" in error) == is_dev
+    assert ("disaster-recovery.md" in error) != is_dev
