@@ -78,7 +78,7 @@ def add_attestation_options(command: Parser) -> None:
     """Add `--attester`, `--statement` and `--evidence`."""
     for name, metavar, description in (
         ("--attester", "NAME", "name of the person who made the check"),
-        ("--statement", "TEXT", "what that person confirms has stopped"),
+        ("--statement", "TEXT", "that person's statement of which work has stopped"),
         ("--evidence", "TEXT", "how it was verified, such as commands and their output"),
     ):
         command.add_argument(name, required=True, type=_statement_argument, metavar=metavar, help=description)

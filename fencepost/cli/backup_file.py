@@ -64,7 +64,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
     try:
         shell.show_local(arguments, done, [message])
     except OutputError as error:
-        shell.warn(f"{path} is written, but {error}")
+        shell.warn(f"{path} was written, but {error}")
     return Exit.DONE
 
 
@@ -186,7 +186,7 @@ def _record_backup(shell: Shell, origin: image.Origin) -> None:
     try:
         shell.client.change(call, shell.new_key())
     except (Failure, Uncertain) as error:
-        shell.warn(f"the backup is written, but `fencepost status` may not show it: {error}")
+        shell.warn(f"the backup was written, but `fencepost status` may not show it: {error}")
 
 
 def _delete_older(newest: Path, prefix: str, keep: int, shell: Shell) -> None:

@@ -17,12 +17,14 @@ from fencepost.models.schedules import Backfilled, BackfillForm, LeftForm, Trigg
 from fencepost.runner.checkpoint.states.occurrence import MAY_HAVE_RUN_REASONS, REPLAYABLE
 
 _OMITTED: Final = {
-    "has_run": "it has a run",
+    "has_run": "already has a run",
     "pruned": "its history was pruned, and it may have run",
     "earlier_definition": "an earlier definition covered this period, and it may have run",
-    "restored": "it was before a restore, and may have run",
+    "restored": "it was due before a restore, and may have run",
 }
 _UNLISTED: Final = ("again", "before_creation", "created")
+_LABELS: Final = {"left": "omitted"}
+"""Text labels for response fields whose JSON names are unclear."""
 _SKIPPED: Final = {
     "overlap": "overlap: an earlier run of this schedule has not finished",
     "queue_full": "queue_full: the schedule's queue is at its limit",
@@ -56,7 +58,8 @@ def _field_lines(result: Result[Struct]) -> Iterator[str]:
     for name, raw in result.json.items() if isinstance(result.json, dict) else ():
         field = decoded.get(name, raw)
         if name not in _UNLISTED and field is not None:
-            yield from (f"{name}: {_describe_item(item)}" for item in (field if isinstance(field, list) else [field]))
+            label = _LABELS.get(name, name)
+            yield from (f"{label}: {_describe_item(item)}" for item in (field if isinstance(field, list) else [field]))
 
 
 def _describe_item(item: object) -> str:
@@ -65,7 +68,7 @@ def _describe_item(item: object) -> str:
         case AppliedSchedule():
             text = f"{item.namespace}/{item.name} {item.outcome}"
         case LeftForm():
-            text = f"{item.scheduled_for} alone ({_OMITTED.get(item.why, item.why)})"
+            text = f"{item.scheduled_for} ({_OMITTED.get(item.why, item.why)})"
         case SkippedMeanwhile():
             text = f"{plural(item.count, 'occurrence')} of {item.schedule} from {item.first} to {item.last}"
         case UnresolvedForm():
@@ -110,7 +113,7 @@ def backfill_preview(preview: BackfillForm) -> Page:
     """Format the result of `backfill --dry-run`."""
     lines = [
         *(f"would create {at}" for at in preview.creates),
-        *(f"would leave {_describe_item(item)}" for item in (*preview.left, *(preview.unresolved or ()))),
+        *(f"would omit {_describe_item(item)}" for item in (*preview.left, *(preview.unresolved or ()))),
         *(Bad(f"warning: {warning}") for warning in preview.warnings or ()),
         *_backfill_hints(preview.left),
     ]

@@ -163,7 +163,7 @@ def _add_backfill(commands: Commands) -> None:
         Group.RUNS,
     )
     add_time_range(backfill)
-    description = "also run skipped occurrences; excluded and shadow ones are left alone"
+    description = "also run skipped occurrences; excluded and shadow ones are never run"
     backfill.add_argument("--include-skipped", action="store_true", help=description)
     description = (
         "also run occurrences that MAY ALREADY HAVE RUN: pruned, before a restore, or served by an earlier trigger"

@@ -276,7 +276,7 @@ def _add_restore(commands: Commands) -> None:
         "--generation",
         type=between(2, MAX_GENERATION),
         metavar="N",
-        help="new generation; must exceed all earlier ones (default: the next, judging by the old voters' remaining files)",
+        help="new generation; must exceed all earlier ones (default: one above the highest in the backup and the old voters' files)",
     )
 
 

@@ -104,7 +104,7 @@ def _add_limits(parser: Parser, *, require_targets: bool) -> None:
         metavar="TARGET,...",
         type=_targets_argument,
         required=require_targets,
-        help="what it may schedule: kinds such as task, task:NAME, webhook:ENDPOINT (names may end in *), or all",
+        help="targets that it may schedule: kinds such as task, task:NAME, webhook:ENDPOINT (names may end in *), or all",
     )
     parser.add_argument("--rate-limit", metavar="N", type=_rate_limit_argument, help="changes per second (default: 10)")
 

@@ -49,7 +49,7 @@ def _parse_hosts(arguments: Namespace) -> dict[str, str]:
     hosts: dict[str, str] = {}
     for node, host in arguments.host:
         if node not in known or node in hosts:
-            raise InputError(f"--host {node}: name each of {', '.join(sorted(known))} at most once")
+            raise InputError(f"--host {node}: unknown or repeated voter; expected one of {', '.join(sorted(known))}")
         hosts[node] = host
     return hosts
 
@@ -60,7 +60,7 @@ def _next_step_hint(arguments: Namespace) -> str:
     if arguments.cluster_id:  # its voters are lost
         return f"next: fencepost restore BACKUP {folder} (docs/how-to/disaster-recovery.md)"
     voter = f"`fencepost runner --config {folder / 'node1.toml'}`"
-    return f"next: start each voter, as with {voter}, and then each worker, as with `fencepost worker`"
+    return f"next: start each voter (for example, {voter}), then each worker with `fencepost worker`"
 
 
 def join_cluster(arguments: Namespace) -> Exit:
@@ -68,7 +68,7 @@ def join_cluster(arguments: Namespace) -> Exit:
     from fencepost.cli.join import redeem_invitation  # noqa: PLC0415 - keeps other commands fast
 
     if is_terminal():
-        text = getpass("invitation (it is not shown): ")
+        text = getpass("invitation (input is hidden): ")
     else:
         text = "" if sys.stdin is None else sys.stdin.read(MAX_CHARS)
     randomness = secrets.SystemRandom()
@@ -118,7 +118,7 @@ def grow_cluster(arguments: Namespace) -> Exit:
 
     host = grow.Host(time.time_ns() // 1_000_000, secrets.token_hex, is_port_free)
     next_steps = grow.grow(arguments.folder, arguments.host, host)
-    return report_done(next_steps, f"{arguments.folder} has three voters now")
+    return report_done(next_steps, f"converted {arguments.folder} to three voters")
 
 
 def migrate_cluster(arguments: Namespace) -> Exit:
@@ -127,7 +127,7 @@ def migrate_cluster(arguments: Namespace) -> Exit:
     from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
 
     report = migrate(arguments.folder, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
-    return report_done(report, f"{arguments.folder} is migrated")
+    return report_done(report, f"migrated {arguments.folder}")
 
 
 def run_doctor(arguments: Namespace) -> Exit:

@@ -72,7 +72,7 @@ def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
         if os.access(installed, os.R_OK):  # normally only for root
             return installed
         suggested = _suggest_config() or "DIR/operator.toml"
-        raise InputError(f"no configuration: give --config {suggested}, or set FENCEPOST_CONFIG to it")
+        raise InputError(f"no configuration: pass --config {suggested}, or set FENCEPOST_CONFIG to it")
     if not is_own_file(found) or not is_loopback_only(load_client(found).management_urls):
         raise untrusted_config_error(found, found)
     return found

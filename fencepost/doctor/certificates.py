@@ -41,5 +41,5 @@ def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
         contexts.load_certificate(own, b"")
         certificate = parse_certificates(own)[0]
     except CertificateError as error:
-        raise Unfit(f"tls of {config.name}: {error}; take its files from where `fencepost init` ran") from None
+        raise Unfit(f"[tls] of {config.name}: {error}; copy its files from where `fencepost init` ran") from None
     return contexts.client, {certificate.name: (certificate.ends_ms - now_ms()) // DAY_MS}

@@ -78,7 +78,7 @@ async def _open_tls_admission(
             content = read_pem(tls.certificate, secret=True)
             renewal = install_worker_certificate(tls.certificate, content, contexts, issue, clock.wall_ms)
     except CertificateError as error:
-        raise Unfit(f"tls of {config.name}: {error}; copy its files from where `fencepost init` ran") from None
+        raise Unfit(f"[tls] of {config.name}: {error}; copy its files from where `fencepost init` ran") from None
     async with admission:
         renewal_task = None if renewal is None else asyncio.get_running_loop().create_task(renewal.run())
         try:

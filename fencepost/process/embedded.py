@@ -53,7 +53,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
     try:
         tasks = signatures(registered())
         if not tasks:
-            raise Unfit("this program has no task: import the modules that use `@task` first")
+            raise Unfit("no tasks are registered: import the modules that use `@task` first")
         check_importable(tasks)
         ledger, folder = open_instance(settings.data_dir, credential=settings.name, clock=clock, randomness=randomness)
     except errors.Unfit as error:
@@ -80,7 +80,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
                 output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
             )
             _log.info(
-                "offers tasks", worker=ledger.worker, tasks=sorted(tasks), cluster=" ".join(settings.admission_urls)
+                "serving tasks", worker=ledger.worker, tasks=sorted(tasks), cluster=" ".join(settings.admission_urls)
             )
             worker_task = asyncio.get_running_loop().create_task(worker.run())
             stop_requested = asyncio.Event()

@@ -31,7 +31,7 @@ MAX_PLAIN_BYTES: Final = 16 << 10  # room for the longest statement; shlex reads
 _LINE_ERRORS: Final = MappingProxyType(
     {
         LineDefect.TOO_LONG: f"the line is longer than {MAX_LINE_BYTES} bytes; it was not executed",
-        LineDefect.CUT_OFF: "the input ended before the line did; it was not executed",
+        LineDefect.CUT_OFF: "the input ended without a newline; the last line was not executed",
     }
 )
 _BODY: Final = ("calendars", "pools", "schedules")  # members of an `apply` in JSON that names no file
@@ -182,7 +182,7 @@ def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = N
     try:
         words = shlex.split(text)
     except ValueError:
-        raise InputError("a quote is not closed, or a backslash ends the line") from None
+        raise InputError("unclosed quote or trailing backslash") from None
     words = words[1:] if words[:1] == ["fencepost"] else words
     return root_parser.parse_words(words if aliases is None else aliases.translate_words(words)), None
 
@@ -198,7 +198,7 @@ def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | No
         raise InputError(f"the line is not one JSON object: {error}") from None
     name = members.pop("command", None)
     if not isinstance(name, str):
-        raise InputError('the object has no member "command" that is a string; {"command": "help"} lists the commands')
+        raise InputError('"command" is missing or is not a string; {"command": "help"} lists the commands')
     words, command_parser = name.split(), root_parser
     for word in words:
         subparser = command_parser.command(word)

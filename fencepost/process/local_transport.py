@@ -59,7 +59,7 @@ class LocalTransport:
         try:
             reply = self._in_flight.result()
         except concurrent.futures.CancelledError:
-            raise ResponseLost("this voter stopped before it answered") from None
+            raise ResponseLost("this voter stopped before it responded") from None
         except Exception as error:  # noqa: BLE001 - as in a listener: a fault in one command must not stop the voter
             _log.error("a command on standard input failed", target=target, error=type(error).__name__)
             raise ResponseLost("internal error; see this voter's log") from None

@@ -101,7 +101,7 @@ def run(
         supervise_during(follower.apply_if_changed)
         console = f"http://{load_console(folder / 'console.toml').listen}/"
         link = supervise_during(partial(fetch_sign_in_link, console, operator, sleep)) if live else None
-        write(f"web page: {link or console}{'' if link is None else ' (signs you in, once)'}")
+        write(f"console: {link or console}{'' if link is None else ' (single-use sign-in link)'}")
         while not stopping.is_set():
             supervise_during(follower.apply_if_changed)
             if live:
@@ -117,7 +117,7 @@ def _quorum_wait_message(folder: Path) -> str:
     local = _local_voter_names(folder)
     remote = sorted(load_node(folder / f"{local[0]}.toml").voters.keys() - local)
     if not remote:
-        raise Failure(f"the voter does not answer; its log is {folder / f'{local[0]}.log'}")
+        raise Failure(f"the voter is not responding; its log is {folder / f'{local[0]}.log'}")
     return f"{', '.join(local)} has no quorum and is waiting for {' and '.join(remote)} on other hosts"
 
 
@@ -144,7 +144,7 @@ def _free_base_port() -> int:
     for base in secrets.SystemRandom().sample(BASE_PORTS, len(BASE_PORTS)):
         if all(is_port_free(base + 1 + offset) for offset in (0, ADMISSION_OFFSET, MANAGEMENT_OFFSET, CONSOLE_OFFSET)):
             return base
-    raise Failure(f"no four free ports on loopback from {BASE_PORTS.start} to {BASE_PORTS.stop}")
+    raise Failure(f"cannot find four free loopback ports from {BASE_PORTS.start} to {BASE_PORTS.stop}")
 
 
 def is_port_free(port: int) -> bool:

@@ -70,7 +70,7 @@ def log_failures(errors: BaseExceptionGroup[BaseException]) -> None:
         while trace is not None:
             frames.append(f"{trace.tb_frame.f_code.co_filename}:{trace.tb_lineno}")
             trace = trace.tb_next
-        _log.critical("a part of the process failed", fault=f"{type(error).__name__}: {error}", where=frames[-6:])
+        _log.critical("internal component failed", fault=f"{type(error).__name__}: {error}", where=frames[-6:])
 
 
 def _flatten_errors(errors: BaseExceptionGroup[BaseException]) -> list[BaseException]:

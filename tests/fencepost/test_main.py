@@ -302,12 +302,12 @@ def test_without_a_configuration_the_one_that_is_there_is_named(
     monkeypatch.setenv("HOME", str(tmp_path / "anna"))
     monkeypatch.setattr("fencepost.commands.remote.ETC", (tmp_path / "etc",))
     assert main(["status"]) == 2
-    assert "give --config DIR/operator.toml, or set" in capsys.readouterr().err
+    assert "pass --config DIR/operator.toml, or set" in capsys.readouterr().err
     (tmp_path / "anna" / "fencepost").mkdir(parents=True)
     hers = tmp_path / "anna" / "fencepost" / "viewer.toml"
     hers.touch()
     assert main(["status"]) == 2
-    assert f"give --config {hers}, or set" in capsys.readouterr().err
+    assert f"pass --config {hers}, or set" in capsys.readouterr().err
 
 
 def test_who_may_not_see_a_schedule_whole_is_told_what_tells_of_it(
@@ -345,7 +345,7 @@ def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monke
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
-        (["status"], 2, "no configuration: give --config"),
+        (["status"], 2, "no configuration: pass --config"),
         (["status", "--config", "none.toml"], 2, "none.toml: cannot be read"),
         (["trigger", "demo", "--config", "operator.toml"], 2, 'invalid schedule name "demo"'),
         (["trigger", "demo/a/b", "--config", "operator.toml"], 2, 'invalid schedule name "demo/a/b"'),
@@ -357,7 +357,11 @@ def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monke
         (["apply", "-f", "none.toml", "--config", "operator.toml"], 2, "none.toml: cannot be read"),
         (["next", "* * *"], 2, "3 fields"),
         (["next", "* * * * *", "--after", "soon"], 2, '--after "soon" is not a valid timestamp'),
-        (["init", "c", "--host", "node4=10.0.0.1"], 2, "--host node4: name each of node1, node2, node3 at most once"),
+        (
+            ["init", "c", "--host", "node4=10.0.0.1"],
+            2,
+            "--host node4: unknown or repeated voter; expected one of node1, node2, node3",
+        ),
         (["init", "operator.toml"], 1, "overwrites nothing"),
         (
             ["status", "--config", "no\n\udcffne.toml"],

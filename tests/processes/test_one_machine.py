@@ -101,7 +101,7 @@ def test_killed_it_leaves_commands_alone_and_the_next_start_takes_them_up(tmp_pa
         wait_for("both to be gone", lambda: not child_pids(tmp_path / ".fencepost"))
         with dev(tmp_path) as (_, said):
             wait_for("the file", lambda: "no changes" in said.read_text())
-            address = wait_for("the web page", lambda: re.search(r"web page: (\S+)", said.read_text()))
+            address = wait_for("the sign-in link", lambda: re.search(r"console: (\S+) \(single-use", said.read_text()))
             visitor = build_opener(HTTPCookieProcessor())
             assert "Signed in as <b>operator</b>" in visitor.open(address[1]).read().decode()
             pipe.write("go\n")

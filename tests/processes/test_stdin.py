@@ -67,7 +67,7 @@ def test_lines_on_standard_input_enter_the_same_loop_and_never_half_do_anything(
         # An end in mid-line, and an output that is gone, end the commands and not their voter.
         at_other.input.write(b"trigger test/job")
         at_other.input.close()
-        assert "ended before the line" in at_other.answer()["problem"]["detail"]
+        assert "ended without a newline" in at_other.answer()["problem"]["detail"]
         assert at_other.output.read(0) == b""
         at_third.output.close()
         at_third.write(b"status\nstatus\n")

@@ -66,14 +66,14 @@ def test_what_a_backfill_did_and_would_do_is_one_line_an_instant(
         assert main([*words, "--dry-run"]) == 0
         assert capsys.readouterr().out.split("\n") == [
             "would create 2026-01-01T00:00:00Z",
-            "would leave 2026-01-01T01:00:00Z alone (it has a run)",
-            "would leave 2026-01-01T02:00:00Z alone (excluded)",
+            "would omit 2026-01-01T01:00:00Z (already has a run)",
+            "would omit 2026-01-01T02:00:00Z (excluded)",
             "",
         ]
         assert main([*words, "--dry-run", "--json"]) == 0
         assert json.loads(capsys.readouterr().out) == told
         assert main(words) == 0
-        assert "runs: r1\nleft: 2026-01-01T01:00:00Z alone (it has a run)\n" in capsys.readouterr().out
+        assert "runs: r1\nomitted: 2026-01-01T01:00:00Z (already has a run)\n" in capsys.readouterr().out
     assert [json.loads(heard.body).get("dry_run", False) for heard in voter.requests] == [True, True, False]
     assert "idempotency-key" not in voter.requests[0].headers
 

@@ -79,7 +79,7 @@ async def test_it_says_what_it_offers_to_whom_and_when_contact_is_lost_and_found
     url = f"http://127.0.0.1:{runner.addresses[0][1]}"
     caplog.set_level(logging.INFO, "fencepost")
     async with serving(worker_file(tmp_path, url)):
-        offered = await said("offers tasks")
+        offered = await said("serving tasks")
         assert "'test.embedded'" in offered.getMessage()
         assert url in offered.getMessage()
         assert offered.name == "fencepost.embedded"
@@ -105,7 +105,7 @@ def test_a_program_without_a_log_of_its_own_says_it_on_standard_error(tmp_path: 
         asyncio.run(main())
     """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert "offers tasks: worker='worker1/" in done.stderr
+    assert "serving tasks: worker='worker1/" in done.stderr
     assert done.stderr.count("said once") == 1
 
 
