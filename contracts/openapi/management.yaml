@@ -6866,12 +6866,13 @@ components:
           additionalProperties:
             type: string
         runs:
-          description: number of occurrences per state.
+          description: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000
+            each.
           type: object
           additionalProperties:
             type: integer
         waiting_pools:
-          description: pools with a run waiting for a worker or for capacity.
+          description: pools in which a run of the caller's namespaces waits for a worker or for capacity.
           type: array
           items:
             type: string
@@ -6902,7 +6903,7 @@ components:
           additionalProperties:
             type: number
         unresolved:
-          description: attempts awaiting attestation; `fencepost unknown` lists them.
+          description: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.
           type: integer
         troubled:
           description: unhealthy enabled schedules, sorted by name; long lists are truncated.

@@ -170,15 +170,15 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         refused: see `WorkersForm`; null unless this voter is the owner.
         uncalled: see `WorkersForm`; null unless this voter is the owner.
         overloaded: see `WorkersForm`; null unless this voter is the owner.
-        runs: number of occurrences per state.
-        waiting_pools: pools with a run waiting for a worker or for capacity.
+        runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
+        waiting_pools: pools in which a run of the caller's namespaces waits for a worker or for capacity.
         tzdata: version of this voter's time zone database.
         clock: `ok`, `clock_stepped` or `clock_behind`; null unless this voter is the owner.
         now: timestamp of the latest command; never decreases.
         frozen: null unless the cluster is frozen.
         backup: when the latest verified backup was recorded; null if there is none.
         timing: effective timing settings, in seconds.
-        unresolved: attempts awaiting attestation; `fencepost unknown` lists them.
+        unresolved: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.
         troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
         held_up: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
         uncovered_namespaces: namespaces with no notification rule for `failed` or `unknown`; long lists are truncated.

@@ -24,13 +24,14 @@ from fencepost.models.cluster import (
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
-from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import WorkScope, pending_task_jobs, task_schedules
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
+from fencepost.runner.management.api.run_totals import run_totals
 from fencepost.runner.management.forms.blocked import describe_missing_worker
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from fencepost.worker.protocol.slots import Places, Taken
@@ -181,6 +182,7 @@ def status_form(
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
     owner_view = workers_form(db, owner, principal, valid_workers) if owner.is_owner else None
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
+    totals = run_totals(db, namespaces)
     return StatusForm(
         caller=CallerForm(principal.name, principal.role, namespaces),
         cluster_id=head.cluster_id,
@@ -199,15 +201,15 @@ def status_form(
         refused=None if owner_view is None else owner_view.refused,
         uncalled=None if owner_view is None else owner_view.uncalled,
         overloaded=None if owner_view is None else owner_view.overloaded,
-        runs=queries.counts_by_state(db),
-        waiting_pools=sorted(queries.waiting_pools(db)),
+        runs=totals.by_state,
+        waiting_pools=totals.waiting_pools,
         tzdata=zones.version(),
         clock=None if owner_view is None else owner_view.clock,
         now=format_timestamp(head.now_ms),
         frozen=None if freeze is None else _freeze_form(freeze, principal),
         backup=None if backup_ms is None else format_timestamp(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
-        unresolved=attestable.count_unresolved(db),
+        unresolved=totals.unresolved,
         troubled=[
             TroubledForm(f"{namespace}/{name}", by)
             for namespace, name, by in schedule_lists.unhealthy(db, principal.namespaces, MAX_LISTED)

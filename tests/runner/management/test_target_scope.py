@@ -163,6 +163,15 @@ async def test_endpoints_rules_and_secrets_are_out_of_reach(api):
     assert await api.violation("/v1/cancel", {"run_id": notification["run_id"]}) == "target"
 
 
+async def test_another_pool_grants_no_other_target_or_secret(api):
+    await api.done("/v1/apply", {"pools": [{"name": "admin", "limit": 1}]})
+    pool = {"pool": "admin"}
+    await api.done("/v1/apply", schedule("mine", CHARGE | pool), APP)
+    for target in FORBIDDEN.values():
+        assert await api.violation("/v1/apply", schedule("mine", target | pool)) == "target"
+    assert await api.violation("/v1/apply", schedule("mine", WITH_SECRET | pool)) == "secret"
+
+
 async def test_a_pod_scope_excludes_full_pod_specs(api, monkeypatch):
     pods = Principal("pods", "operator", frozenset({"demo"}), targets=("pod",))
     monkeypatch.setitem(TOKENS, pods, b"pods-token-0000008")
