@@ -35,7 +35,7 @@ BODY_TIMEOUT_S: Final = 15.0
 ACCEPT_BACKLOG: Final = 1024
 """The kernel's accept backlog. Beyond it, clients retry after 1 s."""
 ACCEPTS_PER_ITERATION: Final = 16
-"""Connections accepted per loop iteration. asyncio also uses this as the backlog, so `start` overrides that."""
+"""Connections accepted per loop iteration. asyncio also uses this as the backlog, so `accept_connections` overrides that."""
 
 CLOSE_GRACE_S: Final = 0.5
 
@@ -172,6 +172,16 @@ def bind_socket(name: str, host: str, port: int) -> Iterator[sockets.socket]:
         yield socket
 
 
+async def accept_connections(http: GuardedServer, socket: sockets.socket, tls: ssl.SSLContext | None) -> asyncio.Server:
+    """Start passing a bound socket's connections to `http`; with `tls`, they count from before their handshake."""
+    protocol_factory = http if tls is None else TlsProtocolFactory(http, tls)
+    server = await asyncio.get_running_loop().create_server(
+        protocol_factory, sock=socket, backlog=ACCEPTS_PER_ITERATION
+    )
+    socket.listen(ACCEPT_BACKLOG)
+    return server
+
+
 class Listener:
     """One listening address, its credentials and its routes."""
 
@@ -234,12 +244,7 @@ class Listener:
             max_connections=self._limits.connections,
             max_slow_per_caller=self._limits.requests_per_caller,
         )
-        protocol_factory = http if self._tls is None else TlsProtocolFactory(http, self._tls)
-        server = await asyncio.get_running_loop().create_server(
-            protocol_factory, sock=self._socket, backlog=ACCEPTS_PER_ITERATION
-        )
-        self._socket.listen(ACCEPT_BACKLOG)
-        self._http, self._server = http, server
+        self._http, self._server = http, await accept_connections(http, self._socket, self._tls)
         port: int = self._socket.getsockname()[1]
         return port
 

@@ -3,10 +3,8 @@
 import asyncio
 import secrets
 from secrets import SystemRandom
-from typing import Final
 
 import structlog
-from aiohttp import web
 
 from fencepost.client.aio import async_client
 from fencepost.cluster.http.listener import bind_socket
@@ -14,16 +12,15 @@ from fencepost.config.address import bracketed
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.console.api_proxy import api_proxy
 from fencepost.console.links import SignInLinks
+from fencepost.console.listener import MAX_CONNECTIONS, ConsoleListener
 from fencepost.console.rendering import Renderer
 from fencepost.console.sessions import Sessions
 from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
+from fencepost.process.host_limits import reserve_listener_connections
 from fencepost.process.shutdown import on_signal
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.runner.ids import uuid7
-
-SHUTDOWN_S: Final = 1.0
-"""Event streams never finish, so they are closed after this; browsers reconnect."""
 
 _log = structlog.get_logger("fencepost.console")
 
@@ -31,7 +28,7 @@ _log = structlog.get_logger("fencepost.console")
 def run(config: ConsoleConfig) -> int:
     """Serve until SIGTERM or SIGINT; returns the exit code.
 
-    Also configures the process's logging and garbage collector.
+    Also configures the process's logging, garbage collector and limit on open files.
 
     Raises:
         Unfit: the address cannot be bound.
@@ -61,15 +58,12 @@ async def _serve(config: ConsoleConfig) -> None:
                 new_key=lambda: uuid7(clock.wall_ms(), randomness),
                 proxy=proxy if config.api else None,
             )
-            runner = web.AppRunner(site.app(), access_log=None, shutdown_timeout=SHUTDOWN_S)
-            await runner.setup()
-            try:
-                await web.SockSite(runner, socket, ssl_context=config.tls).start()
+            # This reserves three files per connection, which leaves two for its requests to the voters.
+            max_connections = min(MAX_CONNECTIONS, reserve_listener_connections())
+            async with ConsoleListener(site.app(), max_connections).serving(socket, config.tls):
                 on_signal(stopping.set)
-                _log.info("serving", address=local_url(config, port))
+                _log.info("serving", address=local_url(config, port), max_connections=max_connections)
                 await stopping.wait()
-            finally:
-                await runner.cleanup()
 
 
 def local_url(config: ConsoleConfig, port: int) -> str:

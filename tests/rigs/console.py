@@ -9,14 +9,15 @@ from random import Random
 from typing import Any
 
 import aiohttp
-from aiohttp import web
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.failover import Request, Response, ResponseLost
 from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import bind_socket
 from fencepost.config.address import Address
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.console.links import SignInLinks
+from fencepost.console.listener import MAX_CONNECTIONS, ConsoleListener
 from fencepost.console.rendering import Renderer
 from fencepost.console.sessions import Sessions
 from fencepost.console.sign_in import Authenticator
@@ -116,14 +117,9 @@ async def console(
             wall_ms=wall_ms,
             new_key=lambda: uuid7(wall_ms(), randomness),
         )
-        runner = web.AppRunner(site.app(), access_log=None, shutdown_timeout=0.1)
-        await runner.setup()
-        try:
-            await web.TCPSite(runner, "127.0.0.1", 0).start()
-            host, port = runner.addresses[0][:2]
-            yield Console(f"http://{host}:{port}/", client, site, http)
-        finally:
-            await runner.cleanup()
+        with bind_socket("console", "127.0.0.1", 0) as socket:
+            async with ConsoleListener(site.app(), MAX_CONNECTIONS).serving(socket, None, shutdown_s=0.1):
+                yield Console(f"http://127.0.0.1:{socket.getsockname()[1]}/", client, site, http)
 
 
 @cache
