@@ -64,6 +64,23 @@ def test_show_logs_cancel_and_attest(tmp_path):
         assert len(node.starts) == 2
 
 
+PRINT = 'command = ["sh", "-c", \'printf "%s %s" "$PARAM_PATH" "$PARAM_DAYS" > "seen-$FENCEPOST_RUN_ID"\']'
+FORMS = {
+    "image": f'[schedule.pod]\nimage = "debian:13"\n{PRINT}',
+    "spec": f'[[schedule.pod.spec.containers]]\nname = "job"\nimage = "debian:13"\n{PRINT}',
+}
+
+
+def test_trigger_parameters_reach_the_container_literally(tmp_path):
+    kube, text = PodNamespace(tmp_path), 'ž "$$5" $(PARAM_DAYS) $(FENCEPOST_RUN_ID) `id`'
+    params = "manual = true\nparams = { path = {}, days = { default = 7 } }"
+    with kube.kubelet as node, running_cluster(tmp_path, made=pod_cluster(kube, 1, 4)) as cluster:
+        for name, pod in FORMS.items():
+            cluster.apply(f'[[schedule]]\nnamespace = "demo"\nname = "{name}"\n{params}\n{pod}\n')
+            assert cluster.call("trigger", f"demo/{name}", "--param", f"path={text}", "--wait").returncode == 0
+    assert [path.read_text() for path in node.folder.glob("seen-*")] == [f"{text} 7"] * len(FORMS)
+
+
 @pytest.mark.timeout(600)
 async def test_no_attempt_starts_twice_under_faults(tmp_path):
     async with PodNamespace(tmp_path).running() as kube, FaultProxy(kube.api).serving() as proxy:
