@@ -314,8 +314,9 @@ def pod_status(state):
     running = any("running" in each for each in state.states.values())
     initialized = all(exit_code(state, each) == 0 for each in init)
     finished = not running and bool(state.kill_at or None not in codes or any(exit_code(state, each) for each in init))
+    is_evicted = finished and state.failure.get("reason") == "Evicted"
     if finished:
-        phase = "Succeeded" if set(codes) == {0} and not state.failure else "Failed"
+        phase = "Succeeded" if set(codes) == {0} and (is_evicted or not state.failure) else "Failed"
     else:
         phase = "Running" if all(each["name"] in state.processes for each in main) else "Pending"
     ready = phase == "Running" and set(codes) == {None}
@@ -326,9 +327,9 @@ def pod_status(state):
         "conditions": [{"type": kind, "status": str(value)} for kind, value in conditions.items()],
         "initContainerStatuses": [container_status(state, each, final=False) for each in init],
         "containerStatuses": [container_status(state, each, final=finished and initialized) for each in main],
-        **(state.failure if finished else {}),
+        **(state.failure if phase == "Failed" else {}),  # after a clean exit, only a condition shows an eviction
     }
-    if status.get("reason") == "Evicted":
+    if is_evicted:
         status["conditions"].append({"type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet"})
     return status
 

@@ -160,6 +160,15 @@ async def test_kills_and_evictions_are_explained_failures(kube, engine, fault, e
     assert explanation in outcome.evidence
 
 
+async def test_an_evicted_job_that_exits_cleanly_has_failed(kube, engine):
+    job, observer = await start(engine, f"trap 'exit 0' TERM; touch trapped; {WAIT}")
+    await until((kube.kubelet.folder / "trapped").exists)
+    kube.kubelet.evict(name_of(job))
+    outcome = await observer
+    assert (outcome.succeeded, outcome.exit_code, kube.pods()[0]["status"]["phase"]) == (False, 0, "Succeeded")
+    assert "evicted (TerminationByKubelet)" in outcome.evidence
+
+
 async def test_rejections_quote_the_api_server(kube, engine):
     with pytest.raises(Refused, match=r"unknown field.*nodename"):
         await submit(engine, PodTarget(spec={"containers": [{"name": "a", "image": "a"}], "nodename": "n"}))

@@ -30,11 +30,13 @@ RUNNING = {"state": {"running": {}}, "containerID": "containerd://1"}
 WAITING = {"state": {"waiting": {"reason": "PodInitializing"}}}
 
 
-def exited(code, reason="Error", **fields):
-    return {"state": {"terminated": {"exitCode": code, "reason": reason}}, "containerID": "containerd://1", **fields}
+def exited(code, reason="Error", runtime_id="containerd://1", **fields):
+    """Return a terminated container's status. An exit that the kubelet invents has no `runtime_id`."""
+    terminated = {"exitCode": code, "reason": reason, "containerID": runtime_id}
+    return {"state": {"terminated": terminated}, "containerID": "containerd://1", **fields}
 
 
-LOST = exited(137, "ContainerStatusUnknown")
+LOST = exited(137, "ContainerStatusUnknown", runtime_id="")
 
 
 def created(metadata=(), status=(), **spec):
@@ -44,11 +46,11 @@ def created(metadata=(), status=(), **spec):
     return msgspec.convert({**manifest, "spec": manifest["spec"] | spec, "status": dict(status)}, Pod)
 
 
-def bound(phase, *main, init=(), metadata=(), init_policy="Never"):
+def bound(phase, *main, init=(), metadata=(), init_policy="Never", conditions=()):
     """Return a pod on a node, with one container for each status."""
     main = [{"name": f"main{n}", **each} for n, each in enumerate(main)]
     init = [{"name": f"init{n}", "restartPolicy": init_policy, **each} for n, each in enumerate(init)]
-    status = {"phase": phase, "containerStatuses": main, "initContainerStatuses": init}
+    status = {"phase": phase, "containerStatuses": main, "initContainerStatuses": init, "conditions": conditions}
     return created(metadata, status, nodeName="n1", schedulingGates=[], containers=main, initContainers=init)
 
 
@@ -79,7 +81,9 @@ def test_missing_evidence_is_unknown():
         "container not found": bound("Failed", LOST),
         "one of two not found": bound("Failed", exited(1), LOST),
         "node rebooted": bound("Failed", exited(255, "Unknown")),
-        "not from the runtime": bound("Failed", exited(1, containerID="")),
+        "not from the runtime": bound("Failed", exited(1, runtime_id="", containerID="")),
+        "invented for a known container": bound("Failed", exited(137, "RestartingAllContainers", runtime_id="")),
+        "restarted without a count": bound("Succeeded", exited(0, lastState=exited(0)["state"])),
         "restarted": bound("Failed", exited(1, restartCount=1)),
         "force-deleted": bound("Pending", WAITING, metadata=DELETED),
         "sidecar running": bound("Failed", exited(1), init=[RUNNING], init_policy="Always"),
@@ -87,6 +91,27 @@ def test_missing_evidence_is_unknown():
         "init container rerun": bound("Failed", {**WAITING, "lastState": LOST["state"]}, init=[exited(1)]),
     }
     assert [name for name, pod in cases.items() if not isinstance(assess(pod), Unproven)] == []
+
+
+@pytest.mark.parametrize(
+    ("ready", "containers_ready", "is_lost"),
+    [
+        ({"status": "False"}, "True", True),  # the node controller changes only this status
+        ({"status": "True"}, "True", False),
+        ({"status": "False", "reason": "ContainersNotReady"}, "False", False),
+        ({"status": "False", "reason": "ReadinessGatesNotReady"}, "True", False),
+    ],
+)
+def test_only_the_node_controllers_readiness_means_a_lost_node(ready, containers_ready, is_lost):
+    conditions = [{"type": "Ready", **ready}, {"type": "ContainersReady", "status": containers_ready}]
+    expected = Unproven("the pod's node is not responding", 0.0) if is_lost else None
+    assert assess(bound("Running", RUNNING, conditions=conditions)) == expected
+
+
+def test_a_sidecar_may_not_restart_the_job():
+    rule = {"action": "RestartAllContainers", "exitCodes": {"operator": "NotIn", "values": [0]}}
+    sidecar = {"name": "a", "restartPolicy": "Always", "restartPolicyRules": [rule]}
+    assert unsafe_mutation(created(initContainers=[sidecar])) == "enabled container restarts"
 
 
 def test_unsafe_admission_changes_are_detected():
@@ -195,6 +220,23 @@ async def test_a_clean_exit_does_not_hide_a_deletion(engine, timeout_ms, note):
     outcome = await job.observe()
     assert outcome.succeeded
     assert note in outcome.evidence
+
+
+@pytest.mark.parametrize(
+    ("status", "reason", "succeeded"),
+    [
+        ("True", "TerminationByKubelet", False),
+        ("False", "TerminationByKubelet", True),
+        ("True", "EvictionByEvictionAPI", True),
+    ],
+)
+async def test_a_clean_exit_does_not_hide_an_eviction_by_the_kubelet(engine, status, reason, succeeded):
+    job = await submit(engine, TARGET)
+    disruption = {"type": "DisruptionTarget", "status": status, "reason": reason}
+    engine.api.get.return_value = bound("Succeeded", exited(0), conditions=[disruption])
+    engine.api.open_log.side_effect = ApiError("no such node", 404)
+    outcome = await job.observe()
+    assert (outcome.succeeded, outcome.exit_code) == (succeeded, 0)
 
 
 async def test_no_receipt_and_no_pod_means_not_started(engine):

@@ -56,13 +56,22 @@ def is_running(pod: Pod) -> bool:
     return assess(pod) is None and any(each.state.running for each in pod.statuses)
 
 
+def was_stopped_by_kubelet(pod: Pod) -> bool:
+    """Return whether the kubelet cut a pod short, as in an eviction, a node shutdown or at its deadline.
+
+    If the containers then exit with 0, the kubelet reports Succeeded and drops the reason, but keeps the condition.
+    """
+    disruption = pod.condition("DisruptionTarget")
+    return bool(pod.status.reason) or (disruption.status, disruption.reason) == ("True", "TerminationByKubelet")
+
+
 def _assess_terminal(pod: Pod) -> Exited | Unproven:
     """Return the result of a Succeeded or Failed pod, if its container statuses account for the whole job."""
     main = [pod.status_of(each) for each in pod.spec.containers]
     codes = [_observed_exit_code(each) for each in main]
     if not any(each.state.running for each in pod.statuses):
         if codes and None not in codes:
-            if any(each.restart_count for each in main):
+            if any(each.restart_count or each.last_state.terminated for each in main):
                 return Unproven("the kubelet started a container more than once")
             return Exited(next(filter(None, codes), 0))
         init = (pod.status_of(each) for each in pod.spec.init_containers if each.restart_policy != "Always")
@@ -75,7 +84,7 @@ def _assess_terminal(pod: Pod) -> Exited | Unproven:
 def _observed_exit_code(status: ContainerStatus) -> int | None:
     """Return a container's exit code, only if the container runtime observed it."""
     terminated = status.state.terminated
-    if terminated is None or terminated.reason in _PLACEHOLDER_REASONS or not status.container_id:
+    if terminated is None or terminated.reason in _PLACEHOLDER_REASONS or not terminated.container_id:
         return None
     return terminated.exit_code
 
@@ -87,7 +96,10 @@ def _was_never_created(status: ContainerStatus) -> bool:
 
 
 def _is_node_unreachable(pod: Pod) -> bool:
-    """Return whether the phase is Unknown, or Ready is cleared without ContainersReady, as the node controller does."""
+    """Return whether the phase is Unknown, or Ready is cleared without ContainersReady, as the node controller does.
+
+    That controller leaves an unready pod unchanged, so this misses one that is starting or has an exited container.
+    """
     ready = pod.condition("Ready")
     is_cleared = ready.status == "False" and ready.reason != "ReadinessGatesNotReady"
     return pod.status.phase == "Unknown" or (is_cleared and pod.condition("ContainersReady").status == "True")

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from fencepost.worker.engine.base import OutcomeUnknown
 from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.cache import PodCache, retry_delays
-from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven, assess
+from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven, assess, was_stopped_by_kubelet
 from fencepost.worker.engine.pods.logs import PodLog
 from fencepost.worker.engine.pods.model import TIMEOUT_ANNOTATION, AttemptKey, Pod
 from fencepost.worker.engine.pods.status_text import describe
@@ -196,7 +196,7 @@ class PodJob:
             self._log.warn_if_empty()
         if pod.is_deleted and before_stop:
             evidence = f"the pod was deleted{' and its timeout has expired' if timed_out else ''}; {evidence}"
-        succeeded = verdict.code == 0 and not pod.status.reason
+        succeeded = verdict.code == 0 and not was_stopped_by_kubelet(pod)
         return Outcome(
             succeeded=succeeded,
             reason=None if succeeded else "timeout" if timed_out else "exit",

@@ -58,13 +58,15 @@ def build_manifest(claim: Claim, token: int, *, worker: str, namespace: str, acc
 
 
 def unsafe_mutation(pod: Pod) -> str | None:
-    """Describe a change made during admission that breaks at-most-once execution. Injected sidecars are allowed."""
+    """Describe a change made during admission that breaks at-most-once execution. Plain injected sidecars are allowed."""
     if not pod.is_gated:
         return "removed the pod's scheduling gate"
     if FINALIZER not in pod.metadata.finalizers or attempt_of(pod) is None:
         return "changed the pod's finalizer, name or labels"
     jobs = [*pod.spec.containers, *(each for each in pod.spec.init_containers if each.restart_policy != "Always")]
-    restarts = any(each.restart_policy != "Never" or each.restart_policy_rules for each in jobs)
+    # A sidecar's rule can restart all of the pod's containers.
+    has_rules = any(each.restart_policy_rules for each in (*pod.spec.containers, *pod.spec.init_containers))
+    restarts = has_rules or any(each.restart_policy != "Never" for each in jobs)
     return "enabled container restarts" if restarts or pod.spec.restart_policy != "Never" else None
 
 

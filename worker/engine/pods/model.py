@@ -53,11 +53,12 @@ class Spec(Resource, frozen=True):
 
 
 class StateDetail(Resource, frozen=True):
-    """The details of a container state; only a terminated one has an exit code."""
+    """The details of a container state; only a terminated one has an exit code, and the ID if the runtime reported it."""
 
     reason: str = ""
     message: str = ""
     exit_code: int | None = None
+    container_id: str = field(default="", name="containerID")
 
 
 class ContainerState(Resource, frozen=True):
