@@ -105,8 +105,9 @@ def test_a_webhook_receiver_gets_signed_parameters_on_retry_and_redelivery(tmp_p
     assert json.loads(body) == {"note": text, "days": 7, "dry": True, **fields}
 
 
-def test_a_remote_engine_gets_parameters_in_its_submission(tmp_path):
+def test_a_remote_engine_gets_parameters_in_its_submission(tmp_path, request):
     service = RemoteService(tmp_path, 'ž "$HOME" \\')  # its jobs write to the path in the field `place`
+    request.addfinalizer(service.kill)
     service.start()
     service.finish_job()
     with running_cluster(tmp_path, made=loopback_cluster(tmp_path, engine=f"Bearer {TOKEN}")) as cluster:
