@@ -19,6 +19,7 @@ from bench.scenarios import (
     next_run,
     overload,
     path,
+    pods,
     restart,
     retained,
     run_cost,
@@ -58,6 +59,7 @@ OPTIONAL_SCENARIOS = (
     "run-cost",
     "waiting",
     "task-starts",
+    "pods",
 )
 
 
@@ -94,9 +96,10 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--tasks", action=BooleanOptionalAction, default=True, help="path: real tasks or a stub engine")
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
-    parser.add_argument("--idle", type=int, default=20, help="idle, waiting: seconds to measure")
+    parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods: seconds to measure")
     parser.add_argument("--pending", type=int, default=100_000, help="submissions: jobs to submit")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
+    parser.add_argument("--pods", type=int, default=1_000, help="pods: running pods")
     parser.add_argument("--budget", type=int, default=590, help="overall timeout in seconds; 0 for none")
     parser.add_argument("--folder", help="working directory on a real disk, instead of the temporary directory")
     parser.add_argument("--no-etcd", action="store_true", help="skip etcd")
@@ -138,7 +141,7 @@ def measure(options: Namespace, folder: Path) -> None:
 
 
 def _measure_end_to_end(options: Namespace, folder: Path) -> None:
-    """Run those requested of path, overload, listing, submissions, cold-start, tls, run-cost and consoles."""
+    """Run those requested of path, overload, listing, submissions, cold-start, tls, run-cost, pods and consoles."""
     scenarios = options.scenarios
     if "path" in scenarios:
         print_line("\n## End to end: median (min-max) of alternating rounds")
@@ -168,6 +171,9 @@ def _measure_end_to_end(options: Namespace, folder: Path) -> None:
     if "run-cost" in scenarios:
         print_line("\n## Checkpoint cost per run\n")
         run_cost.run(folder, options.rounds)
+    if "pods" in scenarios:
+        print_line("\n## Following Kubernetes pods\n")
+        pods.run(folder, options.pods, options.idle)
     if "consoles" in scenarios:
         print_line("\n## Console overhead: median (min-max) of alternating rounds")
         consoles.run(folder, options.rounds, options.load)

@@ -1,16 +1,18 @@
-"""Benchmark: one worker follows 1,000 running pods. Run `python -m tests.explore.pod_load [COUNT]`."""
+"""Benchmark: one worker follows many running pods. `make bench BENCH=pods` runs it with COUNT and SECONDS."""
 
 import os
 import re
+import signal
 import sys
 import tempfile
 import time
 from pathlib import Path
 
+import pytest
+
 from tests.rigs.pods import PodNamespace, one_run, pod_cluster
 from tests.rigs.processes import running_cluster, wait_for
 
-IDLE_S = 20
 LIMIT_MIB = 256
 
 
@@ -27,7 +29,7 @@ def worker_watches(api):
     return sum(map(int, re.findall(pattern, api.request("GET", "/metrics")))) - 1
 
 
-def measure(folder, count):
+def measure(folder, count=1000, idle_s=20):
     """Start `count` pods, print the worker's cost, and fail if it exceeds the memory limit or one watch."""
     kube = PodNamespace(folder)
     with kube.kubelet, running_cluster(folder, made=pod_cluster(kube, 1, count)) as cluster:
@@ -37,17 +39,21 @@ def measure(folder, count):
         wait_for("all pods to start", lambda: len(kube.kubelet.starts) >= count, 600)
         time.sleep(5)
         start_s, _ = usage(cluster.processes["worker"])
-        time.sleep(IDLE_S)
+        time.sleep(idle_s)
         total_s, peak_mib = usage(cluster.processes["worker"])
         watches = wait_for("the watch", lambda: worker_watches(kube.api))
         assert len(cluster.runs("--state", "Active")) == min(count, 1000)
         cluster.kill("worker")
     print(f"{count} pods: {peak_mib:.0f} MiB peak, watches: {watches}")
-    print(f"CPU: {start_s:.1f} s to start, then {(total_s - start_s) / IDLE_S:.1%} of a core")
+    print(f"CPU: {start_s:.1f} s to start, then {(total_s - start_s) / idle_s:.1%} of a core")
     assert peak_mib < LIMIT_MIB
     assert watches == 1
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as temporary:
-        measure(Path(temporary), int(sys.argv[1]) if sys.argv[1:] else 1000)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # stop the servers and pods
+    try:
+        with tempfile.TemporaryDirectory() as temporary:
+            measure(Path(temporary), *map(int, sys.argv[1:]))
+    except pytest.skip.Exception as missing:
+        sys.exit(str(missing))
