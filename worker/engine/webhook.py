@@ -105,10 +105,11 @@ class Delivery:
     async def observe(self) -> Outcome:
         """Send the request once and return the outcome. Cancellation closes the connection.
 
-        Network errors are failed outcomes. After a stop or permit expiry, returns a refusal without sending.
+        Network errors are failed outcomes. After a stop or permit expiry, returns `not_started` without sending.
         """
         if self._clock.mono_s() > self._expires_at_s:
-            return refused_outcome("not sent: the attempt was stopped or its permit expired", self._clock.wall_ms())
+            why = "the attempt was stopped" if self._is_stopped else "its permit expired"
+            return refused_outcome(f"not sent: {why}", self._clock.wall_ms(), job_at_fault=False)
         status: int | None = None
         try:
             async with (

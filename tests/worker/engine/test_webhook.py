@@ -251,7 +251,7 @@ async def test_a_stop_closes_the_connection_and_what_was_answered_before_counts(
         assert (outcome.succeeded, outcome.before_stop) == (True, True)
         stopped_before = await submit_delivery(engine, delivery_claim(at.url))
         stopped_before.stop()
-        assert (await stopped_before.observe()).reason == "refused"
+        assert (await stopped_before.observe()).reason == "not_started"
     assert len(at.received) == 2
 
 
@@ -262,7 +262,7 @@ async def test_a_capability_sends_one_delivery_of_its_own_attempt(tmp_path: Path
         with pytest.raises(CapabilityMisuse):
             await engine.submit(capability, delivery_claim(at.url))
         late = LaunchCapability("r1", 1, 7, mint=MINT, expires_at_s=0.0)
-        assert (await (await engine.submit(late, delivery_claim(at.url))).observe()).reason == "refused"
+        assert (await (await engine.submit(late, delivery_claim(at.url))).observe()).reason == "not_started"
     assert len(at.received) == 1
 
 
