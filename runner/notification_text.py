@@ -56,6 +56,7 @@ _TEXTS: Final = {
 }
 """Headline and advice, by kind or by `kind:variant`."""
 _DISCORD_CHARS: Final = 2_000
+_CARD_SCHEMA: Final = "http://adaptivecards.io/schemas/adaptive-card.json"
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
@@ -98,13 +99,14 @@ def _discord_body(draft: Draft) -> dict[str, object]:
 
 
 def _teams_body(draft: Draft) -> dict[str, object]:
-    """Return an Adaptive Card. Unlike a TextBlock, a TextRun is not parsed as Markdown."""
+    """Return an Adaptive Card. Unlike a TextBlock, a TextRun is not parsed as Markdown.
+
+    A Workflows webhook may reject an attachment that omits `contentUrl`, although it must be null.
+    """
     blocks = [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in _event_lines(draft)]
-    card = {"type": "AdaptiveCard", "version": "1.2", "body": blocks}
-    return {
-        "type": "message",
-        "attachments": [{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}],
-    }
+    card = {"$schema": _CARD_SCHEMA, "type": "AdaptiveCard", "version": "1.2", "body": blocks}
+    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": None, "content": card}
+    return {"type": "message", "attachments": [attachment]}
 
 
 def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, object]:

@@ -1,4 +1,8 @@
-"""Loopback stand-ins for Discord, Teams, PagerDuty and an SMTP server. They reject what the services document as invalid."""
+"""Loopback stand-ins for Discord, Teams, PagerDuty and an SMTP server. They reject what the services document as invalid.
+
+Sources: Discord's "Execute Webhook", Microsoft's "Create Incoming Webhooks" and "Create and send messages", and
+PagerDuty's "Events API v2 Overview" and "Send an Alert Event".
+"""
 
 import json
 from contextlib import contextmanager
@@ -29,12 +33,19 @@ def _text(max_length):
 
 _RUN = _object(type={"const": "TextRun"}, text={"type": "string"})
 _CARD = _object(
+    **{"$schema": {"const": "http://adaptivecards.io/schemas/adaptive-card.json"}},
     type={"const": "AdaptiveCard"},
     version={"enum": ["1.2", "1.3", "1.4", "1.5"]},
     body=_array(_object(type={"const": "RichTextBlock"}, inlines=_array(_RUN))),
 )
-_ATTACHMENT = _object(contentType={"const": "application/vnd.microsoft.card.adaptive"}, content=_CARD)
-_ALERT = _object(summary=_text(1024), source=_text(255), severity={"enum": ["critical", "error", "warning", "info"]})
+_ATTACHMENT = _object(
+    contentType={"const": "application/vnd.microsoft.card.adaptive"}, contentUrl={"type": "null"}, content=_CARD
+)
+_ALERT = _object(
+    summary=_text(1024),
+    source={"type": "string", "minLength": 1},
+    severity={"enum": ["critical", "error", "warning", "info"]},
+)
 _SCHEMAS = {
     "discord": _object(content=_text(2000)),
     "teams": _object(type={"const": "message"}, attachments=_array(_ATTACHMENT)),
@@ -46,12 +57,12 @@ _SCHEMAS = {
         ],
     },
 }
-_MAX_BYTES = {"teams": 28_000, "pagerduty": 512_000}
+_MAX_CHARS = {"teams": 28_000 // 2, "pagerduty": 512_000}  # Teams is reported to measure its 28 KB in UTF-16
 
 
 def is_valid_payload(service, body):
     """Return whether a JSON body fits the service's schema and size limit."""
-    fits = service not in _MAX_BYTES or len(json.dumps(body)) <= _MAX_BYTES[service]
+    fits = service not in _MAX_CHARS or len(json.dumps(body)) <= _MAX_CHARS[service]
     return fits and Draft202012Validator(_SCHEMAS[service]).is_valid(body)
 
 
