@@ -27,7 +27,7 @@ REDRAW_S: Final = 0.5  # ages and the window size change between fetches
 class _Poller(Generic[T]):
     """Keeps the latest fetched value, and the error of the last fetch if it failed."""
 
-    def __init__(self, fetch: Callable[[T | None], T]) -> None:
+    def __init__(self, fetch: Callable[[], T]) -> None:
         """Start with no value and no error; nothing is fetched until `run`."""
         self._fetch = fetch
         self.stopped = Event()
@@ -38,14 +38,14 @@ class _Poller(Generic[T]):
         """Refresh `value` until stopped; a failed fetch sets `error` and keeps the previous value."""
         while not self.stopped.is_set():
             try:
-                self.value, self.error = self._fetch(self.value), None
+                self.value, self.error = self._fetch(), None
             except Failure as error:
                 self.error = str(error)
             self.stopped.wait(FETCH_S)
 
 
 def watch(
-    fetch: Callable[[T | None], T],
+    fetch: Callable[[], T],
     layout: Callable[[T | None, str | None, int], Page],
     now_ms: Callable[[], int],
     *,
@@ -54,7 +54,7 @@ def watch(
     """Redraw the screen until q or Ctrl-C, calling `fetch` in a background thread; then restore the terminal.
 
     Args:
-        fetch: returns new data, given the previous data; may block or raise Failure.
+        fetch: returns new data; may block or raise Failure.
         layout: builds the page from the data, the last error and the screen height.
     """
     console, poller = Console(), _Poller(fetch)

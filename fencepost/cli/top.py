@@ -13,31 +13,29 @@ from fencepost.cli.shell import Shell, add_api_command
 from fencepost.cli.status_text import headline
 from fencepost.client import api
 from fencepost.client.formatting import format_duration
-from fencepost.client.records import IN_PROGRESS, AnyRun, last_attempt, last_due, schedule_of
+from fencepost.client.records import AnyRun, last_attempt, last_due, schedule_of
 from fencepost.client.sync import Client
-from fencepost.errors import Exit, InputError
+from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.cluster import StatusForm
 from fencepost.models.commands import Group
-from fencepost.models.schedules import ScheduleForm
+from fencepost.models.schedules import UpcomingForm
 from fencepost.runner.ids import format_timestamp
 
-SCHEDULES_MS: Final = 30_000
-"""Refresh interval of the schedule list, for which the server evaluates every trigger."""
-_RUNS: Final = 100
+_ROWS: Final = 100
+_FINISHED: Final = ("Succeeded", "Failed", "Cancelled", "Quiesced", "Skipped")
 _TABLES: Final = 3
 _OTHER_LINES: Final = 12  # typical number of lines that are not table rows
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The data for one screen, fetched at `at_ms`; the schedules date from `schedules_ms`."""
+    """The data for one screen, fetched at `at_ms`. `upcoming` is None if no owner provided it."""
 
     at_ms: int
     status: StatusForm
     active: Sequence[AnyRun]
-    latest: Sequence[AnyRun]
-    schedules: Sequence[ScheduleForm]
-    schedules_ms: int
+    finished: Sequence[AnyRun]
+    upcoming: Sequence[UpcomingForm] | None
 
 
 def add_top(commands: Commands) -> None:
@@ -59,23 +57,28 @@ def _top(arguments: Namespace, shell: Shell) -> Exit:
         return screen(snapshot, error, shell.now_ms(), max(1, (height - _OTHER_LINES) // _TABLES))
 
     client = shell.client
-    watch(
-        lambda previous: fetch_snapshot(client, shell.now_ms(), previous), layout, shell.now_ms, local=arguments.local
-    )
+    watch(lambda: fetch_snapshot(client, shell.now_ms()), layout, shell.now_ms, local=arguments.local)
     return Exit.DONE
 
 
-def fetch_snapshot(client: Client, now_ms: int, previous: Snapshot | None) -> Snapshot:
-    """Fetch the status, active and latest runs, and one page of schedules; raises Failure.
-
-    The schedules of `previous` are reused until they are `SCHEDULES_MS` old.
-    """
+def fetch_snapshot(client: Client, now_ms: int) -> Snapshot:
+    """Fetch the status, the latest active and finished runs, and the soonest occurrences; raises Failure."""
     status = client.full_status().value
-    active = client.read(api.runs(state="Active", limit=_RUNS)).value
-    latest = client.read(api.runs(limit=_RUNS)).value
-    if previous is not None and now_ms - previous.schedules_ms < SCHEDULES_MS:
-        return replace(previous, at_ms=now_ms, status=status, active=active, latest=latest)
-    return Snapshot(now_ms, status, active, latest, client.read(api.schedules()).value, now_ms)
+    active = client.read(api.runs(state="Active", limit=_ROWS)).value
+    try:
+        upcoming = client.read(api.upcoming(limit=_ROWS)).value if status.owner is not None else None
+    except Failure:  # only the owner answers this, and the rest is still worth showing
+        upcoming = None
+    return Snapshot(now_ms, status, active, _fetch_finished(client), upcoming)
+
+
+def _fetch_finished(client: Client) -> list[AnyRun]:
+    """Fetch the latest finished runs. If a backlog fills most of the first page, ask for each final state instead."""
+    page = client.read(api.runs(limit=_ROWS))
+    finished: list[AnyRun] = [run for run in page.value if run.state in _FINISHED]
+    if page.next_page is None or len(finished) >= _ROWS // 2:
+        return finished
+    return [run for state in _FINISHED for run in client.read(api.runs(state=state, limit=_ROWS // 2)).value]
 
 
 def screen(snapshot: Snapshot | None, error: str | None, now_ms: int, rows: int) -> Page:
@@ -85,19 +88,19 @@ def screen(snapshot: Snapshot | None, error: str | None, now_ms: int, rows: int)
     age = format_duration((now_ms - snapshot.at_ms) / 1_000)
     page: list[Part] = [Bad(f"Last updated {age} ago: {error}")] if error else []
     page += [f"{format_timestamp(now_ms // 1_000 * 1_000)}. Press q to quit.", *headline(snapshot.status)]
-    for table in _tables(snapshot, now_ms):
+    for table in _tables(snapshot, now_ms if error else snapshot.at_ms):
         page += ["", replace(table, rows=table.rows[:rows])]
     return page
 
 
-def _tables(snapshot: Snapshot, now_ms: int) -> Iterator[Table]:
-    """Yield the tables of active runs, upcoming occurrences and finished runs."""
+def _tables(snapshot: Snapshot, from_ms: int) -> Iterator[Table]:
+    """Yield the tables of active runs, occurrences from `from_ms` on, and finished runs."""
     yield Table(("RUNNING", "SINCE", "WORKER", "RUN"), list(map(_active_row, snapshot.active)), empty="No active runs.")
-    due = sorted((row.next.at, f"{row.namespace}/{row.name}") for row in snapshot.schedules if row.next)
-    upcoming = [(name, RelativeTime(at), at) for at, name in due if parse_time(at).timestamp() * 1_000 >= now_ms]
-    yield Table(("NEXT", "IN", "AT"), upcoming, empty="No upcoming occurrences.")
-    finished = [run for run in snapshot.latest if run.state not in {*IN_PROGRESS, "Unknown"}]
-    finished.sort(key=_finished_at, reverse=True)
+    due = sorted((row.at, f"{row.namespace}/{row.name}") for row in snapshot.upcoming or () if not row.skipped)
+    upcoming = [(name, RelativeTime(at), at) for at, name in due if parse_time(at).timestamp() * 1_000 >= from_ms]
+    empty = "Upcoming occurrences are unavailable." if snapshot.upcoming is None else "No upcoming occurrences."
+    yield Table(("NEXT", "IN", "AT"), upcoming, empty=empty)
+    finished = sorted(snapshot.finished, key=_finished_at, reverse=True)
     yield Table(("FINISHED", *RUN_HEADINGS[1:]), list(map(run_row, finished)), empty="No finished runs.")
 
 

@@ -145,7 +145,7 @@ def test_whichever_voter_is_asked_a_command_shows_the_same() -> None:
 
 def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
     owner, _ = voters(build_incident().db)
-    picture = top.fetch_snapshot(client(owner), NOW_MS, None)
+    picture = top.fetch_snapshot(client(owner), NOW_MS)
     trouble = "cannot connect to any voter at http://127.0.0.1:7301"
     pages = {
         "at first": top.screen(None, None, NOW_MS, 3),
@@ -160,7 +160,7 @@ def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
 
 def test_the_picture_in_the_readme() -> None:
     owner, _ = voters(build_incident().db)
-    page = render_page(top.screen(top.fetch_snapshot(client(owner), NOW_MS, None), None, NOW_MS, 4), 90, colours=True)
+    page = render_page(top.screen(top.fetch_snapshot(client(owner), NOW_MS), None, NOW_MS, 4), 90, colours=True)
     console = Console(record=True, width=90, file=io.StringIO())
     console.print(Text.from_ansi(page))
     picture = console.export_svg(title="fencepost top", code_format=PICTURE, unique_id="top")
