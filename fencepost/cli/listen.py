@@ -13,16 +13,19 @@ from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
 from fencepost.client.records import first_due, schedule_of
-from fencepost.errors import Exit, InputError
+from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.commands import Group
 from fencepost.models.runs import RunForm
+from fencepost.runner.ids import format_timestamp
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import Request, build_request
-from fencepost.worker.protocol import Binding, Claim, Endpoint
+from fencepost.worker.protocol import Binding, Claim, Endpoint, WebhookTarget
 
 POLL_S: Final = 0.5
 RUNS_PER_POLL: Final = 200
+LOOKBACK_MS: Final = 10_000
+"""How long after its scheduled time a run may appear and still be found beyond the first page."""
 TIMEOUT_S: Final = 30.0
 _UNUSED_BINDING_FIELDS: Final = (
     "cluster_id",
@@ -79,29 +82,39 @@ def _listen(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _forward_new_deliveries(shell: Shell, schedule: str | None, url: str) -> None:
-    """Print a temporary signing secret, then forward a copy of each new delivery to `url` until interrupted.
-
-    It polls the latest `RUNS_PER_POLL` runs, so it can miss deliveries in a burst.
-    """
+    """Print a temporary signing secret, then forward a copy of each new delivery to `url` until interrupted."""
     assert shell.sleep is not None
-    seen = {run.run_id for run in _fetch_latest_runs(shell, schedule)}
+    polled_ms = shell.now_ms()
+    seen = {run.run_id for run in _fetch_latest_runs(shell, schedule, polled_ms)}
     secret = _TemporarySecret()
     shell.write(f"forwarding to {url}, signed with {secret.text} (Ctrl-C to stop)", None)
     while True:
-        for run in reversed(_fetch_latest_runs(shell, schedule)):
+        previous_ms, polled_ms = polled_ms, shell.now_ms()
+        for run in reversed(_fetch_latest_runs(shell, schedule, previous_ms)):
             if run.run_id not in seen:
                 seen.add(run.run_id)
                 _forward(shell, run, url, secret)
         shell.sleep(POLL_S)
 
 
-def _fetch_latest_runs(shell: Shell, schedule: str | None) -> list[RunForm]:
-    """Fetch the latest page of runs, newest first, without skipped ranges."""
-    return [
-        run
-        for run in shell.client.read(api.runs(schedule=schedule, limit=RUNS_PER_POLL)).value
-        if isinstance(run, RunForm)
-    ]
+def _fetch_latest_runs(shell: Shell, schedule: str | None, since_ms: int) -> list[RunForm]:
+    """Fetch the latest page of runs, and further pages back to `LOOKBACK_MS` before `since_ms`; newest first."""
+    call, since = api.runs(schedule=schedule, limit=RUNS_PER_POLL), format_timestamp(since_ms - LOOKBACK_MS)
+    pages = [shell.client.read(call)]
+    while (cursor := pages[-1].next_page) is not None:
+        pages.append(shell.client.read(call.with_query(since=since, before=cursor)))
+    return [run for page in pages for run in page.value if isinstance(run, RunForm)]
+
+
+def _fetch_webhook(shell: Shell, name: str) -> WebhookTarget | None:
+    """Return a schedule's webhook target; None if it has another target, was deleted or is a one-off job."""
+    try:
+        schedules = shell.client.read(api.definition(name)).value.schedules
+    except Failure as error:
+        if error.code in {"schedule_deleted", "is_job"}:
+            return None
+        raise
+    return next((each.webhook for each in schedules), None)
 
 
 def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
@@ -110,7 +123,7 @@ def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
     The copy is built from the schedule's current definition, which is fetched from the cluster.
     """
     name, at = schedule_of(run), first_due(run)
-    target = next((each.webhook for each in shell.client.read(api.definition(name)).value.schedules), None)
+    target = _fetch_webhook(shell, name)
     if target is None:
         return
     identity = {"namespace": run.namespace, "schedule_id": run.schedule_id, "run_id": run.run_id, "attempt": 1}

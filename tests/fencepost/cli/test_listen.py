@@ -10,7 +10,7 @@ from fencepost_webhooks import verify
 from fencepost.client.api import RunOrRange
 from fencepost.commands import remote
 from fencepost.main import main
-from tests.rigs.scripted_voter import ScriptedVoter, responds, responds_json, write_operator_config
+from tests.rigs.scripted_voter import ScriptedVoter, closed_url, responds, responds_json, write_operator_config
 
 KEY = "a1" * 32
 
@@ -73,3 +73,28 @@ def test_a_program_that_does_not_answer_is_no_reason_to_end_and_a_wrong_url_is(
             config = write_operator_config(tmp_path, voter.url)
             assert main(["webhook", "listen", "--forward-to", url, "--config", config]) == code
         assert words in "".join(capsys.readouterr())
+
+
+def test_a_burst_larger_than_one_page_is_copied_in_order(tmp_path, monkeypatch):
+    looks(monkeypatch, 1)
+    script = [
+        responds(list[RunOrRange], [run("r2")], Fencepost_Next="c2"),
+        responds(list[RunOrRange], [run("r1")]),
+        responds(list[RunOrRange], [run("r4")], Fencepost_Next="c4"),
+        responds(list[RunOrRange], [run("r3"), run("r2"), run("r1")]),
+        *[definition(webhook={"endpoint": "ledger"})] * 2,
+    ]
+    with ScriptedVoter(*script) as voter, ScriptedVoter(*[responds_json(200, "")] * 2) as mine:
+        config = write_operator_config(tmp_path, voter.url)
+        assert main(["webhook", "listen", "--forward-to", mine.url, "--config", config]) == 130
+    assert [each.headers["x-run-id"] for each in mine.requests] == ["r3", "r4"]
+    assert re.search(r"since=.*&before=c4", voter.requests[3].line)
+
+
+@pytest.mark.parametrize("code", ["is_job", "schedule_deleted"])
+def test_a_run_without_a_definition_is_passed_over(tmp_path, monkeypatch, code):
+    looks(monkeypatch, 1)
+    script = [responds_json(200, []), responds(list[RunOrRange], [run("r1")]), responds_json(409, {"code": code})]
+    with ScriptedVoter(*script) as voter:
+        config = write_operator_config(tmp_path, voter.url)
+        assert main(["webhook", "listen", "--forward-to", closed_url(), "--config", config]) == 130
