@@ -20,15 +20,23 @@ class LineIndex:
     """Finds the lines of key paths in valid TOML. Each statement is parsed at most once, and only when needed."""
 
     def __init__(self, text: str) -> None:
-        """Split valid TOML into statements, each with its line and table. Values are parsed on demand."""
-        self._statements = list(_statements_with_tables(text))
+        """Prepare to split valid TOML into statements. It is read only as far as a lookup requires."""
+        self._unread = _statements_with_tables(text)
+        self._read: list[tuple[int, Keys, str]] = []
         self._parse = cache(tomllib.loads)
+
+    def _statements(self) -> Iterator[tuple[int, Keys, str]]:
+        """Yield each statement with its line and table, from the start of the file."""
+        yield from self._read
+        for statement in self._unread:
+            self._read.append(statement)
+            yield statement
 
     def line_of(self, keys: Keys) -> int | None:
         """Return the last line, counted from 1, of the first statement that defines a path; None if it is absent."""
         if not keys:
             return 1
-        for line, table, statement in self._statements:
+        for line, table, statement in self._statements():
             if statement.startswith("["):
                 if table[: len(keys)] == keys:
                     return line
@@ -43,7 +51,7 @@ class LineIndex:
     @cached_property
     def _header_keys(self) -> set[tuple[Keys, str]]:
         """The (table path, first key component) pair of every assignment in the file."""
-        return {(table, key) for _, table, text in self._statements if text[0] != "[" for key in self._parse(text)}
+        return {(table, key) for _, table, text in self._statements() if text[0] != "[" for key in self._parse(text)}
 
 
 def replace_lines(text: str, lines: Mapping[tuple[str, ...], str]) -> tuple[str, list[tuple[str, ...]]]:

@@ -84,6 +84,14 @@ def test_the_error_limit_also_applies_within_one_entry():
     assert len(caught.value.lines) == MAX_ERRORS
 
 
+def test_locating_an_early_error_does_not_parse_the_file_again(monkeypatch):
+    parsed, loads = [], tomllib.loads
+    monkeypatch.setattr(tomllib, "loads", lambda text: parsed.append(text) or loads(text))
+    with pytest.raises(InputError, match='toml:1: unknown key "t0"'):
+        load("".join(f"[t{i}]\n" for i in range(500)))
+    assert len(parsed) < 5
+
+
 def test_the_densest_batch_that_a_backup_can_hold_is_readable():
     assert len(unpacking.unpack_record(array(image.ROWS_BYTES // 2, b"\x91\x01"))) == image.ROWS_BYTES // 2
 

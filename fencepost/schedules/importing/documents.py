@@ -83,6 +83,9 @@ def _check_expansion(events: Iterable[yaml.Event]) -> None:
     values = chars = 0
     for event in events:
         if isinstance(event, yaml.ScalarEvent):
+            if event.anchor is None and values < MAX_VALUES:  # most events, so skip the bookkeeping
+                values, chars = values + 1, chars + len(event.value)
+                continue
             node = anchors[event.anchor] = _Extent(1, len(event.value))
             values, chars = values + 1, chars + node.chars
         elif isinstance(event, yaml.CollectionStartEvent):
@@ -100,8 +103,9 @@ def _check_expansion(events: Iterable[yaml.Event]) -> None:
             node = anchors[event.anchor]
             values, chars = values + node.values, chars + node.chars
             check_limit(chars, MAX_INPUT_BYTES, "characters after expanding YAML aliases")
-        else:
-            continue
+        else:  # the start or end of a document costs as much to parse as a value
+            values += 1
+            node = _Extent()
         check_limit(values, MAX_VALUES, "values after expanding YAML aliases")
         if node.depth:
             check_limit(node.depth, MAX_DEPTH, "nesting levels")

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.errors import InputError
-from fencepost.schedules.importing import dkron
+from fencepost.schedules.importing import dkron, documents
 from fencepost.schedules.importing.job import Defaults
 from tests.rigs.imported import run_import
 from tests.rigs.processes import ENVIRON, FENCEPOST
@@ -103,3 +103,10 @@ def test_huge_file_is_refused_under_a_memory_cap(tmp_path, argument):
         done = subprocess.run(command, stdin=file, cwd=tmp_path, env=ENVIRON, capture_output=True, check=False)
     assert (done.returncode, done.stdout, done.stderr.count(b"\n")) == (2, b"", 1)
     assert b"exceeds the limit" in done.stderr
+
+
+def test_empty_yaml_documents_count_toward_the_limit(monkeypatch):
+    monkeypatch.setattr(documents, "MAX_VALUES", 100)
+    assert len(documents.parse_documents("---\n" * 30)) == 30
+    with pytest.raises(InputError, match="100 values"):
+        documents.parse_documents("---\n" * 40)
