@@ -35,6 +35,13 @@ def in_foreground(line: str, shell: str, review: Review) -> str:
     return line
 
 
+def is_cut_short(line: str) -> bool:
+    """Return whether a shell command ends inside quotes or a substitution, or after the `+` of a date format."""
+    masked = _mask(line)
+    is_open = masked.count("(") > masked.count(")") or masked.count("${") > masked.count("}") or masked.count("`") % 2
+    return bool(is_open) or "'" in masked or '"' in masked or masked.endswith(" +")
+
+
 def _mask(line: str) -> str:
     """Replace comments with spaces, and quoted text and other `_INERT` matches with `_`, preserving offsets."""
     return _INERT.sub(lambda text: (" " if text["comment"] else "_") * len(text[0]), line)

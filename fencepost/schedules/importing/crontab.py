@@ -9,10 +9,11 @@ from typing import Any, Final, Literal
 from fencepost.config.nearest import quoted
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.schedules.importing import cron_time, cron_users
-from fencepost.schedules.importing.background import in_foreground
+from fencepost.schedules.importing.background import in_foreground, is_cut_short
 from fencepost.schedules.importing.cron_time import Entry
 from fencepost.schedules.importing.job import DAY_S, Defaults, Job, Rejected, Review, Source, jitter_window_s
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit, split_lines
+from fencepost.schedules.importing.placeholders import is_control_line
 from fencepost.schedules.importing.program_name import program_name
 from fencepost.worker.protocol import CommandTarget
 
@@ -38,7 +39,7 @@ _SHELL: Final = "/bin/sh"
 _NOT_EXPORTED: Final = frozenset({"CRON_TZ", "MAILTO", "RANDOM_DELAY", "SHELL", "START_HOURS_RANGE"})
 _DAEMON_SETTINGS: Final = (
     *("MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING", "NO_MAIL_OUTPUT"),
-    *("MLS_LEVEL", "XDG_SESSION_CLASS", "CRON_WITHIN", "PREFERRED_HOUR"),
+    *("MLS_LEVEL", "XDG_SESSION_CLASS", "CRON_WITHIN", "PREFERRED_HOUR", "PERSISTENT"),
 )
 
 
@@ -78,6 +79,7 @@ class _Crontab:
         entries = [entry for _, _, entry in self._lines if entry and not entry.anacron_id]
         self._dialect, self._defaults = dialect, defaults
         self._has_cron_lines = bool(entries)
+        self._is_template = any(is_control_line(line) for _, line in lines)
         self._variables: dict[str, str] = {}
         self._notes: list[str] = []
         self._supercronic = dialect == "supercronic"
@@ -116,13 +118,19 @@ class _Crontab:
         input, and relative paths start at the home directory.
         """
         review = Review([*self._notes])
+        if self._is_template:
+            review.block(
+                "the file has template statements that may enable or disable this line; import the rendered file"
+            )
         is_cron = not (entry.anacron_id or self._supercronic or len(entry.fields) > cron_time.STANDARD_FIELDS)
         user, text = (
             (None, entry.rest) if entry.anacron_id else cron_users.split_user(entry.rest, self._defaults, review)
         )
         text = _strip_options(text, review)
         text, stdin = _split_stdin(text) if is_cron else (text, None)
-        if stdin is not None:
+        if stdin is not None and is_cut_short(text):
+            review.block(r"cron cuts this command at %, but BusyBox and supercronic do not; write \% and import again")
+        elif stdin is not None:
             review.note("text after % is standard input, as in cron; for a literal %, import with --format supercronic")
         if text.endswith(" \\"):
             review.block("cron does not support continuation lines; write the whole command")

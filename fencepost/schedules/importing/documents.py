@@ -35,8 +35,8 @@ class _Extent:
 
 
 def is_json(text: str) -> bool:
-    """Return whether the text starts like a JSON object or array, and not like a Helm template."""
-    return re.match(r"\s*+(\[|\{(?!\{))", text) is not None
+    """Return whether the text starts like a JSON object or array, and not like a Helm or Jinja template."""
+    return re.match(r"\s*+(\[|\{(?![{%#]))", text) is not None
 
 
 def parse_documents(text: str) -> list[Any]:

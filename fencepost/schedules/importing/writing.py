@@ -23,6 +23,7 @@ from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing.encoding import guess_legacy_bytes
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_OUTPUT_BYTES, check_limit
+from fencepost.schedules.importing.placeholders import review_placeholders
 
 MAX_NAME_CHARS: Final = 60
 """Leaves space for a numeric suffix."""
@@ -152,6 +153,7 @@ def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> s
     if schedule.command is not None and schedule.command.user is not None:
         review.note(f"workers must list {schedule.command.user} in `users`")
     text = entry_text("schedule", schedule)
+    review_placeholders(f"{job.origin}\n{text}", review)  # cron splits a command at the % of a placeholder
     if review.blockers:
         reasons = [f"Needs review: {each}" for each in review.blockers]
         comment = _comment(job.origin, *reasons, *review.notes, "Resolve the above, then uncomment:")

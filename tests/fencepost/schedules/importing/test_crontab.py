@@ -238,3 +238,13 @@ def test_only_outer_quotes_are_removed(tmp_path: Path) -> None:
     (schedule,) = run_import(tmp_path, text).schedules.values()
     assert schedule.command is not None
     assert schedule.command.env == {"A": "--mode 'fast'", "B": "x", "C": "it's"}
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["date +%F", "tar cf /b/$(date +%F) /a", "echo `date -d now +x%F`", "curl 'http://a/b%20c'", "echo ${A%.gz}"],
+)
+def test_a_command_that_percent_cuts_short_is_commented_out(tmp_path, command):
+    found = run_import(tmp_path, f"0 1 * * * {command}")
+    assert not found.schedules
+    assert "cron cuts this command at %" in found.job_comments()
