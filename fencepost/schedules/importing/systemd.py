@@ -21,6 +21,7 @@ from fencepost.schedules.importing.job import (
     jitter_window_s,
 )
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_TRIGGERS, check_limit
+from fencepost.schedules.importing.systemd_conditions import guards
 from fencepost.schedules.importing.systemd_directives import review_directives
 from fencepost.schedules.importing.systemd_service import ServiceTranslator
 from fencepost.schedules.importing.systemd_time import Calendar, parse_calendar, parse_duration_s
@@ -100,12 +101,15 @@ def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
     except (Untranslatable, BadExpression) as error:
         review.block(str(error))
         timing = {"cron": PLACEHOLDER, "timezone": defaults.source_timezone}
+    system = _is_system(service, defaults)
+    checked = [timer] if service is timer else [timer, service]
+    checks = dict.fromkeys(guard for unit in checked for guard in guards(unit, review, system=system))
     schedule = ScheduleBody(
         namespace=defaults.namespace or "systemd",
         name=name.removesuffix(".timer") or "job",
         **timing,
         **_translate_delays(timer, review),
-        command=ServiceTranslator(service, review, system=_is_system(service, defaults)).command(),
+        command=ServiceTranslator(service, review, system=system).command([*checks]),
     )
     return Job(name or "timer", schedule, review)
 

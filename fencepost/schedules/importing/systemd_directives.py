@@ -5,6 +5,7 @@ from collections.abc import Collection
 from typing import Final
 
 from fencepost.schedules.importing.job import Review
+from fencepost.schedules.importing.systemd_conditions import EXIT_CODES
 from fencepost.schedules.importing.unit_files import FALSE, Unit
 from fencepost.schedules.importing.unit_words import Specifiers
 
@@ -36,8 +37,8 @@ _NOTED: Final = {
 _OFF_BY_DEFAULT: Final = frozenset({"DynamicUser", "RemainAfterExit", "Restart", "PermissionsStartOnly"})
 _DEPENDENCIES: Final = frozenset({"Wants", "Requires", "Requisite", "BindsTo", "Upholds", "Conflicts", "OnSuccess"})
 _BOOT_TARGET: Final = re.compile(
-    r"(network(-online)?|nss(-user)?-lookup|(local|remote)-fs|time-(set|sync)|basic|sysinit|multi-user|timers|shutdown)"
-    r"\.target"
+    r"(network(-online)?|nss(-user)?-lookup|(local|remote)-fs|time-(set|sync)|basic|sysinit|multi-user|timers|shutdown"
+    r"|initrd-switch-root)\.target"
 )
 """Milestones of a running host, which start no work on a job's behalf."""
 _MAY_HOLD_SECRETS: Final = re.compile(r"(?i)SetCredential|StandardInput|Env")
@@ -61,6 +62,8 @@ def review_directives(unit: Unit, sections: Collection[str], own_units: Collecti
     for (section, key), values in _effective_directives(unit).items():
         name = f"{section}.{key}"
         if _HARMLESS.fullmatch(name) or (section in sections and _TRANSLATED.fullmatch(name)):
+            continue
+        if section == "Unit" and key.startswith(tuple(EXIT_CODES)):  # see `systemd_conditions`
             continue
         if key in _OFF_BY_DEFAULT and values[-1].lower() in FALSE:
             continue
@@ -86,9 +89,7 @@ def review_directives(unit: Unit, sections: Collection[str], own_units: Collecti
 
 
 def _lost_safeguard(unit: Unit, key: str, value: str) -> str | None:
-    """Return why dropping a Condition, Assert or PrivateTmp directive is unsafe, or None."""
-    if key.startswith(("Condition", "Assert")):
-        return "is not checked; test for it in the command"
+    """Return why dropping a PrivateTmp directive is unsafe, or None."""
     if key == "PrivateTmp" and value.lower() not in FALSE and _uses_temporary_path(unit):
         return "is not applied, so the job would use the host's shared /tmp and /var/tmp"
     return None

@@ -1,7 +1,7 @@
 """Translates a systemd service to a command, as in systemd.service(5) and systemd.exec(5). Pure."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
@@ -70,10 +70,11 @@ class ServiceTranslator:
         self._user = self._expand(self._value("User"))
         self._expanded_chars = 0
 
-    def command(self) -> CommandTarget:
+    def command(self, guards: Sequence[str]) -> CommandTarget:
         """Return the service as a target with its argv, environment, directory, user, timeout, umask and file limit.
 
-        Adds caveats to the review. Raises `Untranslatable` if there is no valid ExecStart=.
+        `guards` are shell commands that run first. Adds caveats to the review.
+        Raises `Untranslatable` if there is no valid ExecStart=.
         """
         self._review_process()
         if not self._service.values("Service", "ExecStart"):
@@ -83,7 +84,7 @@ class ServiceTranslator:
         umask = self._validated_value("UMask", "0*[0-7]{1,3}")
         nofile = self._validated_value("LimitNOFILE", "[1-9][0-9]{0,9}")
         return CommandTarget(
-            argv=self._build_argv(setup),
+            argv=self._build_argv([*guards, *setup]),
             env={name: value for name, value in self._env.items() if not is_deferred(value)},
             cwd=cwd,
             timeout_ms=self._timeout_ms(),

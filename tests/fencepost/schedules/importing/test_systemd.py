@@ -174,7 +174,8 @@ def test_quoted_semicolon(tmp_path: Path, end: str) -> None:
         ("", "Group=adm", "Group=adm"),
         ("", "ExecStart=/bin/x ${ELSEWHERE}", "$ELSEWHERE"),
         ("", "User=backup\nExecStartPre=+/bin/mkdir /run/backup", "ran as root"),
-        ("", "[Unit]\nConditionPathExists=/srv/primary", "ConditionPathExists=/srv/primary"),
+        ("", "[Unit]\nConditionPathExists=|/srv/primary", "ConditionPathExists=|/srv/primary"),
+        ("", "[Unit]\nConditionHost=primary", "ConditionHost=primary"),
         ("OnUnitInactiveSec=1h", "", "from the end of a run"),
     ],
 )
@@ -326,3 +327,32 @@ def test_directory_with_enabled_instances_aliases_and_masks(tmp_path):
     (tmp_path / "alias.timer.d").mkdir()
     (tmp_path / "alias.timer.d/more.conf").write_text("[Timer]\nOnCalendar=12:00\n")
     assert "Needs review: the drop-ins of the alias alias.timer" in run_import(tmp_path, read_source(tmp_path)).text
+
+
+@pytest.mark.parametrize(
+    ("checks", "exit_code", "output"),
+    [
+        ("ConditionPathExists=DIR/a file", 0, "ran\n"),
+        ("ConditionPathExists=!DIR/a file", 0, ""),
+        ("ConditionPathExists=DIR\nConditionPathIsDirectory=DIR/a file", 0, ""),
+        ("ConditionFileNotEmpty=DIR", 0, ""),
+        ("ConditionFileNotEmpty=!DIR/a file", 0, "ran\n"),
+        ("ConditionPathIsSymbolicLink=DIR", 0, ""),
+        ("AssertPathExists=DIR/missing", 1, ""),
+        ("AssertPathExists=DIR/missing\nConditionPathExists=DIR/missing", 0, ""),
+        ("ConditionHost=other\nConditionPathExists=", 0, "ran\n"),
+        ("ConditionACPower=true", 0, "ran\n"),
+    ],
+)
+def test_conditions_and_assertions_are_tested_at_each_run(tmp_path, checks, exit_code, output):
+    (tmp_path / "a file").touch()
+    done = run_service(tmp_path, f"ExecStart=/bin/echo ran\n[Unit]\n{checks.replace('DIR', str(tmp_path))}")
+    assert (done.returncode, done.stdout, "not met" in done.stderr) == (exit_code, output, not output)
+
+
+@pytest.mark.parametrize(("detected", "output"), [("none", "ran\n"), ("docker", "")])
+def test_a_job_that_excludes_containers_does_nothing_in_one(tmp_path, detected, output):
+    (tmp_path / "systemd-detect-virt").write_text(f"#!/bin/sh\necho {detected}")
+    (tmp_path / "systemd-detect-virt").chmod(0o700)
+    lines = f"Environment=PATH={tmp_path}\nExecStart=/bin/echo ran\n[Unit]\nConditionVirtualization=!container"
+    assert run_service(tmp_path, lines).stdout == output
