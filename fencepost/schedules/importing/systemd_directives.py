@@ -63,9 +63,8 @@ def review_directives(unit: Unit, sections: Collection[str], own_units: Collecti
         name = f"{section}.{key}"
         if _HARMLESS.fullmatch(name) or (section in sections and _TRANSLATED.fullmatch(name)):
             continue
-        if section == "Unit" and key.startswith(tuple(EXIT_CODES)):  # see `systemd_conditions`
-            continue
-        if key in _OFF_BY_DEFAULT and values[-1].lower() in FALSE:
+        is_check = section == "Unit" and key.startswith(tuple(EXIT_CODES))  # reviewed by `systemd_conditions`
+        if is_check or (key in _OFF_BY_DEFAULT and values[-1].lower() in FALSE):
             continue
         directive = f"{key}={'...' if _MAY_HOLD_SECRETS.match(key) else ' '.join(values)}"
         if not key:
