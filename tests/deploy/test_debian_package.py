@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.debian_hosts import MISSING, ROOT, Host, running_host
-from tests.rigs.processes import wait_for
+from tests.rigs.processes import never_due, wait_for
 
 pytestmark = [
     pytest.mark.host,
@@ -147,7 +147,7 @@ def test_the_page_of_backups_to_the_letter(host: Host) -> None:
     (schedule,), (script,) = (
         re.findall(rf"^```{kind}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL) for kind in ("toml", "python")
     )
-    host.put("backup.toml", schedule.encode())
+    host.put("backup.toml", never_due(schedule).encode())
     host.put("schedules.py", script.encode())
     for line in page.splitlines():
         if line.startswith("$ "):

@@ -157,7 +157,7 @@ def test_a_release_survives_new_addresses_a_lost_volume_and_a_restore(release, t
     }
     assert SecretFiles(worker.folder / "config/secrets").read("demo", "key") == "s3"
     command = json.dumps(["sh", "-c", f"until test -e {tmp_path}/finish; do sleep 0.2; done"])
-    schedule = 'namespace = "demo"\nname = "job"\ncron = "0 0 29 2 *"\npod.image = "any"'
+    schedule = 'namespace = "demo"\nname = "job"\nevery = "365d"\npod.image = "any"'
     (tmp_path / "job.toml").write_text(f"[[schedule]]\n{schedule}\npod.command = {command}\n")
     wait_for("cluster version 2", lambda: release.cli("apply", "-f", tmp_path / "job.toml").returncode == 0)
     release.cli("trigger", "demo/job").check_returncode()

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, ROOT, Cluster, running_cluster, wait_for
+from tests.rigs.processes import ENVIRON, ROOT, Cluster, never_due, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 
@@ -29,8 +29,7 @@ def here(cluster: Cluster, schedule: str) -> str:
     words = [sys.executable, "-m", "fencepost", "backup", "--config", str(cluster.dir / "operator.toml")]
     argv = '"sudo", "-u", "fencepost", "/usr/bin/fencepost", "backup"'
     assert argv in schedule
-    schedule = re.sub(r"(?m)^cron = .*", 'every = "1d"', schedule)  # never due during the test
-    told = schedule.replace(argv, ", ".join(f'"{word}"' for word in words))
+    told = never_due(schedule).replace(argv, ", ".join(f'"{word}"' for word in words))
     return told.replace("/var/backups/fencepost", str(cluster.folder / "backups")) + (
         f'env.PYTHONPATH = "{ROOT}"\nenv.NOTE = "s3cret"\n'
     )
@@ -90,7 +89,7 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
 def test_a_new_disk_that_nobody_has_accepted_gives_no_empty_backup_and_no_empty_list(tmp_path: Path) -> None:
     """The voter beside it still has everything, and is asked next."""
     with running_cluster(tmp_path, workers=0) as cluster:
-        cluster.apply(block("toml"))
+        cluster.apply(never_due(block("toml")))
         for name in ("node1", "node2"):
             wait_for("what a follower applies later", lambda name=name: has_schedule(cluster.dir / "data" / name))
         cluster.kill("node1", "node3")

@@ -67,7 +67,7 @@ def slow(run):
     Entry.objects.create(run=run.id)
 """
 SCHEDULES = "".join(
-    f'[[schedule]]\nnamespace = "shop"\nname = "{name}"\ncron = "0 0 29 2 *"\ncall = {{ task = "{name}" }}\n'
+    f'[[schedule]]\nnamespace = "shop"\nname = "{name}"\nevery = "365d"\ncall = {{ task = "{name}" }}\n'
     for name in ("blocking", "async", "isolated", "slow")
 )
 CONNECTIONS = "select count(*) from pg_stat_activity where application_name = 'direct'"

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.processes.test_tasks import BLOCKS, logs, programs
-from tests.rigs.processes import running_cluster, wait_for
+from tests.rigs.processes import never_due, running_cluster, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 
@@ -15,7 +15,7 @@ def test_each_job_runs_in_one_of_three_processes(tmp_path: Path) -> None:
     words = [sys.executable, "-m", "uvicorn", "with_fastapi:app", "--workers", "3", "--port", "0"]
     with running_cluster(tmp_path, voters=1) as cluster, programs(cluster, words) as folder:
         wait_for("three processes", lambda: len(cluster.json("status")["workers"]) == 4)
-        cluster.apply(BLOCKS["schedules.toml"])
+        cluster.apply(never_due(BLOCKS["schedules.toml"]))
         done = cluster.call("trigger", "billing/close-ledger", "--wait")
         assert done.returncode == 0, done.stdout + done.stderr + logs(folder)
         assert logs(folder).count("closing last") == 1

@@ -16,7 +16,7 @@ SCHEDULE = r"""
 [[schedule]]
 namespace = "test"
 name = "leak"
-cron = "0 0 29 2 *"
+every = "365d"
 command.argv = ["sh", "-c", 'printf "\033]0;title\007\377"; echo "bad password $PW" >&2; exit 2']
 command.env = { PW = { secret = "db" } }
 """

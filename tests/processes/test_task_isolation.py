@@ -47,7 +47,7 @@ def start_worker(cluster, command, build=ROOT):
 
 def trigger(cluster, task, args=""):
     call = f'call = {{ task = "{task}", args = {{ {args} }} }}'
-    cluster.apply(f'[[schedule]]\nnamespace = "test"\nname = "{task}"\ncron = "0 0 29 2 *"\n{call}')
+    cluster.apply(f'[[schedule]]\nnamespace = "test"\nname = "{task}"\nevery = "365d"\n{call}')
     assert cluster.cli("trigger", f"test/{task}").returncode == 0
     return cluster.runs("--schedule", f"test/{task}")[0]["run_id"]
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, Cluster, running_cluster, wait_for
+from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, Cluster, never_due, running_cluster, wait_for
 
 PAGE = (ROOT / "docs" / "tutorial" / "python-tasks.md").read_text()
 BLOCKS = dict(re.findall(r"^```\w+\n# ([\w.]+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL))
@@ -85,7 +85,7 @@ def test_of_three_copies_of_the_program_on_the_page_one_runs_each_job(tmp_path: 
     made = Cluster(tmp_path, voters=1, tls=True)
     with running_cluster(tmp_path, made=made) as cluster, programs(cluster, copies=3) as folder:
         wait_for("three copies", lambda: len(cluster.json("status")["workers"]) == 4)
-        cluster.apply(BLOCKS["schedules.toml"])
+        cluster.apply(never_due(BLOCKS["schedules.toml"]))
         for name in ("billing/close-ledger", "uploads/purge"):
             done = cluster.call("trigger", name, "--wait")
             assert done.returncode == 0, done.stdout + done.stderr + logs(folder)

@@ -40,6 +40,7 @@ MANUAL = """
 namespace = "test"
 name = "{name}"
 cron = "0 0 29 2 *"
+start = "2096-01-01T00:00:00Z"
 {target}
 """
 FAILING = (

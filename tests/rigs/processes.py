@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import re
 import secrets
 import signal
 import socket
@@ -213,7 +214,9 @@ class Cluster:
         return wait_for("a list of runs", lambda: self.json("runs", "--limit", "1000", *args) or None)
 
     def apply(self, text: str) -> None:
-        """Write `text` to `schedules.toml`, apply it and assert success."""
+        """Write `text` to `schedules.toml`, apply it and assert success. It must not depend on the time of day."""
+        daily = re.search(r'(?m)^cron = "\S+ \d\S* \S+ \* \S+"', text)
+        assert daily is None, f"{daily[0]} would fire during the test at that time of day; use `never_due`"
         path = self.folder / "schedules.toml"
         path.write_text(text)
         done = self.cli("apply", "-f", str(path))
@@ -251,3 +254,8 @@ def events(cluster: Cluster, name: str, event: str) -> list[dict[str, object]]:
     *complete, _ = cluster.log(name).read_bytes().split(b"\n")  # the last line may be partly written
     lines = [json.loads(line) for line in complete if line.startswith(b"{")]
     return [line for line in lines if line.get("event") == event]
+
+
+def never_due(schedules: str) -> str:
+    """Replace each `cron` line of a documented example with an interval that no test outlasts."""
+    return re.sub(r"(?m)^cron = .*", 'every = "365d"', schedules)

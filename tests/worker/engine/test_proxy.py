@@ -188,7 +188,7 @@ async def test_a_real_worker_sends_a_get_webhook_through_the_proxy(tmp_path, tin
         with running_cluster(tmp_path, made=cluster):
             cluster.apply(
                 f'[[endpoint]]\nnamespace = "a"\nname = "app"\nurl = "http://localhost:{server.port}/cron"\n'
-                'sign_with = []\n[[schedule]]\nnamespace = "a"\nname = "get"\ncron = "0 0 29 2 *"\n'
+                'sign_with = []\n[[schedule]]\nnamespace = "a"\nname = "get"\nevery = "365d"\n'
                 'webhook = { endpoint = "app", method = "GET" }'
             )
             done = await asyncio.to_thread(cluster.call, "trigger", "a/get", "--wait")
