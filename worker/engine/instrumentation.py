@@ -18,6 +18,7 @@ from importlib import import_module
 from multiprocessing.pool import TERMINATE, ApplyResult, IMapIterator
 from multiprocessing.process import BaseProcess
 from pathlib import Path
+from types import CodeType
 from typing import Any, Final
 
 from fencepost.worker.engine import forks
@@ -30,6 +31,8 @@ _MARK: Final = "_started_by_fencepost_task"  # `multiprocessing.Pool` forks repl
 _INSTALLED: Final = ("/site-packages/", "/dist-packages/")
 _FORWARDERS: Final = ("asyncio.", "sentry_sdk.", "opentelemetry.", "ddtrace.", __name__)
 """Modules that start work on their caller's behalf. Tracing libraries wrap the same calls as this module."""
+_WAITING_CALLS: Final = frozenset({("subprocess", "run"), ("subprocess", "call")})
+"""These wait for their process, so it is never a library's long-lived helper. A timeout orphans its children."""
 
 
 class ChildTaskExit(BaseException):
@@ -56,6 +59,8 @@ def install() -> None:
     _patch_with_tracking(ApplyResult, "__init__", _submit_to_pool)
     _patch_with_tracking(IMapIterator, "__init__", _submit_to_pool)
     _patch_with_tracking(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
+    for name in ("send_signal", "terminate", "kill"):  # nor does asyncio for these, from Python 3.13
+        _patch_with_tracking(asyncio.subprocess.Process, name, _signal_process)
     with suppress(ImportError):  # imported now, because a task may import anyio only when it runs
         backend = import_module("anyio._backends._asyncio")
         owner = getattr(backend, "AsyncIOBackend", backend)  # anyio 3 has module-level functions
@@ -94,11 +99,37 @@ def _run_with_tracker(tracker: Tracker, function: Original, /, *args: Any, **kwa
 
 
 def _submit_to_thread(tracker: Tracker, submit: Original, pool: Any, job: Any, /, *args: Any, **kwargs: Any) -> Any:
-    """Submit a thread pool job and track its future; the job inherits the tracker if it shares memory."""
-    shares_memory = not any(each.__name__ == "InterpreterPoolExecutor" for each in type(pool).__mro__)
-    future = submit(pool, partial(_run_with_tracker, tracker, job) if shares_memory else job, *args, **kwargs)
+    """Submit a thread pool job and track its future; the job inherits the tracker if it shares memory.
+
+    A pool that cannot start a thread raises after queuing the job. That job is then dropped, or tracked if it began.
+    """
+    gate = Future[None]()
+    if not any(each.__name__ == "InterpreterPoolExecutor" for each in type(pool).__mro__):
+        call = partial(_call_for_application, job) if _called_by_application(tracker) else job
+        job = partial(_run_with_tracker, tracker, _run_unless_cancelled, gate, call)
+    try:
+        future = submit(pool, job, *args, **kwargs)
+    except BaseException:
+        if not gate.cancel():
+            tracker.add_future(gate, "thread pool job")
+        raise
     tracker.add_future(future, "thread pool job")
     return future
+
+
+def _call_for_application(job: Original, /, *args: Any, **kwargs: Any) -> Any:
+    """Call a job that application code submitted. This frame stands in for the submitter's on the pool's thread."""
+    return job(*args, **kwargs)
+
+
+def _run_unless_cancelled(gate: Future[None], job: Original, /, *args: Any, **kwargs: Any) -> Any:
+    """Call `job` unless `gate` was cancelled, and resolve `gate` even if the job raises."""
+    if not gate.set_running_or_notify_cancel():
+        return None
+    try:
+        return job(*args, **kwargs)
+    finally:
+        gate.set_result(None)
 
 
 def _submit_to_process(tracker: Tracker, submit: Original, /, *args: Any, **kwargs: Any) -> Any:
@@ -133,18 +164,8 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
     """Run a job in an anyio thread and track it until it returns, even if the caller is cancelled."""
     future = Future[None]()
     tracker.add_future(future, "anyio thread job")
-
-    def run(*given: Any) -> Any:
-        """Call `job` unless `future` was cancelled, and resolve `future` even if the job raises."""
-        if not future.set_running_or_notify_cancel():
-            return None
-        try:
-            return job(*given)
-        finally:
-            future.set_result(None)
-
     try:
-        return await run_sync(run, *args, **kwargs)
+        return await run_sync(partial(_run_unless_cancelled, future, job), *args, **kwargs)
     finally:
         future.cancel()  # a job that has not started by now never will
 
@@ -171,9 +192,9 @@ def _start_thread(tracker: Tracker, start: Original, thread: Any) -> None:
 
 
 def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
-    """Start a process, and track it if application code started it."""
+    """Start a process, and track it if application code started it or one of `_WAITING_CALLS` did."""
     start(process, *args, **kwargs)
-    if _called_by_application(tracker):
+    if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
         tracker.add_process(process.pid, background=True)
 
 
@@ -220,13 +241,15 @@ def _called_by_application(tracker: Tracker) -> bool:
 
     Libraries start threads, processes and asyncio tasks that never finish, such as the workers of a connection pool.
     """
-    for module, file in _callers():
+    for module, code in _callers():
+        if code is _call_for_application.__code__:
+            return True
         # A callback of the loop; the frames above it only started the loop.
         if module in {"asyncio.events", "asyncio.runners"}:
             break
         if not module.startswith(_FORWARDERS) and module != "subprocess":
             package = module.partition(".")[0]
-            is_library = package in sys.stdlib_module_names or _is_installed(package, file)
+            is_library = package in sys.stdlib_module_names or _is_installed(package, code.co_filename)
             return package == tracker.package or not is_library
     return False
 
@@ -245,8 +268,8 @@ def _is_installed(package: str, file: str) -> bool:
     return False
 
 
-def _callers() -> Iterator[tuple[str, str]]:
-    """Yield the module and file of each calling frame, innermost first."""
+def _callers() -> Iterator[tuple[str, CodeType]]:
+    """Yield the module and code of each calling frame, innermost first."""
     frame = inspect.currentframe()
     while frame is not None and (frame := frame.f_back) is not None:
-        yield str(frame.f_globals.get("__name__")), frame.f_code.co_filename
+        yield str(frame.f_globals.get("__name__")), frame.f_code

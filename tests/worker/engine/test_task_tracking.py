@@ -4,6 +4,7 @@
 import asyncio
 import multiprocessing
 import os
+import signal
 import socket
 import subprocess
 import threading
@@ -187,6 +188,90 @@ async def test_a_failed_gather_waits_for_the_other_coroutines(tmp_path, job):
         await asyncio.gather(job.wait(), fail())
 
     assert (await outcome_after_release(job, *await start(tmp_path, work))).reason == "raised"
+
+
+@pytest.mark.parametrize("in_thread", [asyncio.to_thread, run_sync])
+async def test_a_shell_that_times_out_in_a_thread_leaves_its_children_tracked(tmp_path, job, monkeypatch, in_thread):
+    def time_out(shell, *_, **__):
+        wait_for_start(job)
+        raise subprocess.TimeoutExpired(shell.args, 1)
+
+    async def work(_):
+        await in_thread(subprocess.run, ["sh", "-c", f"({job.script}); true"])
+
+    monkeypatch.setattr(subprocess.Popen, "communicate", time_out)
+    assert (await outcome_after_release(job, *await start(tmp_path, work))).reason == "raised"
+
+
+async def test_a_failure_waits_for_a_process_that_an_executor_started(tmp_path, job):
+    async def work(_):
+        job.cleanups.append((await asyncio.to_thread(subprocess.Popen, ["sh", "-c", job.script])).wait)
+        raise ValueError
+
+    assert (await outcome_after_release(job, *await start(tmp_path, work))).reason == "raised"
+
+
+async def kill_asyncio_shell_and_fail(folder, job):
+    async def work(_):
+        job.process = await asyncio.create_subprocess_shell(f"({job.script}); true")
+        await until(job.started.exists)
+        job.process.kill()
+        raise TimeoutError
+
+    assert (await outcome_after_release(job, *await start(folder, work))).reason == "raised"
+
+
+async def test_children_of_a_killed_asyncio_shell_stay_tracked(tmp_path, job, monkeypatch):
+    """From Python 3.13, asyncio signals the process without its `Popen`."""
+    monkeypatch.setattr(subprocess.Popen, "kill", lambda process: os.kill(process.pid, signal.SIGKILL))
+    await kill_asyncio_shell_and_fail(tmp_path, job)
+
+
+@pytest.mark.host
+def test_children_of_a_killed_asyncio_shell_stay_tracked_on_uvloop(tmp_path, job):
+    import_module("uvloop").run(kill_asyncio_shell_and_fail(tmp_path, job))
+
+
+async def test_a_job_that_was_queued_by_a_failed_submit_never_starts(tmp_path, job, monkeypatch):
+    """`ThreadPoolExecutor.submit` queues the job before it starts a thread, which fails at the process limit."""
+
+    def at_limit():
+        raise RuntimeError("can't start new thread")
+
+    async def work(_):
+        await asyncio.get_running_loop().run_in_executor(job.pool, job.started.touch)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(job.pool, "_adjust_thread_count", at_limit)
+        assert (await outcome_of(tmp_path, work)).reason == "raised"
+    job.pool.submit(int)
+    job.pool.shutdown()
+    assert not job.started.exists()
+
+
+async def test_a_job_that_began_before_its_submit_failed_is_awaited(tmp_path, job, monkeypatch):
+    def at_limit():
+        wait_for_start(job)
+        raise RuntimeError("can't start new thread")
+
+    async def work(_):
+        job.pool.submit(job.block)
+
+    job.pool.submit(int).result()
+    monkeypatch.setattr(job.pool, "_adjust_thread_count", at_limit)
+    assert (await outcome_after_release(job, *await start(tmp_path, work))).reason == "raised"
+
+
+async def test_a_process_that_a_library_starts_in_an_executor_is_not_awaited(tmp_path, job):
+    library = {"__name__": "browser", "asyncio": asyncio, "Popen": subprocess.Popen}
+    source = "async def launch(argv): return await asyncio.to_thread(Popen, argv)"
+    exec(compile(source, tmp_path / "site-packages/browser.py", "exec"), library)
+
+    async def work(_):
+        job.cleanups.append((await library["launch"](["sh", "-c", job.script])).wait)
+        raise ValueError
+
+    assert (await outcome_of(tmp_path, work)).reason == "raised"
 
 
 @pytest.mark.parametrize("handoff", [nested_executor, asyncio_subprocess])
