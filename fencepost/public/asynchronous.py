@@ -28,12 +28,14 @@ class AsyncJob:
 
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
+        _existed: a submission returned this handle, so a missing job may have run.
     """
 
     _client: "AsyncClient" = field(repr=False, compare=False)
     namespace: str
     id: str
     created: bool = field(default=False, compare=False)
+    _existed: bool = field(default=False, repr=False, compare=False)
 
     async def status(self) -> JobForm:
         """Fetch the job's current state, or raise `NotFound`."""
@@ -45,7 +47,8 @@ class AsyncJob:
 
     async def wait(self, timeout: Duration | None = None) -> JobForm:  # noqa: ASYNC109 - mirrors `Job.wait`
         """Poll until the job finishes, successfully or not. Raises `WaitTimeout`, or `OutcomeUnknown` if Unknown."""
-        return await self._client._run(self._client._operations.wait_for_job(self.namespace, self.id, timeout))
+        steps = self._client._operations.wait_for_job(self.namespace, self.id, timeout, existed=self._existed)
+        return await self._client._run(steps)
 
 
 def _method(
@@ -69,7 +72,7 @@ def _job_method(
     async def submit(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncJob:
         """Submit the job and return its handle."""
         job = await self._run(operation(self._operations, *args, **kwargs))
-        return AsyncJob(self, job.namespace, job.id, job.created)
+        return AsyncJob(self, job.namespace, job.id, job.created, _existed=True)
 
     update_wrapper(submit, operation)
     return submit

@@ -28,12 +28,14 @@ class Job:
 
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
+        _existed: a submission returned this handle, so a missing job may have run.
     """
 
     _client: "Client" = field(repr=False, compare=False)
     namespace: str
     id: str
     created: bool = field(default=False, compare=False)
+    _existed: bool = field(default=False, repr=False, compare=False)
 
     def status(self) -> JobForm:
         """Fetch the job's current state, or raise `NotFound`."""
@@ -45,7 +47,8 @@ class Job:
 
     def wait(self, timeout: Duration | None = None) -> JobForm:
         """Poll until the job finishes, successfully or not. Raises `WaitTimeout`, or `OutcomeUnknown` if Unknown."""
-        return self._client._run(self._client._operations.wait_for_job(self.namespace, self.id, timeout))
+        steps = self._client._operations.wait_for_job(self.namespace, self.id, timeout, existed=self._existed)
+        return self._client._run(steps)
 
 
 def _method(operation: Callable[Concatenate[Operations, P], Steps[T]]) -> "Callable[Concatenate[Client, P], T]":
@@ -67,7 +70,7 @@ def _job_method(
     def submit(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Job:
         """Submit the job and return its handle."""
         job = self._run(operation(self._operations, *args, **kwargs))
-        return Job(self, job.namespace, job.id, job.created)
+        return Job(self, job.namespace, job.id, job.created, _existed=True)
 
     update_wrapper(submit, operation)
     return submit

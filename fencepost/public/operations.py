@@ -38,7 +38,7 @@ from fencepost.public.arguments import (
     to_whole_units,
     without_none,
 )
-from fencepost.public.errors import OutcomeUnknown, Unavailable, WaitTimeout
+from fencepost.public.errors import NotFound, OutcomeUnknown, Unavailable, WaitTimeout
 from fencepost.public.retries import Retrier
 
 Status = TypeVar("Status", JobForm, ShowForm)
@@ -122,9 +122,11 @@ class Operations:
         """Cancel a job. The result's state is Cancelling if it has launched; a finished job raises `Conflict`."""
         return self.retrier.change(CANCEL_JOB.call(JobName(namespace, job_id)), key)
 
-    def wait_for_job(self, namespace: str, job_id: str, timeout: Duration | None = None) -> Steps[JobForm]:
-        """Poll a job until it finishes; see `wait`."""
-        return self._poll(api.job(namespace, job_id), f"job {job_id!r}", timeout)
+    def wait_for_job(
+        self, namespace: str, job_id: str, timeout: Duration | None = None, *, existed: bool = False
+    ) -> Steps[JobForm]:
+        """Poll a job until it finishes; see `wait`. `existed` means that its submission was acknowledged."""
+        return self._poll(api.job(namespace, job_id), f"job {job_id!r}", timeout, existed=existed)
 
     def put_schedule(
         self,
@@ -196,11 +198,13 @@ class Operations:
 
         Raises:
             WaitTimeout: `timeout` has passed.
-            OutcomeUnknown: the run is Unknown, so it may have taken effect and may still be running.
+            OutcomeUnknown: the run is Unknown or has disappeared, so it may have taken effect and may still be running.
         """
         return self._poll(api.run(run_id), f"run {run_id}", timeout)
 
-    def _poll(self, call: Read[Status], subject: str, timeout: Duration | None) -> Steps[Status]:
+    def _poll(
+        self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
+    ) -> Steps[Status]:
         """Repeat a read with backoff until its state is final. Raises like `wait`, naming `subject`."""
         mono_s, delay_s = self.retrier.mono_s, FIRST_POLL_S
         deadline_s = math.inf if timeout is None else mono_s() + to_seconds("timeout", timeout)
@@ -209,7 +213,13 @@ class Operations:
                 status = (yield from self.retrier.read(call, deadline_s - mono_s())).value
             except Unavailable as error:
                 last_seen, delay_s = str(error), MAX_POLL_S
+            except NotFound as error:
+                if not existed:
+                    raise
+                message = f"{subject} was pruned or lost in a restore, and may have run; check its effects"
+                raise OutcomeUnknown(message, code=error.code, status=error.status) from error
             else:
+                existed = True
                 if status.state in FINISHED:
                     return status
                 if status.state == "Unknown":

@@ -144,6 +144,15 @@ def test_wait_does_not_return_an_unknown_run_as_finished():
         Script(ok(JobForm, state="Unknown")).wait()
 
 
+def test_wait_does_not_report_a_vanished_job_as_not_done():
+    """A restore or retention removed it, and it may have run before that."""
+    with pytest.raises(OutcomeUnknown) as raised:
+        Script(ok(JobForm, state="Active"), error(404, code="no_such_job")).wait()
+    assert (raised.value.code, raised.value.status) == ("no_such_job", 404)
+    with pytest.raises(NotFound):
+        Script(error(404, code="no_such_job")).wait()
+
+
 def test_arguments_are_converted_to_their_api_form():
     script, at = Script(ok()), datetime(2031, 1, 2, 3, 4, 5, 678901, timezone(timedelta(hours=2)))
     script.submit(args={"sum": Decimal("1.10"), "note": None}, at=at, deadline=timedelta(minutes=1), run_timeout=1.1)

@@ -74,6 +74,14 @@ def test_a_dropped_reply_followed_by_a_refusal_is_unknown(kind):
     assert [each.headers["idempotency-key"] for each in voter.requests] == [caught.value.key] * 2
 
 
+@both
+def test_waiting_for_an_acknowledged_job_that_is_gone_is_unknown(kind):
+    with ScriptedVoter(responds(JobChanged, {"id": "Order-42"}), problem(404, "not_done")) as voter:
+        job = submit(kind(voter.url, TOKEN))
+        with pytest.raises(OutcomeUnknown):
+            asyncio.run(job.wait()) if kind is AsyncClient else job.wait()
+
+
 def test_a_connection_closed_while_idle_does_not_make_the_outcome_unknown():
     with ScriptedVoter(problem(403, "not_done")) as second:
         with ScriptedVoter(responds(JobChanged, {})) as first:
