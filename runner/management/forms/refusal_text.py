@@ -63,7 +63,10 @@ _ADVICE: Final = {
         "check the current state, and use a new key only if the change is still needed",
     ),
     "key_reused": Advice("this Idempotency-Key was used for another request", "use a new key"),
-    "key_too_old": Advice("this Idempotency-Key is too old to detect a duplicate", "use a new key"),
+    "key_too_old": Advice(
+        "this Idempotency-Key is too old to detect a duplicate, so the change may already have been made",
+        "check the current state, and use a new key only if the change is still needed",
+    ),
     "list_changed": Advice(
         "the attestable attempts of this incarnation have changed", "review them again with {}", "fencepost unknown"
     ),
