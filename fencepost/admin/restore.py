@@ -46,6 +46,7 @@ class RestoreRequest:
         attester: who attests that no voter of an earlier generation remains.
         statement: the attestation, for the audit log.
         generation: the new generation; None to derive it from the old data folders.
+        freeze: start the new generation frozen.
     """
 
     backup: Path
@@ -53,6 +54,7 @@ class RestoreRequest:
     attester: str
     statement: str
     generation: int | None = None
+    freeze: bool = False
 
 
 class OldVoter(NamedTuple):
@@ -77,6 +79,8 @@ class LoadedBackup(NamedTuple):
     changed_ms: int
     schedules: int
     runs: Mapping[str, int]
+    scheduled_jobs: int
+    frozen: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +96,8 @@ class Restored:
         data_dirs: each voter's new data folder.
         elsewhere: voters with no configuration on this host.
         aside: where the old data folders were moved.
+        scheduled_jobs: number of one-off jobs that are not due yet.
+        frozen: the cluster starts frozen.
     """
 
     taken_ms: int
@@ -103,6 +109,8 @@ class Restored:
     data_dirs: Mapping[str, Path]
     elsewhere: tuple[str, ...]
     aside: tuple[Path, ...]
+    scheduled_jobs: int
+    frozen: bool
 
 
 def restore_backup(
@@ -148,7 +156,9 @@ def restore_backup(
             raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
     elsewhere = tuple(name for name in data_dirs if name not in nodes)
     backup_stats = origin.taken_ms, loaded.changed_ms, loaded.schedules
-    return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, data_dirs, elsewhere, aside)
+    placement = data_dirs, elsewhere, aside
+    upcoming = loaded.scheduled_jobs, loaded.frozen
+    return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, *placement, *upcoming)
 
 
 def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> tuple[Path, ...]:
@@ -218,12 +228,15 @@ def _load_backup(
                 request.attester,
                 request.statement,
                 origin.cluster_version,
+                request.freeze,
             )
             changed_ms = queries.head(db).now_ms
             (schedules,) = db.execute(
                 "SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL AND listens >= 0"
             ).fetchone()
-            loaded = LoadedBackup(origin, operation, changed_ms, schedules, restore(db, operation))
+            runs = restore(db, operation)
+            (jobs,) = db.execute("SELECT COUNT(*) FROM schedules WHERE job_due_ms IS NOT NULL").fetchone()
+            loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, queries.head(db).frozen)
             db.execute("COMMIT")
     except InvalidCopy as error:
         raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
@@ -302,15 +315,20 @@ def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Even
 def next_steps(restored: Restored) -> str:
     """Return the summary and instructions printed after `restore`."""
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
+    jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled after the backup"
+    if not restored.frozen:
+        jobs += " (to review them first, repeat the restore with --freeze)"
     lines = [
         f"restored the backup of {format_timestamp(restored.taken_ms)} as generation {restored.generation}",
         f"  schedules: {restored.schedules}; newest change: {format_timestamp(restored.changed_ms)}",
         f"  unfinished runs: {runs}",
         f"  commands due between the backup and {format_timestamp(restored.restored_ms)} may have run, and are skipped",
+        *([jobs] if restored.scheduled_jobs else []),
         *(f"  moved aside: {old}" for old in restored.aside),
         "next (do not restore on another host: voters from separate restores cannot elect a leader):",
         *(f"  move {restored.data_dirs[name]} to the host of {name}" for name in restored.elsewhere),
         "  start all voters: the first election needs each of them",
         "  fencepost unknown    # lists the runs that need attention",
+        *(["  fencepost unfreeze   # after repeating the changes made since the backup"] if restored.frozen else []),
     ]
     return "\n".join(lines)

@@ -278,6 +278,8 @@ def _add_restore(commands: Commands) -> None:
         metavar="N",
         help="new generation; must exceed all earlier ones (default: one above the highest in the backup and the old voters' files)",
     )
+    description = "start frozen, so that you can repeat cancellations and other lost changes before any work starts"
+    restore.add_argument("--freeze", action="store_true", help=description)
 
 
 def _add_grow(commands: Commands) -> None:

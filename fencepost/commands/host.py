@@ -105,7 +105,7 @@ def restore_cluster(arguments: Namespace) -> Exit:
 
     statement = f"{arguments.statement} ({arguments.evidence})"
     request = restore.RestoreRequest(
-        arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation
+        arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation, arguments.freeze
     )
     restored = restore.restore_backup(request, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
     return report_done(restore.next_steps(restored), f"restored {arguments.folder} as generation {restored.generation}")

@@ -66,10 +66,11 @@ class CheckpointDriver:
         self.machine.flush(self.db)
         return answer
 
-    def restore(self, generation: int | None = None) -> dict[str, int]:
+    def restore(self, generation: int | None = None, *, freeze: bool = False) -> dict[str, int]:
         """Start a new generation as `fencepost restore` does; return counts of unfinished runs by new state."""
         later = queries.head(self.db).generation + 1 if generation is None else generation
-        runs = restore(self.db, Restore(later, self.now_ms, "olga", "all voters are gone (their disks are here)"))
+        declared = Restore(later, self.now_ms, "olga", "all voters are gone (their disks are here)")
+        runs = restore(self.db, replace(declared, freeze=True) if freeze else declared)
         self.machine.clear_caches()
         return runs
 

@@ -11,10 +11,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply.freeze import set_frozen
 from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_lost_runs_downstream
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.management_ops import Operation, SetFrozen
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states import run as run_states
@@ -38,6 +40,7 @@ class Restore(Struct, frozen=True):
         attester: states that no voter of an earlier generation is left.
         statement: recorded in the audit log.
         version: the cluster version whose rules apply.
+        freeze: also freeze the cluster, so that lost cancellations can be repeated before any work starts.
     """
 
     generation: int
@@ -45,6 +48,7 @@ class Restore(Struct, frozen=True):
     attester: str
     statement: str
     version: int = VERSION
+    freeze: bool = False
 
 
 def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
@@ -67,6 +71,8 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     cause = Cause(declared.attester, "restore", fact=Fact("restored", generation=declared.generation))
     stated = replace(cause, evidence=declared.statement)
     commit.audit(stated, from_state=f"generation {before.generation}", to_state=f"generation {declared.generation}")
+    if declared.freeze:
+        set_frozen(commit, SetFrozen(Operation(declared.attester, "", ""), frozen=True))
     for schedule_id in jobs.due(db, now_ms):
         create_run_if_due(commit, schedule_id)
     states: Counter[str] = Counter()

@@ -19,8 +19,11 @@ from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.config.files import load_node
 from fencepost.errors import Failure
 from fencepost.main import main
+from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.tables import queries
+from tests.rigs.checkpoint import CheckpointDriver
+from tests.rigs.jobs import submit
 
 pytestmark = pytest.mark.slow
 
@@ -97,6 +100,29 @@ def test_all_voters_get_the_same_tables_of_the_next_generation(
     said = capsys.readouterr().out
     assert "as generation 2" in said
     assert "schedules: 0; newest change: 1970-01-01T00:00:01Z" in said
+
+
+@pytest.mark.parametrize("freeze", [False, True])
+def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
+    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str], freeze: bool
+) -> None:
+    now_ms = time.time_ns() // 1_000_000
+    driver = CheckpointDriver(now_ms=now_ms)
+    driver.acquire()
+    submit(driver, delay_ms=86_400_000)
+    with backup.open("wb") as file, closing(sqlite3.connect(cluster / "data/node1/checkpoint.db")) as db:
+        (row,) = driver.db.execute("SELECT * FROM schedules")
+        db.execute(f"INSERT INTO schedules VALUES ({', '.join('?' * len(row))})", row)
+        db.commit()
+        image.write(db, file, voter="node1", taken_ms=now_ms)
+    assert restore(backup, cluster, *["--freeze"] * freeze) == 0
+    output = capsys.readouterr().out
+    assert "scheduled one-off jobs: 1; they run even if they were cancelled after the backup" in output
+    assert ("fencepost unfreeze" in output, "--freeze" in output) == (freeze, not freeze)
+    for name in NAMES:
+        with closing(sqlite3.connect(cluster / "data" / name / "checkpoint.db")) as db:
+            frozen = current_freeze(db)
+        assert (frozen and frozen.by) == ("Rita Meyer" if freeze else None)
 
 
 def test_the_same_backup_restored_again_begins_a_later_generation_still(cluster: Path, backup: Path) -> None:

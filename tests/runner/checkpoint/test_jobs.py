@@ -187,6 +187,19 @@ def test_restore_never_launches_a_task_that_may_have_run(driver):
     assert job(driver).state == "Pending"
 
 
+def test_frozen_restore_lets_a_lost_cancellation_be_repeated(driver):
+    submit(driver, delay_ms=5_000)
+    submit(driver, "wanted", delay_ms=5_000)
+    driver.now_ms = 4_000
+    driver.restore(freeze=True)
+    turn(driver, 6_000)
+    assert job(driver).state == "Scheduled"
+    assert cancel(driver).detail["state"] == "Cancelled"
+    driver.do(SetFrozen(driver.operation(), frozen=False))
+    turn(driver, 7_000)
+    assert (job(driver).state, job(driver, "wanted").state) == ("Cancelled", "Pending")
+
+
 def test_submission_first_sent_before_a_restore_creates_nothing(driver):
     submit(driver, "kept", delay_ms=DAY_MS)
     kept, lost = submission(driver, "kept"), submission(driver)
