@@ -6,12 +6,14 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import OutcomeUnknown, Refused, SubmissionUnknown
-from fencepost.worker.protocol import Claim
+from fencepost.worker.protocol import Claim, Outputs, OutputWanted, PollReply
 from tests.rigs.clock import VirtualLoop
 from tests.rigs.commands import cleanup_stack, count_open_fds, engine, run_to_completion
 from tests.rigs.worker import FakeWork, World
@@ -110,3 +112,25 @@ def test_a_fault_of_one_attempt_costs_that_attempt_alone(loop: VirtualLoop, worl
     assert loop.run_until_complete(asyncio.wait_for(world.run_incarnation(), None))
     assert world.owner.attempts["r1", 1].state == "Succeeded"
     assert world.owner.attempts["r2", 1].state == "Unknown", "it may have been started"
+
+
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.EACCES, errno.EIO])
+def test_unreadable_output_costs_only_its_request(loop: VirtualLoop, world: World, code: int) -> None:
+    world.owner.ready = [("r1", 1)]
+    world.work_s = 100.0
+    wanted = [OutputWanted(stream, "r1", 1, stream, 0) for stream in ("out", "err")]
+    plain_poll = world.poll
+
+    async def poll(*args: Any, **options: Any) -> PollReply:
+        reply = await plain_poll(*args, **options)
+        return replace(reply, wanted=[wanted.pop() for _ in range(len(wanted))])
+
+    def read_output(_run_id: str, _attempt: int, stream: str, *_: object, **__: object) -> tuple[int, bytes]:
+        if stream == "err":
+            raise OSError(code, "refused by the host")
+        return 0, b"so far"
+
+    world.poll, world.read_output = poll, read_output  # type: ignore[method-assign, assignment]
+    assert loop.run_until_complete(world.run_incarnation())
+    assert world.owner.attempts["r1", 1].state == "Succeeded"
+    assert [piece.id for each in world.sent if isinstance(each, Outputs) for piece in each.items] == ["out"]

@@ -33,14 +33,21 @@ class OutputSender:
         self._incarnation = incarnation
 
     async def send(self, wanted: Sequence[OutputWanted], live: Collection[Key]) -> None:
-        """Refresh remote logs and send one chunk per request; a failed send is only logged.
+        """Refresh remote logs and send one chunk per request; a failed read or send is only logged.
 
         Chunks of attempts in `live` are marked as possibly growing.
         """
         if self._refresh is not None:
             keys = {(each.run_id, each.attempt) for each in wanted if each.stream == "out"}
             await asyncio.gather(*map(self._refresh, keys))
-        chunks = [self._read_chunk(each, may_grow=(each.run_id, each.attempt) in live) for each in wanted]
+        chunks = []
+        for each in wanted:
+            try:
+                chunks.append(self._read_chunk(each, may_grow=(each.run_id, each.attempt) in live))
+            except OSError as fault:  # left unanswered, because an empty chunk would mean that the output ends here
+                _log.warning("output_unreadable", run_id=each.run_id, attempt=each.attempt, why=str(fault))
+        if not chunks:
+            return
         lineage = (self._incarnation.lineage.cluster_id, self._incarnation.lineage.generation)
         try:
             await self._admission.outputs(Outputs(VERSION, self._incarnation.next_number(), chunks, *lineage))

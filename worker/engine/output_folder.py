@@ -1,6 +1,7 @@
 """The on-disk layout of job output: one directory per day, containing one per attempt."""
 
 import os
+import re
 import shutil
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -8,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 _TIMESTAMP_DIGITS: Final = 12  # a run ID starts with its scheduled time in milliseconds, as hex
+_PART_NAME: Final = re.compile(r"(?P<stream>[a-z]+)(?:\.(?P<offset>[0-9]+))?")
 
 
 class OutputFolder:
@@ -38,6 +40,8 @@ class OutputFolder:
                 suppress(FileNotFoundError),
                 (directory / parts[begin]).open("rb") as file,
             ):  # may have been rotated away
+                if offset - begin >= file.seek(0, os.SEEK_END):  # a seek far beyond the end fails
+                    continue
                 file.seek(max(0, offset - begin))
                 found = file.read(max_bytes)
                 if found:
@@ -72,15 +76,7 @@ class OutputFolder:
             directory.parent.rmdir()
 
     def _list_parts(self, directory: Path, stream: str) -> dict[int, str]:
-        """Return a stream's file names by start offset."""
+        """Return a stream's file names, such as `out` and `out.4096`, by start offset. Other files are ignored."""
         names = os.listdir(directory) if directory.exists() else []  # noqa: PTH208 - only names are needed
-        return {
-            0 if name == stream else int(name.rpartition(".")[2]): name
-            for name in names
-            if _belongs_to_stream(name, stream)
-        }
-
-
-def _belongs_to_stream(name: str, stream: str) -> bool:
-    """Return whether a file name is `stream` or one of its rotated parts, such as `out.4096`."""
-    return name.partition(".")[0] == stream
+        parts = (_PART_NAME.fullmatch(name) for name in names)
+        return {int(part["offset"] or 0): part[0] for part in parts if part is not None and part["stream"] == stream}

@@ -109,3 +109,18 @@ def test_the_tail_is_at_most_a_kibibyte_of_utf8() -> None:
     for stream in (b"\xff" * 1024, "\u20ac".encode() * 341 + b"x", b"a" * 5000):
         assert len(tail_text(stream).encode()) <= 1024
     assert tail_text(b"a" * 5000 + b"end").endswith("end")
+
+
+def test_an_offset_beyond_the_largest_possible_file_reads_nothing(folder: Path) -> None:
+    kept(folder, [b"so far"])
+    for offset in (10**15 - 1, 1 << 63):  # the first exceeds ext4's limit, the second that of any file system
+        assert OutputFolder(folder).read(RUN, 1, "out", offset, 99) == (offset, b"")
+
+
+@pytest.mark.parametrize("name", ["out.bak", "out.10.gz", "out.old.3", "out.", "out.²"])
+def test_files_that_are_not_parts_of_the_stream_are_ignored(folder: Path, name: str) -> None:
+    kept(folder, [b"so far"])
+    outputs = OutputFolder(folder)
+    (outputs.directory(RUN, 1) / name).write_bytes(b"an operator's copy")
+    assert outputs.read(RUN, 1, "out", 3, 99) == (3, b"far")
+    assert outputs.read_backward(RUN, 1, "out", 99, 99) == (0, b"so far")
