@@ -73,14 +73,19 @@ def machine() -> str | None:
 
 
 def read_process(pid: int) -> Process | None:
-    """Read /proc/PID/stat; return None if the process does not exist or cannot be read.
+    """Return a snapshot of a process, or None if it does not exist or cannot be read."""
+    try:
+        return _read_stat(pid)
+    except OSError:
+        return None
+
+
+def _read_stat(pid: int) -> Process:
+    """Read /proc/PID/stat. Raises OSError.
 
     The command name may contain any character, so fields are counted from the last parenthesis.
     """
-    try:
-        text = (_PROC / str(pid) / "stat").read_bytes()
-    except OSError:
-        return None
+    text = (_PROC / str(pid) / "stat").read_bytes()
     fields = text[text.rindex(b")") + 2 :].split()
     state = fields[0].decode()
     return Process(
@@ -103,6 +108,20 @@ def is_alive(key: Key) -> bool:
     """Return whether the process with this PID and start time is running."""
     current = read_process(key[0])
     return current is not None and current.alive and current.key == key
+
+
+def is_exhausted(fault: OSError) -> bool:
+    """Return whether an error means that this process is out of descriptors or memory, so that a retry may succeed."""
+    return fault.errno in _EXHAUSTED
+
+
+def has_exited(key: Key) -> bool:
+    """Return whether a process is known to be gone. Unlike `not is_alive`, a lack of resources is no evidence."""
+    try:
+        current = _read_stat(key[0])
+    except OSError as fault:
+        return not is_exhausted(fault)
+    return not current.alive or current.key != key
 
 
 def now_ticks() -> int:

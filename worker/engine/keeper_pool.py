@@ -121,12 +121,15 @@ class InheritedKeeper:
     async def next_record(self) -> Record | None:
         """Poll until the record is final or reports a problem; return None if the keeper died first."""
         while True:
-            is_alive = host.is_alive(self.record.keeper)  # checked first: a dead keeper's record cannot change
-            record = read_record(self._path)
+            is_lost = host.has_exited(self.record.keeper)  # checked first: a dead keeper's record cannot change
+            try:
+                record = _decode_record(self._path.read_bytes())
+            except OSError as fault:
+                record, is_lost = None, is_lost and not host.is_exhausted(fault)
             if record is not None and (record.is_final or record.trouble):
                 self.record = record
                 return record
-            if not is_alive:
+            if is_lost:
                 return None
             await asyncio.sleep(_POLL_S)
 

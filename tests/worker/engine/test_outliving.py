@@ -387,3 +387,25 @@ async def test_a_keeper_that_had_no_room_does_not_speak_for_the_one_that_started
     with KeeperPool(kept, Limits()) as found:
         told = [found.detached_record("r1", n) for n in range(1, 11)]
     assert [each and each.state for each in told] == ["running"] * 10
+
+
+@pytest.mark.parametrize("has_keeper_exited", [False, True])
+async def test_running_out_of_descriptors_does_not_lose_an_adopted_command(
+    folder: Path, *, has_keeper_exited: bool
+) -> None:
+    go = fifo(folder)
+    await killed_worker(folder, f"read go < {go}")
+    work, (keeper,) = taken_up(folder), keepers(folder)
+    if has_keeper_exited:
+        await asyncio.to_thread(go.write_text, "go\n")
+        await until_dead(keeper)
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        observing = asyncio.ensure_future(end_of(work))
+        await asyncio.sleep(0)  # its first poll runs without descriptors
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    if not has_keeper_exited:
+        await asyncio.to_thread(go.write_text, "go\n")
+    assert (await observing).succeeded
