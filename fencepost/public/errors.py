@@ -44,6 +44,7 @@ class OutcomeUnknown(ClientError):
 
     Attributes:
         key: pass it as `key`, with the same arguments, to repeat the change safely; None if raised by `wait`.
+            A repeat cannot help if `code` is `job_outcome_unknown`, `key_before_restore` or `key_too_old`.
     """
 
     def __init__(

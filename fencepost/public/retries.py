@@ -29,6 +29,8 @@ MIN_LAST_TRY_S: Final = 1.0
 """Time allowed to a try just before the deadline, which would otherwise turn "not done" into "unknown"."""
 AVOID_S: Final = 30.0
 """How long an address that failed is tried after those that relay to the owner."""
+_EXPIRED_KEY: Final = frozenset({"key_before_restore", "key_too_old"})
+"""The cluster no longer has the key's result, so no repeat can settle the outcome."""
 _REFUSALS: Final[dict[int, type[Refused]]] = {HTTPStatus.NOT_FOUND: NotFound, HTTPStatus.CONFLICT: Conflict}
 
 
@@ -90,6 +92,9 @@ class _Tries(Generic[T]):
             return
         if problem.certainty == "unknown":
             raise OutcomeUnknown(message, key=self.key, code=problem.code, status=status)
+        if self.maybe_done and problem.code in _EXPIRED_KEY:
+            advice = "the change may have taken effect; check its effects, and use a new key only if it is still needed"
+            raise OutcomeUnknown(f"{advice}. Last error: {message}", key=self.key, code=problem.code, status=status)
         self.cause = _REFUSALS.get(status, Refused)(message, code=problem.code, status=status)
         if problem.again:
             raise self.cause

@@ -206,3 +206,13 @@ def test_a_webhook_body_is_encoded_only_once(body):
 def test_a_binary_webhook_body_is_rejected():
     with pytest.raises(ValueError, match="Base64"):
         Script().operations.submit_webhook("crm", namespace="shop", id="1", body=b"\xff")
+
+
+@pytest.mark.parametrize(("status", "code"), [(409, "key_before_restore"), (422, "key_too_old")])
+def test_an_expired_key_is_not_retried_or_recommended(status, code):
+    expired = error(status, code=code, again=False)
+    for script, key, addresses in ((Script(LOST, expired), None, "ab"), (Script(expired), new_key(), "a")):
+        with pytest.raises(OutcomeUnknown, match="check its effects") as caught:
+            script.run(script.operations.trigger("shop/export", key=key))
+        assert "repeat the call" not in str(caught.value)
+        assert (caught.value.code, script.addresses) == (code, addresses)
