@@ -280,3 +280,14 @@ def test_namespace_with_only_jobs_shares_slots_and_needs_a_rule_until_they_expir
     assert uncovered_namespaces(driver.db, None, 10) == ["demo", "shop"]
     turn(driver, DAY_MS)
     assert (scopes_with_work(driver.db), uncovered_namespaces(driver.db, None, 10)) == (before, ["demo"])
+
+
+def test_restored_webhook_does_not_remember_a_delivery_after_the_backup(driver):
+    submit(driver, delay_ms=5_000, **HOOK)
+    submit(driver, "expiring", delay_ms=5_000, deadline_s=60, **HOOK)
+    driver.now_ms = 6_000
+    driver.restore()
+    assert cancel(driver).detail["state"] == "Cancelled"
+    driver.now_ms = 70_000
+    driver.do(CloseOp(job(driver, "expiring").run_id))
+    assert job(driver, "expiring").state == "Skipped"
