@@ -1,6 +1,7 @@
 """Gives each task its own database connections, and releases them when it finishes."""
 
 import asyncio
+from contextlib import AbstractAsyncContextManager
 
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django import db
@@ -17,7 +18,7 @@ class TaskConnections:
 
     def __init__(self, _run: Run) -> None:
         """Prepare, without entering it, the context that gives an async task its ORM thread. The run is unused."""
-        self._orm_thread = ThreadSensitiveContext()
+        self._orm_thread: AbstractAsyncContextManager[object] = ThreadSensitiveContext()
 
     def __enter__(self) -> None:
         """Close this thread's broken or expired database connections."""
