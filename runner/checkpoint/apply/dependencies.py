@@ -22,7 +22,7 @@ def find_invalid_dependency(
 ) -> tuple[str, str] | None:
     """Return the reason code and schedule name of the first invalid dependency, or None.
 
-    Only namespaces with a new dependency are checked, and the order of schedules is irrelevant.
+    Only namespaces with a new dependency or a newly manual schedule are checked. The order of schedules is irrelevant.
 
     Args:
         edits: each definition with its stored row, if any.
@@ -33,6 +33,8 @@ def find_invalid_dependency(
         specs.setdefault(spec.namespace, {})[spec.name] = spec
         if isinstance(spec.trigger, After) and not _trigger_unchanged(spec, stored):
             new.setdefault(spec.namespace, {})[spec.name] = spec.trigger.schedule
+        elif isinstance(spec.trigger, Manual) and stored is not None and not _trigger_unchanged(spec, stored):
+            new.setdefault(spec.namespace, {})  # its dependants would never run again
     for namespace, links in new.items():
         found = _first_graph_error(db, namespace, specs[namespace], links)
         if found is not None:
@@ -59,6 +61,9 @@ def _first_graph_error(
     stored = queries.dependants(db, namespace).items()
     links = {name: upstream for upstream, names in stored for name in names if name not in specs}
     links |= {name: spec.trigger.schedule for name, spec in specs.items() if isinstance(spec.trigger, After)}
+    for name, upstream in links.items():
+        if upstream in specs and isinstance(specs[upstream].trigger, Manual):
+            return NO_PREDECESSOR, name
     for upstream, count in Counter(links.values()).items():
         if count > MAX_DEPENDANTS:
             return TOO_MANY_DEPENDANTS, upstream

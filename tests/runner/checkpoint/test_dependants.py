@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED
-from fencepost.runner.schedule_spec import After, CatchUp, Cron, ScheduleSpec
+from fencepost.runner.schedule_spec import After, CatchUp, Cron, Manual, ScheduleSpec
 from tests.rigs import rows
 from tests.rigs.checkpoint import (
     CLUSTER,
@@ -477,3 +477,12 @@ def test_a_run_of_a_schedule_without_dependants_costs_no_statement_more() -> Non
         driver.db.set_trace_callback(None)
         found.append(len([each for each in ran if "attempts WHERE run_id" not in each]))
     assert found[0] == found[1]
+
+
+def test_an_upstream_schedule_cannot_become_manual_while_it_has_dependants() -> None:
+    driver = owned_checkpoint(spec(), after("b"), spec("other", schedule_id="id of other"))
+    manual = spec(trigger=Manual())
+    for specs in ([manual], [manual, after("b")]):
+        refused = driver.apply(*specs)
+        assert (refused.reason, refused.detail) == ("no_predecessor", {"schedule": "demo/b"})
+    assert driver.apply(manual, after("b", "other")).kind == "done"
