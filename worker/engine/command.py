@@ -186,7 +186,14 @@ class CommandEngine:
         return is_empty(cgroup)
 
     def check_liveness(self, ref: WorkRef) -> Liveness:
-        """Scan /proc for an attempt's surviving processes and describe them."""
+        """Scan /proc for an attempt's surviving processes and describe them. A failed scan counts as alive."""
+        try:
+            return self._scan_for_survivors(ref)
+        except OSError as fault:
+            return Liveness(f"processes could not be listed ({fault.strerror}), so the job may be running", alive=True)
+
+    def _scan_for_survivors(self, ref: WorkRef) -> Liveness:
+        """Describe the processes related to an attempt's keeper, command or environment. Raises OSError."""
         record = self._keepers.detached_record(ref.run_id, ref.attempt)
         keeper = record.keeper if record is not None and record.boot == self._boot else None
         if ref.execution_id is None:

@@ -5,8 +5,8 @@ import os
 import signal
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -132,20 +132,23 @@ def now_ticks() -> int:
 def descendants(root: Key) -> list[Process]:
     """Return a process's running descendants; [] if it is gone or its PID was reused.
 
-    A scan may miss one that is forked or orphaned meanwhile.
+    A scan may miss one that is forked or orphaned meanwhile, and finds none while this process is out of descriptors.
     """
-    table = _process_table()
+    try:
+        table = _process_table()
+    except OSError:
+        return []
     found = table.get(root[0])
     return _descendants_in(table, root[0]) if found is not None and found.key == root else []
 
 
 def find_by_environment(run_id: str, attempt: int) -> list[Process]:
-    """Return the running processes whose initial environment has this run ID and attempt number."""
-    return [
-        found
-        for found in _process_table().values()
-        if found.alive and _has_attempt_variables(found.pid, run_id, attempt)
-    ]
+    """Return the running processes whose initial environment has this run ID and attempt number; [] on failure."""
+    try:
+        running = [each for each in _process_table().values() if each.alive]
+        return [each for each in running if _has_attempt_variables(each.pid, run_id, attempt)]
+    except OSError:
+        return []
 
 
 def find_related(run_id: str, attempt: int, *, keeper: Key | None, leader: Key | None) -> list[Process]:
@@ -154,6 +157,9 @@ def find_related(run_id: str, attempt: int, *, keeper: Key | None, leader: Key |
     They are the keeper's descendants, and processes with the attempt's environment, session or group. The kernel does
     not reuse a PID while a session or group has that ID, so if the leader's PID belongs to another process, both are
     gone. If the PID is unused, an unrelated session may have taken the ID in the meantime.
+
+    Raises:
+        OSError: the scan is incomplete, so it is no evidence.
     """
     table = _process_table()
     if leader is not None and leader[0] in table and table[leader[0]].key != leader:
@@ -178,7 +184,10 @@ def format_pids(found: Sequence[Process | int]) -> str:
 def pipe_holders(inodes: Iterable[int]) -> list[int]:
     """Return the PIDs of other processes, visible to this user, that have one of these pipes open."""
     wanted = {f"pipe:[{inode}]" for inode in inodes}
-    return [pid for pid in _pids() if pid != os.getpid() and not wanted.isdisjoint(_open_files(pid))]
+    try:
+        return [pid for pid in _pids() if pid != os.getpid() and not wanted.isdisjoint(_open_files(pid))]
+    except OSError:
+        return []
 
 
 def has_pidfd() -> bool:
@@ -252,24 +261,40 @@ def _descendants_in(table: Mapping[int, Process], root: int) -> list[Process]:
 
 
 def _pids() -> list[int]:
-    """Return all PIDs in /proc, or an empty list if it cannot be read."""
-    try:
-        return [int(name) for name in os.listdir(_PROC) if name.isdigit()]  # noqa: PTH208 - hot path
-    except OSError:  # out of descriptors; the next scan may succeed
-        return []
+    """Return all PIDs in /proc. Raises OSError."""
+    return [int(name) for name in os.listdir(_PROC) if name.isdigit()]  # noqa: PTH208 - hot path
 
 
 def _process_table() -> dict[int, Process]:
-    """Return all processes by PID, including zombies, which still link to their descendants."""
-    return {pid: found for pid in _pids() if (found := read_process(pid)) is not None}
+    """Return all readable processes by PID, including zombies, which still link to their descendants.
+
+    Raises OSError if /proc cannot be listed, or this process is out of descriptors or memory.
+    """
+    table = {}
+    for pid in _pids():
+        with _skipping_unreadable():
+            table[pid] = _read_stat(pid)
+    return table
 
 
 def initial_environment(pid: int) -> list[bytes]:
-    """Return the `NAME=value` entries that a process was started with; none if they cannot be read."""
-    try:
+    """Return the `NAME=value` entries that a process was started with; none if it is gone or another user's.
+
+    Raises OSError if this process is out of descriptors or memory.
+    """
+    with _skipping_unreadable():
         return (_PROC / str(pid) / "environ").read_bytes().split(b"\0")
-    except OSError:
-        return []
+    return []
+
+
+@contextmanager
+def _skipping_unreadable() -> Iterator[None]:
+    """Suppress errors about the process being read, but not this process's own lack of resources."""
+    try:
+        yield
+    except OSError as fault:
+        if is_exhausted(fault):
+            raise
 
 
 def _has_attempt_variables(pid: int, run_id: str, attempt: int) -> bool:

@@ -1,6 +1,7 @@
 """A command outlives its worker and loses nothing by it; real processes on this host."""
 
 import asyncio
+import errno
 import os
 import resource
 import select
@@ -409,3 +410,26 @@ async def test_running_out_of_descriptors_does_not_lose_an_adopted_command(
     if not has_keeper_exited:
         await asyncio.to_thread(go.write_text, "go\n")
     assert (await observing).succeeded
+
+
+@pytest.mark.parametrize("unreadable", ["stat", "environ", "everything"])
+async def test_an_incomplete_process_scan_does_not_report_a_running_job_as_gone(folder, monkeypatch, unreadable):
+    await killed_worker(folder, f"read go < {fifo(folder)}")
+    restarted, ref = engine(folder), WorkRef(folder.name, 1, None)
+    assert restarted.check_liveness(ref).alive
+    read_bytes, limits = Path.read_bytes, resource.getrlimit(resource.RLIMIT_NOFILE)
+
+    def read_without_descriptors(path):
+        if path.name == unreadable:
+            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+        return read_bytes(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", read_without_descriptors)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (0 if unreadable == "everything" else limits[0], limits[1]))
+        try:
+            found = restarted.check_liveness(ref)
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert found.alive
+    assert "could not be listed (Too many open files)" in found.description
