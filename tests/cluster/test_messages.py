@@ -59,7 +59,7 @@ MESSAGES: list[Message] = [
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_a_frame_survives_its_journey(message: Message) -> None:
+def test_a_frame_round_trips(message: Message) -> None:
     frame = Frame("s1", 4, 1_700_000_000_000, 12, message)
     assert decode_frame(encode_frame(frame)) == frame
 
@@ -90,7 +90,7 @@ def test_a_frame_survives_its_journey(message: Message) -> None:
         WouldVote(-1),
     ],
 )
-def test_entries_that_no_leader_writes_are_malformed(message: Message) -> None:
+def test_invalid_entries_are_malformed(message: Message) -> None:
     with pytest.raises(Malformed):
         decode_frame(encode_frame(Frame("s1", 4, 0, 1, message)))
 
@@ -111,13 +111,13 @@ def test_entries_that_no_leader_writes_are_malformed(message: Message) -> None:
         b"\x95\xa1\xff\x03\x01\x01\x92\x01\x01",
     ],
 )
-def test_noise_is_malformed(raw: bytes) -> None:
+def test_garbage_bytes_are_malformed(raw: bytes) -> None:
     with pytest.raises(Malformed):
         decode_frame(raw)
 
 
 @given(st.binary(max_size=200), st.sampled_from(MESSAGES), st.integers(0, 60))
-def test_no_bytes_do_anything_but_decode_or_be_malformed(noise: bytes, message: Message, position: int) -> None:
+def test_arbitrary_bytes_either_decode_or_are_malformed(noise: bytes, message: Message, position: int) -> None:
     whole = encode_frame(Frame("s1", 4, 0, 12, message))
     for raw in (noise, whole[:position], whole[:position] + noise + whole[position:]):
         for decode in (decode_frame, decode_hello):
@@ -127,19 +127,19 @@ def test_no_bytes_do_anything_but_decode_or_be_malformed(noise: bytes, message: 
                 continue
 
 
-def test_what_a_later_version_says_at_the_end_of_a_message_is_left_out() -> None:
+def test_trailing_fields_from_a_newer_version_are_ignored() -> None:
     said = ["s1", 4, 0, 1, [1, 7, 2, False, False, "", "fine"], "more"]
     assert decode_frame(msgspec.msgpack.encode(said)) == Frame("s1", 4, 0, 1, VoterStatus(7, 2))
 
 
-def test_a_hello_survives_its_journey_and_is_bounded() -> None:
+def test_a_hello_round_trips_and_is_bounded() -> None:
     assert decode_hello(encode_hello(HELLO)) == HELLO
     for raw in (b"\xc0", bytes(HELLO_MAX_BYTES + 1), encode_hello(msgspec.structs.replace(HELLO, nonce=b"short"))):
         with pytest.raises(Malformed):
             decode_hello(raw)
 
 
-def test_a_later_version_is_refused_for_its_version_though_it_says_more() -> None:
+def test_a_newer_hello_with_extra_fields_is_rejected_for_its_version() -> None:
     later = msgspec.to_builtins(HELLO, builtin_types=(bytes,)) | {"version": PROTOCOL_VERSION + 1, "colour": "blue"}
     reason = check_hello(identity(), decode_hello(msgspec.msgpack.encode(later)))
     assert reason == f"protocol version {PROTOCOL_VERSION + 1} does not match {PROTOCOL_VERSION}"
@@ -157,18 +157,18 @@ def test_a_later_version_is_refused_for_its_version_though_it_says_more() -> Non
         ({"disk_id": f"{9:032x}"}, None),
     ],
 )
-def test_who_may_speak(change: dict[str, object], word: str | None) -> None:
+def test_check_hello_rejection_reasons(change: dict[str, object], word: str | None) -> None:
     reason = check_hello(identity(), msgspec.structs.replace(HELLO, **change))
     assert reason is None if word is None else word in str(reason)
 
 
-def test_both_ends_of_a_link_name_it_alike_and_never_again() -> None:
+def test_the_session_id_is_deterministic_and_depends_on_nonce_order() -> None:
     assert derive_session_id(bytes(16), bytes(range(16))) == derive_session_id(bytes(16), bytes(range(16)))
     assert derive_session_id(bytes(16), bytes(range(16))) != derive_session_id(bytes(range(16)), bytes(16))
     assert len(derive_session_id(bytes(16), bytes(16))) == 32
 
 
-def test_a_goodbye_is_cut_to_what_its_reader_accepts() -> None:
+def test_a_goodbye_is_truncated_to_the_readers_limit() -> None:
     frame = decode_frame(encode_goodbye("s1", "x" * 1000))
     assert isinstance(frame.message, Goodbye)
     assert frame.message.why == "x" * 200

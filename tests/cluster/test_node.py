@@ -55,25 +55,25 @@ async def test_a_lone_voter_serves(alone: Node) -> None:
     assert alone.clocks() == ()
 
 
-async def test_a_voter_without_a_link_says_who_refuses_it(alone: Node) -> None:
+async def test_status_reports_a_peers_rejection(alone: Node) -> None:
     assert alone.status().trouble is None
     alone.record_rejection("node2", "it is a copy")
     assert alone.status().trouble == "node2 rejects this voter: it is a copy"
 
 
-async def test_many_at_once_are_all_answered_in_order(alone: Node) -> None:
+async def test_concurrent_proposals_are_answered_in_order(alone: Node) -> None:
     results = await asyncio.gather(*(alone.propose(b"%d" % n) for n in range(300)))
     assert [applied.result for applied in results] == [[n + 1, str(n)] for n in range(300)]
 
 
-async def test_a_proposal_may_be_given_a_time(alone: Node) -> None:
+async def test_a_proposal_can_have_a_deadline(alone: Node) -> None:
     with pytest.raises(NotApplied) as refused:
         await alone.propose(b"late", within_s=0.0)
     assert refused.value.why is NotAppliedReason.EXPIRED
     assert (await alone.propose(b"in time", within_s=60.0)).result == [1, "in time"]
 
 
-async def test_a_caller_that_gives_up_leaves_its_proposal_in_place(alone: Node) -> None:
+async def test_cancelling_the_caller_does_not_withdraw_its_proposal(alone: Node) -> None:
     impatient = asyncio.ensure_future(alone.propose(b"given up"))
     await asyncio.sleep(0)
     impatient.cancel()
@@ -100,7 +100,7 @@ async def test_three_voters_replicate_and_outlive_their_leader(tmp_path: Path) -
             await node.close()
 
 
-async def test_leadership_is_told_from_now_on_until_the_end(tmp_path: Path) -> None:
+async def test_the_leadership_stream_yields_changes_until_close(tmp_path: Path) -> None:
     node = open_node(create_data_dir(tmp_path))
     seen: list[Leadership] = []
 
@@ -122,7 +122,7 @@ async def test_leadership_is_told_from_now_on_until_the_end(tmp_path: Path) -> N
     assert Leadership(1, "follower") in seen
 
 
-async def test_an_end_in_the_middle_of_a_slow_flush_answers_everybody(tmp_path: Path) -> None:
+async def test_closing_during_a_slow_flush_answers_all_proposals(tmp_path: Path) -> None:
     node = open_node(create_data_dir(tmp_path))
     began, may_end = asyncio.Event(), threading.Event()
     running = asyncio.ensure_future(node.run())
@@ -166,7 +166,7 @@ async def test_a_transfer_ends_when_another_voter_leads(tmp_path: Path) -> None:
             await node.close()
 
 
-async def test_a_transfer_to_nobody_ends_at_once_and_in_resignation(alone: Node) -> None:
+async def test_a_transfer_without_a_target_resigns_at_once(alone: Node) -> None:
     term = alone.status().term
     async with asyncio.timeout(20.0):
         assert await alone.transfer(60.0) is None
@@ -195,7 +195,7 @@ async def test_a_transfer_ends_at_once_where_every_other_disk_is_full(tmp_path: 
             await node.close()
 
 
-async def test_a_transfer_that_nobody_takes_up_ends_in_time(tmp_path: Path) -> None:
+async def test_an_unanswered_transfer_times_out(tmp_path: Path) -> None:
     nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
         runs = {node.identity.name: tasks.create_task(node.run()) for node in nodes}
@@ -214,7 +214,7 @@ async def test_a_transfer_that_nobody_takes_up_ends_in_time(tmp_path: Path) -> N
             await node.close()
 
 
-async def test_a_disk_that_speaks_for_its_voter_already_is_answered_as_done_and_no_other_is_named(
+async def test_replacing_a_disk_with_itself_is_a_no_op_and_others_are_rejected(
     tmp_path: Path,
 ) -> None:
     node = open_node(create_data_dir(tmp_path))
@@ -231,7 +231,7 @@ async def test_a_disk_that_speaks_for_its_voter_already_is_answered_as_done_and_
         await node.close()
 
 
-async def test_closing_leaves_what_was_appended_unknown(tmp_path: Path) -> None:
+async def test_closing_leaves_appended_proposals_unknown(tmp_path: Path) -> None:
     nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
         run_linked(tasks, nodes)
@@ -249,7 +249,7 @@ async def test_closing_leaves_what_was_appended_unknown(tmp_path: Path) -> None:
         assert refused.value.why is NotAppliedReason.CLOSED
 
 
-async def test_who_reads_a_follower_sees_all_that_it_knows_to_be_committed(
+async def test_a_follower_read_sees_all_entries_known_to_be_committed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(applying, "MAX_DEFERRED_S", 1e9)  # by itself it never applies what comes from its leader
@@ -269,7 +269,7 @@ async def test_who_reads_a_follower_sees_all_that_it_knows_to_be_committed(
             await follower.read(appended)
 
 
-async def test_a_failing_disk_ends_the_run(tmp_path: Path) -> None:
+async def test_a_disk_failure_stops_the_node(tmp_path: Path) -> None:
     node = open_node(create_data_dir(tmp_path))
     running = asyncio.ensure_future(node.run())
     await wait_for_leader(node)
@@ -302,7 +302,7 @@ def contents(folder: Path) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in sorted(folder.rglob("*")) if file.is_file()}
 
 
-def test_a_configuration_that_disagrees_changes_nothing(tmp_path: Path) -> None:
+def test_a_mismatched_configuration_changes_nothing(tmp_path: Path) -> None:
     home = create_data_dir(tmp_path)
     before = contents(home)
     with pytest.raises(Unfit, match="voter"):
@@ -331,7 +331,7 @@ async def test_a_second_process_is_refused_before_anything_is_opened(tmp_path: P
     await open_node(home).close()
 
 
-def test_what_cannot_be_opened_gives_the_folder_back(tmp_path: Path) -> None:
+def test_a_failed_open_releases_the_folder_lock(tmp_path: Path) -> None:
     home = create_data_dir(tmp_path)
     (home / "checkpoint.db").write_bytes(b"noise" * 1000)
     for _ in range(2):

@@ -37,7 +37,7 @@ def open_small(home: Path, name: str) -> Node:
 
 
 @pytest.mark.slow
-async def test_a_voter_that_was_away_is_sent_a_snapshot_while_the_others_work(tmp_path: Path) -> None:
+async def test_a_lagging_voter_gets_a_snapshot_while_the_others_keep_working(tmp_path: Path) -> None:
     for name in NAMES:
         create_data_dir(tmp_path, name, 3)
     nodes = {name: open_small(tmp_path, name) for name in NAMES}
@@ -113,7 +113,7 @@ def rows_of(copy: OpenCopy) -> tuple[list[str], int]:
     return rows, index
 
 
-async def test_a_copy_holds_all_that_was_acknowledged_and_leaves_nothing_on_the_disk(tmp_path: Path) -> None:
+async def test_a_copy_holds_all_acknowledged_entries_and_leaves_no_file_behind(tmp_path: Path) -> None:
     node = open_node(create_data_dir(tmp_path))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
@@ -128,7 +128,7 @@ async def test_a_copy_holds_all_that_was_acknowledged_and_leaves_nothing_on_the_
         await node.close()
 
 
-async def test_a_voter_cut_off_from_all_others_gives_a_copy(tmp_path: Path) -> None:
+async def test_a_partitioned_voter_can_still_make_a_copy(tmp_path: Path) -> None:
     node = open_node(create_data_dir(tmp_path, voters=3), voters=3)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
@@ -138,7 +138,7 @@ async def test_a_voter_cut_off_from_all_others_gives_a_copy(tmp_path: Path) -> N
             await node.copy()
 
 
-async def test_no_copy_is_made_that_would_leave_the_disk_nearly_full_or_of_tables_in_doubt(tmp_path: Path) -> None:
+async def test_no_copy_is_made_on_low_disk_space_or_from_corrupt_tables(tmp_path: Path) -> None:
     free = [LOW_BYTES]
     node = open_node(create_data_dir(tmp_path), free_bytes=lambda: free[0])
     async with asyncio.TaskGroup() as tasks:
@@ -156,7 +156,7 @@ async def test_no_copy_is_made_that_would_leave_the_disk_nearly_full_or_of_table
         await node.close()
 
 
-async def test_bytes_that_change_under_a_voter_that_runs_are_in_no_copy_and_it_believes_itself_no_longer(
+async def test_corruption_at_runtime_fails_the_copy_and_marks_the_voter_corrupt(
     tmp_path: Path,
 ) -> None:
     home = create_data_dir(tmp_path)
@@ -183,7 +183,7 @@ async def test_bytes_that_change_under_a_voter_that_runs_are_in_no_copy_and_it_b
         await node.close()
 
 
-async def test_slow_readers_hold_the_room_of_two_copies_and_no_more(tmp_path: Path) -> None:
+async def test_at_most_two_copies_are_open_at_once(tmp_path: Path) -> None:
     node = open_node(create_data_dir(tmp_path))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
@@ -198,7 +198,7 @@ async def test_slow_readers_hold_the_room_of_two_copies_and_no_more(tmp_path: Pa
         await node.close()
 
 
-async def test_whoever_no_longer_waits_for_a_copy_holds_no_space(tmp_path: Path) -> None:
+async def test_a_cancelled_copy_releases_its_space(tmp_path: Path) -> None:
     node = open_node(create_data_dir(tmp_path))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())

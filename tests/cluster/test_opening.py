@@ -57,7 +57,7 @@ async def test_a_checkpoint_that_cannot_be_used_is_refused_and_no_byte_changes(
     assert contents(left) == before
 
 
-async def test_what_a_crash_left_is_looked_at_and_then_opened(tmp_path: Path) -> None:
+async def test_a_folder_left_by_a_crash_is_validated_and_opened(tmp_path: Path) -> None:
     node: Node = open_node(await left_by_a_crash(tmp_path))
     assert node.status().last_index == 3
     await node.close()

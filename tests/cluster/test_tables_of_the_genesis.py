@@ -26,7 +26,7 @@ def filled(path: Path) -> Tables:
     return Tables(path, 1)
 
 
-async def test_all_voters_begin_with_the_same_tables_and_go_on_from_them(tmp_path: Path) -> None:
+async def test_all_voters_start_from_the_same_genesis_tables(tmp_path: Path) -> None:
     tables = filled(tmp_path / "tables.db")
     for name in NAMES:
         create_disk(tmp_path / name, identity(name), tables)
@@ -42,7 +42,7 @@ async def test_all_voters_begin_with_the_same_tables_and_go_on_from_them(tmp_pat
             await node.close()
 
 
-def test_a_voter_that_has_lost_its_tables_does_not_begin_with_empty_ones(tmp_path: Path) -> None:
+def test_a_voter_that_lost_its_genesis_tables_does_not_start_with_empty_ones(tmp_path: Path) -> None:
     create_disk(tmp_path / "disk", identity(voters=1), filled(tmp_path / "tables.db"))
     (tmp_path / "disk" / "checkpoint.db").unlink()
     with pytest.raises(Unfit, match=r"is missing.* cannot be rebuilt"):
@@ -50,7 +50,7 @@ def test_a_voter_that_has_lost_its_tables_does_not_begin_with_empty_ones(tmp_pat
     assert not (tmp_path / "disk" / "checkpoint.db").exists()
 
 
-def test_tables_that_cannot_be_copied_leave_no_voters_disk(tmp_path: Path) -> None:
+def test_a_failed_copy_of_genesis_tables_creates_no_disk(tmp_path: Path) -> None:
     (tmp_path / "tables.db").write_bytes(b"noise" * 1000)
     with pytest.raises(Unfit, match=r"checkpoint\.db"):
         create_disk(tmp_path / "disk", identity(), Tables(tmp_path / "tables.db", 1))

@@ -47,7 +47,7 @@ TOKENS = {"w1": b"tok-w1w1w1w1w1w1w1", "w2": b"tok-w2w2w2w2w2w2w2", "ann": b"tok
 POLL = Poll(version=1, incarnation="i1", ledger="l1", life=1, number=1, epoch=0, slots=4, held=[])
 
 
-def test_the_page_is_the_document() -> None:
+def test_the_yaml_file_matches_the_generated_document() -> None:
     assert YAML.read_text() == text(), "print it anew: python -m tests.contracts.admission_document"
 
 
@@ -60,7 +60,7 @@ def test_paths_methods_and_roles_are_those_of_the_routes() -> None:
     assert {role for route in routes for role in ADMISSION[route.method, route.path].roles} == {"worker"}
 
 
-def test_every_reference_leads_somewhere_and_everything_named_is_used() -> None:
+def test_every_reference_resolves_and_every_component_is_used() -> None:
     assert defined_components(DOCUMENT) == referenced_components(DOCUMENT)
 
 
@@ -154,7 +154,7 @@ MESSAGES: dict[str, dict[str, Any]] = {
 
 @pytest.mark.parametrize("path", list(MESSAGES))
 @pytest.mark.slow
-def test_handler_and_document_agree_on_what_is_a_message(path: str) -> None:
+def test_handler_and_document_agree_on_valid_messages(path: str) -> None:
     name = OPERATIONS[path][0].__name__
     schema = DOCUMENT["components"]["schemas"][name]
     kind = OPERATIONS[path][0]
@@ -318,7 +318,7 @@ async def refusals(at: Rig, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(at.one.admission, name, real.__get__(at.one.admission))
 
 
-async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_every_status_of_every_path_matches_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     async with rig() as at:
         await a_day(at)
         for path in OPERATIONS:
@@ -338,7 +338,7 @@ async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatc
     assert at.seen == stated
 
 
-def test_a_problem_of_any_kind_has_the_stated_form() -> None:
+def test_every_problem_response_matches_the_schema() -> None:
     problem = Problem(503, "Not Applied", "Nothing was applied.", "not_done", retry_after_s=1)
     schema = DOCUMENT["components"]["schemas"]["Problem"]
     assert list(validation_errors(schema, json.loads(problem.body()), DOCUMENT)) == []

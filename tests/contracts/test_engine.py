@@ -20,11 +20,11 @@ OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept
 ACCEPTED = b"HTTP/1.1 202 Accepted\r\nLocation: /jobs/1\r\nContent-Length: 0\r\n\r\n"
 
 
-def test_the_page_is_the_document() -> None:
+def test_the_yaml_file_matches_the_generated_document() -> None:
     assert YAML.read_text() == text(), "print it anew: python -m tests.contracts.engine_document"
 
 
-async def test_a_worker_submits_with_what_is_documented_and_no_other_header(tmp_path: Path) -> None:
+async def test_a_worker_submits_only_documented_headers(tmp_path: Path) -> None:
     async with receiver(ACCEPTED) as at, remote_engine(tmp_path, PollSettings()) as engine:
         await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), remote_claim(at.url))
     (request,) = at.received

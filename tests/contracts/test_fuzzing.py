@@ -74,7 +74,7 @@ def setting(cluster: Cluster, run_id: str) -> dict[str, Any]:
     }
 
 
-def test_nothing_that_a_program_may_send_is_answered_otherwise_than_documented(tmp_path: Path) -> None:
+def test_fuzzed_requests_get_only_documented_responses(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, voters=1)  # without a worker: nothing that is made up here runs
     try:
         cluster.start_voters()

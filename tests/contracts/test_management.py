@@ -23,11 +23,11 @@ DOCUMENT = document()
 PARSERS = {(each.method, each.path): each.parse for each in ENDPOINTS}
 
 
-def test_the_page_is_the_document() -> None:
+def test_the_yaml_file_matches_the_generated_document() -> None:
     assert YAML.read_text() == text(), "print it anew: python -m tests.contracts.management_document"
 
 
-def test_every_reference_leads_somewhere_and_everything_named_is_used() -> None:
+def test_every_reference_resolves_and_every_component_is_used() -> None:
     assert defined_components(DOCUMENT) == referenced_components(DOCUMENT)
 
 
@@ -42,7 +42,7 @@ def parameters(operation: dict[str, Any], place: str) -> dict[str, dict[str, Any
     return {each["name"]: each for each in found if each["in"] == place}
 
 
-def test_every_path_is_there_for_the_roles_that_may_use_it() -> None:
+def test_documented_paths_and_roles_match_the_routes() -> None:
     told = {
         (method, path): {role for way in operation["security"] for role in way["bearer"]}
         for method, path, operation in operations()
@@ -63,7 +63,7 @@ def refusal(method: str, path: str, query: dict[str, str], body: bytes = b"") ->
     return None
 
 
-def test_the_parameters_are_those_that_the_program_takes() -> None:
+def test_documented_parameters_match_the_server() -> None:
     for method, path, operation in operations():
         assert set(parameters(operation, "path")) == set(re.findall(r"\{(\w+)\}", path))
         if (method, path) in PARSERS:
@@ -89,7 +89,7 @@ def values(schema: dict[str, Any]) -> dict[str, bool]:
             return {}
 
 
-def test_parameters_have_the_limits_that_are_stated() -> None:
+def test_documented_parameter_limits_are_enforced() -> None:
     looked = set()
     for method, path, operation in operations():
         stated = parameters(operation, "query")
@@ -120,7 +120,7 @@ def canonical(value, key=None):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", list(BODIES))
-def test_program_and_document_agree_on_what_is_a_body(path: str) -> None:
+def test_server_and_document_agree_on_valid_bodies(path: str) -> None:
     asked = DOCUMENT["paths"][path]["post"]["requestBody"]["content"]["application/json"]["schema"]
     assert refusal("POST", path, {}, json.dumps(BODIES[path]).encode()) is None
     refused = 0

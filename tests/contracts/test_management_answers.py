@@ -501,7 +501,7 @@ async def replays(*, whole_incarnation):
 
 
 @pytest.mark.slow
-async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_every_status_of_every_path_matches_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     incident = build_incident()
     owner, _ = served(incident)
     async with serving(owner) as at:

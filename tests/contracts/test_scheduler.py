@@ -23,7 +23,7 @@ FROZEN = "ccf871e5feeb627053618b1443d0b2b13a985faf5472fb5963def258a66afb88"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
 
 
-def test_the_page_is_the_document() -> None:
+def test_the_yaml_file_matches_the_generated_document() -> None:
     assert YAML.read_text() == text(), "print it anew: python -m tests.contracts.scheduler_document"
 
 
@@ -33,12 +33,12 @@ def test_the_contract_has_not_changed() -> None:
     )
 
 
-def test_the_key_of_an_instant() -> None:
+def test_idempotency_keys_match_the_vectors() -> None:
     for each in VECTORS["keys"]:
         assert idempotency_key(each["schedule_id"], each["occurrence"]) == each["key"]
 
 
-def test_every_header_of_a_delivery_is_as_it_was_on_the_first_day(tmp_path: Path) -> None:
+def test_delivery_headers_have_not_changed(tmp_path: Path) -> None:
     vector = VECTORS["delivery"]
     headers = vector["headers"]
     for name, secret in zip(("new", "old"), vector["secrets"], strict=True):
@@ -57,7 +57,7 @@ def test_every_header_of_a_delivery_is_as_it_was_on_the_first_day(tmp_path: Path
     assert request.body == vector["body"].encode()
 
 
-def test_signatures_are_those_of_other_senders(tmp_path: Path) -> None:
+def test_signatures_match_other_implementations(tmp_path: Path) -> None:
     vector = VECTORS["reference"]
     for each in vector["signatures"]:
         write_secret(tmp_path, "key", each["secret"])
@@ -68,7 +68,7 @@ def test_signatures_are_those_of_other_senders(tmp_path: Path) -> None:
         assert request.headers["webhook-signature"] == each["signature"]
 
 
-async def test_a_worker_sends_what_is_documented_and_no_other_header(tmp_path: Path) -> None:
+async def test_a_worker_sends_only_documented_headers(tmp_path: Path) -> None:
     write_secret(tmp_path, "key", VECTORS["delivery"]["secrets"][0])
     made = replace(delivery_claim("", sign_with=("key",)), idempotency_key=VECTORS["keys"][0]["key"])
     async with receiver() as at, webhook_engine(tmp_path) as engine:

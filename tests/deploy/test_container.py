@@ -30,14 +30,14 @@ def replaced(text: str, *changes: tuple[str, str]) -> str:
 
 
 @pytest.mark.skipif(COMPOSE is None, reason="this host has no docker-compose; conda-forge has it")
-def test_compose_takes_the_file_without_a_word() -> None:
+def test_the_compose_file_validates_without_warnings() -> None:
     assert COMPOSE
     words = [COMPOSE, "--file", str(FOLDER / "compose.yaml"), "--profile", "init", "config", "--quiet"]
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 
-def test_the_steps_of_the_build_make_the_command(tmp_path: Path) -> None:
+def test_the_build_steps_produce_a_working_command(tmp_path: Path) -> None:
     """They run in folders of the test's, with a Python that has nothing but pip, as the base image's."""
     subprocess.run(["make", "wheel"], cwd=ROOT, check=True, capture_output=True)
     build, made = tmp_path / "build", tmp_path / "fencepost"
@@ -133,7 +133,7 @@ def running(commands: Mapping[str, list[str]], logs: Path) -> Iterator[None]:
 
 
 @pytest.mark.processes
-def test_from_their_volumes_voters_become_healthy_and_the_worker_works(volumes: Path, tmp_path: Path) -> None:
+def test_voters_and_the_worker_run_from_their_volumes(volumes: Path, tmp_path: Path) -> None:
     """Containers have addresses of their own, and here all share loopback: so it has other names and ports."""
     base = free_base_port(6)
     probes = {name: base + 3 + number for number, name in enumerate(VOTERS, start=1)}

@@ -55,7 +55,7 @@ def test_lintian_finds_no_error(package: Path) -> None:
     assert done.returncode == 0, done.stdout
 
 
-def test_its_commands_run_as_a_user_that_reads_nothing_of_the_voter(host: Host) -> None:
+def test_jobs_run_as_a_user_that_cannot_read_voter_files(host: Host) -> None:
     assert host.run("fencepost trigger demo/who --wait").stdout.splitlines()[-2:] == ["fencepost-worker", "closed"]
 
 
@@ -104,7 +104,7 @@ def test_the_secrets_recipe_reaches_a_job(host):
     host.run("fencepost delete ops/sync")
 
 
-def test_systemd_has_little_to_say_against_the_voter(host: Host) -> None:
+def test_the_voter_unit_has_a_low_systemd_exposure_score(host: Host) -> None:
     """From 0 (safe) to 10; a unit that says nothing of it has 9.6."""
     said = host.run("systemd-analyze security --no-pager fencepost-runner@node1").stdout
     found = re.search(r"exposure level for \S+: (\S+)", said)
@@ -112,7 +112,7 @@ def test_systemd_has_little_to_say_against_the_voter(host: Host) -> None:
     assert float(found[1]) < 1.5
 
 
-def test_an_upgrade_restarts_both_services_and_no_command(host: Host, package: Path, tmp_path: Path) -> None:
+def test_an_upgrade_restarts_both_services_but_not_running_jobs(host: Host, package: Path, tmp_path: Path) -> None:
     subprocess.run(["dpkg-deb", "--raw-extract", package, tmp_path / "newer"], check=True)
     control = tmp_path / "newer/DEBIAN/control"
     control.write_text(re.sub(r"(?m)^Version: .*", "Version: 9.0-1", control.read_text()))
@@ -129,7 +129,7 @@ def test_an_upgrade_restarts_both_services_and_no_command(host: Host, package: P
     assert host.stdout_of("wc -l < /var/tmp/long") == "1"
 
 
-def test_a_restart_of_one_users_schedules_ends_no_command(host: Host) -> None:
+def test_restarting_a_per_user_service_kills_no_job(host: Host) -> None:
     host.run("useradd --create-home anna && cp schedules.toml /home/anna && rm -f /var/tmp/long /var/tmp/enough")
     host.run("systemctl enable --now fencepost-up@anna")
     anna = "sudo -i -u anna fencepost"
@@ -142,7 +142,7 @@ def test_a_restart_of_one_users_schedules_ends_no_command(host: Host) -> None:
     host.run("systemctl disable --now fencepost-up@anna && userdel --remove anna")
 
 
-def test_the_page_of_backups_to_the_letter(host: Host) -> None:
+def test_the_backup_guide_works_as_written(host: Host) -> None:
     page = (ROOT / "docs" / "how-to" / "backup.md").read_text()
     (schedule,), (script,) = (
         re.findall(rf"^```{kind}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL) for kind in ("toml", "python")
@@ -165,7 +165,7 @@ def test_the_page_of_backups_to_the_letter(host: Host) -> None:
     host.run("rm -r /var/backups/fencepost /etc/sudoers.d/fencepost-backup")
 
 
-def test_a_package_that_is_removed_and_comes_back_goes_on_and_a_purge_leaves_nothing(host: Host, package: Path) -> None:
+def test_a_reinstall_keeps_state_and_a_purge_leaves_nothing(host: Host, package: Path) -> None:
     host.run("apt-get remove -y fencepost")
     assert host.stdout_of("pgrep --uid fencepost,fencepost-worker") == ""
     host.run(f"apt-get install ./{package.name}")

@@ -35,7 +35,9 @@ def succeeded(host: Host) -> int:
     return host.stdout_of("fencepost runs --schedule demo/hello --limit 1000").count("Succeeded")
 
 
-def test_the_page_leads_to_a_cluster_that_survives_a_host(package: Path, network: Namespaces, tmp_path: Path) -> None:
+def test_the_tutorial_builds_a_cluster_that_survives_a_host_failure(
+    package: Path, network: Namespaces, tmp_path: Path
+) -> None:
     lines = [line.removeprefix("$ ") for line in PAGE.splitlines() if line.startswith("$ ")]
     (schedules,) = re.findall(r"^```toml\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
     with ExitStack() as up:

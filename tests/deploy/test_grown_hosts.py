@@ -26,7 +26,7 @@ command.argv = ["hostname"]
 """
 
 
-def test_up_on_one_host_becomes_three(package: Path, network: Namespaces, tmp_path: Path) -> None:
+def test_a_single_host_grows_to_three(package: Path, network: Namespaces, tmp_path: Path) -> None:
     section = (
         (ROOT / "docs" / "how-to" / "grow.md").read_text().partition("\n## On three hosts\n")[2].partition("\n## ")[0]
     )

@@ -27,7 +27,7 @@ LOST = RUNS._replace(state="Unknown")
 ONCE = Run("Active", cancelled=False, reopened_after=0, allowed=1, delivers=False)
 
 
-def test_an_attempt_with_its_evidence_is_right() -> None:
+def test_valid_attempts_pass() -> None:
     for right in (
         RUNS,
         SUCCEEDED,
@@ -53,18 +53,18 @@ def test_an_attempt_with_its_evidence_is_right() -> None:
         (RUNS._replace(state="Cancelled"), "invariant 6"),
     ],
 )
-def test_an_attempt_that_claims_too_much_is_seen(wrong: Attempt, number: str) -> None:
+def test_detects_an_attempt_that_violates_an_invariant(wrong: Attempt, number: str) -> None:
     assert any(found.startswith(number) for found in check_attempt(wrong))
 
 
-def test_a_next_attempt_follows_only_what_is_over_and_may_be_tried_again() -> None:
+def test_a_retry_requires_a_finished_and_retryable_attempt() -> None:
     failed, second = RUNS._replace(state="Failed", work="failed"), RUNS._replace(n=2)
     assert list(check_run(ONCE._replace(allowed=2), [failed, second])) == []
     assert list(check_run(ONCE, [failed, second])) == ["invariant 4: a next attempt exists after 1 confirmed failures"]
     assert list(check_run(ONCE, [LOST, second]))
 
 
-def test_a_delivery_goes_on_until_it_arrives_and_never_waits_for_a_human() -> None:
+def test_a_delivery_retries_until_it_succeeds_and_is_never_unknown() -> None:
     delivery = ONCE._replace(allowed=None, delivers=True)
     lost, second = RUNS._replace(state="Failed", reason="no_answer", work="gone"), RUNS._replace(n=2)
     assert list(check_attempt(lost)) == []
@@ -77,7 +77,7 @@ def test_a_delivery_goes_on_until_it_arrives_and_never_waits_for_a_human() -> No
     ]
 
 
-def test_a_delivery_arrives_at_least_once_in_one_form() -> None:
+def test_a_delivery_arrives_at_least_once_with_the_same_content() -> None:
     arrived = ONCE._replace(state="Succeeded", allowed=None, delivers=True)
     came = Delivery("k1", "{}")
     assert list(check_delivery(arrived, [came, came], had_time=True)) == []
@@ -90,7 +90,7 @@ def test_a_delivery_arrives_at_least_once_in_one_form() -> None:
     assert list(check_delivery(given_up._replace(cancelled=True), [], had_time=True)) == []
 
 
-def test_only_a_schedule_that_says_so_lets_go_of_work_whose_outcome_is_unknown() -> None:
+def test_only_a_releasing_schedule_may_release_an_unknown_attempt() -> None:
     released = LOST._replace(released=True)
     unknown = ONCE._replace(state="Unknown")
     assert list(check_run(unknown, [released]))
@@ -108,34 +108,34 @@ def test_only_a_schedule_that_says_so_lets_go_of_work_whose_outcome_is_unknown()
         ("Quiesced", [SUCCEEDED]),
     ],
 )
-def test_a_run_that_is_more_definite_than_its_attempts_is_seen(state: str, attempts: list[Attempt]) -> None:
+def test_detects_a_run_state_that_its_attempts_do_not_support(state: str, attempts: list[Attempt]) -> None:
     assert list(check_run(ONCE._replace(state=state), attempts))
 
 
-def test_work_of_a_run_that_is_cancelled_or_skipped_is_seen() -> None:
+def test_detects_work_of_a_cancelled_or_skipped_run() -> None:
     assert list(check_run_work("Active", [RUNS])) == []
     assert list(check_run_work("Cancelled", [RUNS]))
     assert list(check_run_work("Skipped", [SUCCEEDED]))
 
 
-def test_an_instant_has_one_run_or_lies_in_one_range() -> None:
+def test_an_occurrence_has_one_run_or_one_skip_range() -> None:
     assert list(check_occurrences([1, 2, 3], [1], [(2, 3, 2)])) == []
     for runs, skipped in (([1], []), ([1, 2], [(2, 3, 2)]), ([1], [(2, 3, 1)]), ([1, 4], [(2, 3, 2)])):
         assert list(check_occurrences([1, 2, 3], runs, skipped))
 
 
-def test_an_instant_of_a_shadow_that_runs_is_seen() -> None:
+def test_detects_a_run_of_a_shadow_occurrence() -> None:
     assert list(check_shadow([1, 2], [3])) == []
     assert list(check_shadow([1, 2], [2, 3]))
 
 
-def test_a_schedule_follows_each_success_once_and_nothing_else() -> None:
+def test_a_dependant_runs_or_skips_once_per_success() -> None:
     assert list(check_dependant([1, 2], [1], [2])) == list(check_dependant([1], [1], [2])) == []
     for runs, skipped in (([1], []), ([1, 1, 2], []), ([1, 2], [2]), ([1, 2, 3], [])):
         assert list(check_dependant([1, 2], runs, skipped)), (runs, skipped)
 
 
-def test_what_a_human_answers_for_counts_no_more_and_all_else_does() -> None:
+def test_overlap_counts_all_open_attempts_except_vouched_ones() -> None:
     attested = RUNS._replace(state="Quiesced")
     assert [one.counts for one in (RUNS, LOST, attested)] == [True, True, True]
     assert [one.counts for one in (SUCCEEDED, attested._replace(vouched=True))] == [False, False]
@@ -144,36 +144,36 @@ def test_what_a_human_answers_for_counts_no_more_and_all_else_does() -> None:
     assert list(check_overlap({"r1": 2}, 2))
 
 
-def test_a_voter_with_another_digest_is_seen() -> None:
+def test_detects_a_divergent_digest() -> None:
     digests: dict[int, bytes] = {}
     assert list(check_digests(digests, "node1", 7, b"a")) == list(check_digests(digests, "node2", 7, b"a")) == []
     assert list(check_digests(digests, "node3", 7, b"b"))
 
 
-def test_a_statement_against_who_sees_the_work_is_seen_unless_it_insists() -> None:
+def test_detects_an_unforced_attestation_of_visibly_live_work() -> None:
     assert list(check_attestation("alive", heard=True, insists=False))
     for right in (("gone", True, False), ("alive", False, False), ("alive", True, True)):
         work, heard, insists = right
         assert list(check_attestation(work, heard=heard, insists=insists)) == [], right
 
 
-def test_an_end_without_a_cause_is_seen() -> None:
+def test_detects_a_stop_without_a_cause() -> None:
     assert list(check_stop_cause([False, True])) == []
     assert list(check_stop_cause([False, False]))
 
 
-def test_answers_that_differ_are_seen() -> None:
+def test_detects_inconsistent_views() -> None:
     assert list(check_views({"status": {"Failed": 1}, "runs": {"Failed": 1}, "metrics": {"Failed": 1}})) == []
     assert list(check_views({"status": {"Failed": 1}, "runs": {"Failed": 1}, "metrics": {"Failed": 2}}))
 
 
-def test_a_credential_that_reaches_beyond_its_namespaces_is_seen() -> None:
+def test_detects_access_beyond_a_credentials_namespaces() -> None:
     assert list(check_scope(None, ["a", None])) == list(check_scope({"a"}, ["a", "a"])) == []
     assert list(check_scope({"a"}, ["a", "b"]))
     assert list(check_scope({"a"}, [None])), "what all namespaces share"
 
 
-def test_what_is_said_never_to_have_started_did_not() -> None:
+def test_detects_a_not_started_attempt_that_ran() -> None:
     refused = RUNS._replace(state="Failed", reason="not_started", work="refused")
     assert list(check_attempt(refused)) == list(check_run_work("Skipped", [refused])) == []
     assert list(check_attempt(refused._replace(work="failed")))

@@ -9,7 +9,7 @@ import pytest
 from fencepost import linux
 
 
-def test_a_handle_signals_its_process_and_nobody_once_that_is_gone() -> None:
+def test_a_pidfd_signals_its_process_and_fails_once_it_is_gone() -> None:
     with subprocess.Popen(["sleep", "600"]) as process:
         handle = linux.pidfd_open(process.pid)
         linux.pidfd_send_signal(handle, signal.SIGTERM)
@@ -24,7 +24,7 @@ def test_a_handle_signals_its_process_and_nobody_once_that_is_gone() -> None:
         linux.pidfd_send_signal(handle, signal.SIGTERM)
 
 
-def test_a_file_in_memory_has_no_name_on_any_disk() -> None:
+def test_a_memory_file_has_no_path() -> None:
     file = linux.memfd_create("certificate")
     try:
         assert str(Path(f"/proc/self/fd/{file}").readlink()) == "/memfd:certificate (deleted)"

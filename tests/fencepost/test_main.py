@@ -60,7 +60,7 @@ def schedules(folder: Path, text: str = SCHEDULES) -> str:
         (["unfreeze"], "/v1/unfreeze", {}),
     ],
 )
-def test_a_change_under_the_key_that_was_given(
+def test_a_change_uses_the_given_key(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], command: list[str], line: str, body: dict[str, str]
 ) -> None:
     with ScriptedVoter(responds_json(200, {"state": "Cancelling", "again": False})) as voter:
@@ -80,9 +80,7 @@ def test_each_change_without_a_key_gets_a_fresh_one(tmp_path: Path) -> None:
     assert keys[0] != keys[1]
 
 
-def test_a_lost_reply_ends_with_3_and_the_key_to_repeat_it_with(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_lost_response_exits_3_with_the_key_to_repeat(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(hangs_up) as voter:
         assert main(["cancel", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 3
     key = voter.requests[0].headers["idempotency-key"]
@@ -100,7 +98,7 @@ def test_a_lost_change_is_repeated_at_another_voter(tmp_path: Path, capsys: pyte
     assert hangs.requests[0].headers["idempotency-key"] == well.requests[0].headers["idempotency-key"]
 
 
-def test_a_disk_is_named_when_it_is_given_and_what_was_accepted_is_told(
+def test_voter_replace_sends_the_optional_disk_and_prints_the_result(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     done = {"voter": "node3", "disk_id": "e" * 32, "entry": 17}
@@ -140,7 +138,7 @@ def test_a_lost_attestation_is_repeated_as_the_same_request(tmp_path: Path, caps
     assert (first.body, first.headers["idempotency-key"]) == (second.body, second.headers["idempotency-key"])
 
 
-def test_an_attempt_that_is_not_there_is_not_attested(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missing_attempt_is_not_attested(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(responds(ShowForm, {"attempts": []}), responds_json(200, ["x"])) as voter:
         assert main([*ATTEST, "--config", write_operator_config(tmp_path, voter.url)]) == 1
         assert "has no attempt 2" in capsys.readouterr().err
@@ -152,7 +150,7 @@ def test_an_attempt_that_is_not_there_is_not_attested(tmp_path: Path, capsys: py
 @pytest.mark.parametrize(
     ("found", "code"), [({}, 0), ({"creates": ["a/b"]}, 10), ({"changes": ["a/b"]}, 10), ({"pools": ["p"]}, 10)]
 )
-def test_a_dry_run_says_by_its_exit_code_whether_anything_would_change(
+def test_a_dry_run_exit_code_shows_whether_anything_would_change(
     tmp_path: Path, found: dict[str, list[str]], code: int
 ) -> None:
     with ScriptedVoter(responds(PreviewForm, PREVIEW | found)) as voter:
@@ -203,7 +201,7 @@ def test_runs_of_one_schedule_in_one_state(tmp_path: Path) -> None:
     assert voter.requests[0].line == "GET /v1/runs?limit=3&schedule=demo%2Fclose&state=Unknown HTTP/1.1"
 
 
-def test_what_ran_last_night_without_the_ping(tmp_path: Path) -> None:
+def test_runs_accepts_time_and_exclusion_filters(tmp_path: Path) -> None:
     with ScriptedVoter(responds_json(200, []), responds_json(200, [])) as voter:
         config = ["--config", write_operator_config(tmp_path, voter.url)]
         assert main(["runs", "--since", "2026-03-28T18:00:00", "--not", "ops/ping", "--not", "ops/sync", *config]) == 0
@@ -215,7 +213,9 @@ def test_what_ran_last_night_without_the_ping(tmp_path: Path) -> None:
     assert timedelta(hours=18) <= ago < timedelta(hours=19)
 
 
-def test_a_stale_answer_is_printed_and_called_so_on_stderr(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_stale_response_is_printed_with_a_warning_on_stderr(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     with ScriptedVoter(responds_json(200, [], Fencepost_Stale="41")) as voter:
         assert main(["schedules", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     said = capsys.readouterr()
@@ -223,7 +223,7 @@ def test_a_stale_answer_is_printed_and_called_so_on_stderr(tmp_path: Path, capsy
     assert "applied index 41" in said.err
 
 
-def test_a_list_that_goes_on_says_how_to_ask_for_more(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_truncated_list_shows_how_to_get_more(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(
         responds_json(200, [], Fencepost_Next="7.1.r1"), responds_json(200, []), responds_json(200, [])
     ) as voter:
@@ -256,7 +256,7 @@ def test_all_schedules_are_read_page_by_page(tmp_path: Path, capsys: pytest.Capt
 
 
 @pytest.mark.parametrize("content", [{}, [1], "x", None, [{"namespace": "demo"}]])
-def test_an_answer_of_another_form_ends_in_one_line(
+def test_an_unexpected_response_format_gives_a_one_line_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], content: object
 ) -> None:
     with ScriptedVoter(*[responds_json(200, content)] * 2) as voter:
@@ -265,7 +265,7 @@ def test_an_answer_of_another_form_ends_in_one_line(
     assert capsys.readouterr().err.count("unexpected response format") == 2
 
 
-def test_a_run_id_from_a_person_stays_inside_the_path(tmp_path: Path) -> None:
+def test_a_run_id_is_escaped_in_the_request_path(tmp_path: Path) -> None:
     with ScriptedVoter(problem(404, "not_done")) as voter:
         assert main(["show", "../status?x=1\r\n", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     assert voter.requests[0].line == "GET /v1/runs/..%2Fstatus%3Fx%3D1%0D%0A HTTP/1.1"
@@ -277,7 +277,7 @@ def test_the_configuration_comes_from_the_environment_too(tmp_path: Path, monkey
         assert main(["schedules"]) == 0
 
 
-def test_the_cluster_of_the_folder_is_meant_if_nothing_else_is_said(
+def test_the_current_folders_cluster_is_the_default_if_trusted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     folder = tmp_path / ".fencepost"
@@ -295,7 +295,7 @@ def test_the_cluster_of_the_folder_is_meant_if_nothing_else_is_said(
     assert capsys.readouterr().err.count("if you trust it, pass --config .fencepost/operator.toml") == 2
 
 
-def test_without_a_configuration_the_one_that_is_there_is_named(
+def test_a_missing_config_error_suggests_an_existing_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -310,15 +310,13 @@ def test_without_a_configuration_the_one_that_is_there_is_named(
     assert f"pass --config {hers}, or set" in capsys.readouterr().err
 
 
-def test_who_may_not_see_a_schedule_whole_is_told_what_tells_of_it(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_forbidden_show_suggests_other_commands(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(problem(403, "not_done", "it needs: operator.")) as voter:
         assert main(["show", "ops/beat", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     assert "`fencepost schedules`, `next`, `why` and `runs` show a schedule" in capsys.readouterr().err
 
 
-def test_a_definition_is_shown_with_a_word_of_its_latest_run_for_people_alone(
+def test_show_schedule_mentions_the_latest_run_except_in_json(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     whole = responds_json(200, {"schedules": [{"namespace": "ops", "name": "beat", "every_s": 60}]})
@@ -335,7 +333,7 @@ def test_a_definition_is_shown_with_a_word_of_its_latest_run_for_people_alone(
     assert [each.line.split()[1] for each in voter.requests][:2] == ["/v1/schedules/ops/beat", "/v1/runs/ops%2Fbeat"]
 
 
-def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_packaged_configuration_is_the_default_on_its_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with ScriptedVoter(responds_json(200, [])) as voter:
         monkeypatch.setattr("fencepost.commands.remote.ETC", (Path(write_operator_config(tmp_path, voter.url)).parent,))
@@ -373,7 +371,7 @@ def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monke
         (["next", "\udcff * * * *"], 2, "cron"),
     ],
 )
-def test_what_goes_wrong_is_one_line_and_an_exit_code(
+def test_errors_give_one_line_and_an_exit_code(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -428,7 +426,7 @@ def test_what_goes_wrong_is_one_line_and_an_exit_code(
         [*ATTEST, "--statement", "\x00"],
     ],
 )
-def test_wrong_usage_ends_with_2_and_one_line(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_usage_error_exits_2_with_one_line(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert main(words) == 2
     err = capsys.readouterr().err
     assert err.startswith("fencepost: ")
@@ -446,7 +444,7 @@ def test_next_as_json_and_as_a_table(capsys: pytest.CaptureFixture[str]) -> None
     assert capsys.readouterr().out.startswith("AT ")
 
 
-def test_init_then_a_client_that_finds_nobody(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_init_names_the_generated_node_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     base = str(int(closed_url().rpartition(":")[2]) % 30_000 + 10_000)
     assert main(["init", str(tmp_path / "c"), "--voters", "1", "--base-port", base]) == 0
     assert "node1.toml" in capsys.readouterr().out
@@ -481,7 +479,7 @@ def test_a_stale_dry_run_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[s
 
 
 @pytest.mark.parametrize("words", [[], ["--dry-run"]])
-def test_what_a_voter_finds_wrong_in_a_schedule_file_is_said_with_the_file(
+def test_a_voters_validation_error_names_the_schedule_file(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str]
 ) -> None:
     path = schedules(tmp_path)
@@ -508,9 +506,7 @@ def in_shell(command: str) -> subprocess.CompletedProcess[bytes]:
     ids=["a full disk", "closed", "a reader that left"],
 )
 @pytest.mark.slow
-def test_a_change_that_was_done_is_done_whatever_becomes_of_its_output(
-    tmp_path: Path, lost: str, said: str | None
-) -> None:
+def test_a_completed_change_succeeds_even_if_output_fails(tmp_path: Path, lost: str, said: str | None) -> None:
     with ScriptedVoter(responds_json(200, {"run_id": "r7", "state": "Pending"})) as voter:
         words = ["trigger", "demo/close", "--key", KEY, "--config", write_operator_config(tmp_path, voter.url)]
         pause = "sleep 0.5; " if said is None else ""
@@ -522,7 +518,7 @@ def test_a_change_that_was_done_is_done_whatever_becomes_of_its_output(
 
 
 @pytest.mark.slow
-def test_an_outcome_is_told_by_the_exit_code_where_nothing_at_all_can_be_written(tmp_path: Path) -> None:
+def test_the_exit_code_gives_the_outcome_when_no_stream_is_writable(tmp_path: Path) -> None:
     done, lost = responds_json(200, {"run_id": "r7", "state": "Pending"}), hangs_up
     with ScriptedVoter(done, done, lost, responds_json(200, [])) as voter:
         config = ["--config", write_operator_config(tmp_path, voter.url)]
@@ -533,20 +529,20 @@ def test_an_outcome_is_told_by_the_exit_code_where_nothing_at_all_can_be_written
 
 
 @pytest.mark.slow
-def test_a_read_that_cannot_be_written_ends_with_1_and_one_line() -> None:
+def test_a_read_with_unwritable_output_exits_1_with_one_line() -> None:
     ended = in_shell(f"{fencepost('next', '* * * * *')} >/dev/full")
     assert ended.returncode == 1
     assert ended.stderr == b"fencepost: the output could not be written: No space left on device\n"
 
 
-def test_a_folder_that_was_created_is_created_whatever_becomes_of_the_output(tmp_path: Path) -> None:
+def test_init_succeeds_even_if_output_fails(tmp_path: Path) -> None:
     ended = in_shell(f"{fencepost('init', str(tmp_path / 'c'))} >/dev/full")
     assert ended.returncode == 0
     assert ended.stderr.decode().startswith(f"fencepost: created {tmp_path / 'c'}; the output could not be written")
 
 
 @pytest.mark.slow
-def test_a_reader_that_went_away_is_no_reason_for_a_traceback() -> None:
+def test_a_broken_pipe_gives_no_traceback() -> None:
     command = [sys.executable, "-m", "fencepost", "next", "* * * * *", "-n", "5000"]
     buffered = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
     with subprocess.Popen(
@@ -563,7 +559,7 @@ def test_a_reader_that_went_away_is_no_reason_for_a_traceback() -> None:
 @pytest.mark.parametrize(
     "command", [["dev", "s.toml"], ["up", "s.toml"], ["runner", "--config", "n"], ["worker", "--config", "w"]]
 )
-def test_what_runs_on_linux_alone_says_so_elsewhere_in_one_line(
+def test_linux_only_commands_fail_elsewhere_with_one_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], command: list[str]
 ) -> None:
     monkeypatch.setattr("platform.system", lambda: "Darwin")
@@ -571,7 +567,7 @@ def test_what_runs_on_linux_alone_says_so_elsewhere_in_one_line(
     assert capsys.readouterr().err == f"fencepost: `fencepost {command[0]}` requires Linux; this system is Darwin\n"
 
 
-def test_the_command_that_attests_names_its_configuration_from_any_folder(
+def test_the_suggested_attest_command_has_a_usable_config_path(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = tmp_path / "of the night"

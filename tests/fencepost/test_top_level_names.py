@@ -8,7 +8,7 @@ PARTS = "fencepost.main, fencepost.process.runner_process, fencepost.process.wor
 
 
 @pytest.mark.slow
-def test_modules_of_a_user_with_the_names_of_our_folders_are_left_alone(tmp_path: Path) -> None:
+def test_user_modules_named_like_our_packages_are_not_shadowed(tmp_path: Path) -> None:
     for name in ("cluster", "runner", "worker"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit(f'{__name__} of the user was imported')\n")
     done = subprocess.run(

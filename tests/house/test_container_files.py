@@ -14,23 +14,23 @@ PARTS = {name: service for name, service in SERVICES.items() if name != "init"}
 
 
 @pytest.mark.parametrize("name", PARTS)
-def test_its_command_is_one_that_fencepost_knows_and_its_file_in_a_volume_of_its_own(name: str) -> None:
+def test_each_service_has_a_valid_command_and_its_own_volume(name: str) -> None:
     arguments = parser().parse_words(PARTS[name]["command"])
     assert arguments.command == ("worker" if name.startswith("worker") else "runner")
     assert PARTS[name]["volumes"] == [f"{name}:{Path(arguments.config).parent}"]
 
 
-def test_a_worker_in_a_container_hands_nothing_over() -> None:
+def test_a_containerized_worker_does_not_use_hand_over() -> None:
     assert not parser().parse_words(PARTS["worker1"]["command"]).hand_over, "its commands end with the container"
 
 
-def test_each_part_has_the_time_to_end_that_the_units_give_it() -> None:
+def test_stop_grace_periods_match_the_systemd_units() -> None:
     unit = (FOLDER.parent / "systemd" / "fencepost-worker.service").read_text()
     (needed,) = re.findall(r"^TimeoutStopSec=(\d+)$", unit, re.MULTILINE)
     assert {service["stop_grace_period"] for service in PARTS.values()} == {f"{needed}s"}
 
 
-def test_fencepost_knows_each_command_that_the_page_and_the_script_have() -> None:
+def test_commands_in_the_guide_and_init_script_parse() -> None:
     (script,) = SERVICES["init"]["command"]
     typed = re.findall(
         r"^\$ (.*)$", (FOLDER.parents[1] / "docs" / "how-to" / "containers.md").read_text(), re.MULTILINE

@@ -12,14 +12,14 @@ from tests.house.design_tables import DOCS, PAGES, TABLE, regenerate_tables
 GLOSSARY = Path(__file__).parents[2] / "docs" / "reference" / "glossary.md"
 
 
-def test_the_printed_tables_are_those_of_the_code() -> None:
+def test_generated_tables_match_the_code() -> None:
     for path, tables in PAGES.items():
         page = path.read_text()
         assert [found[2] for found in TABLE.finditer(page)] == tables
         assert regenerate_tables(page) == page, "renew them: python -m tests.house.design_tables"
 
 
-def test_a_deadline_has_the_default_that_the_page_states() -> None:
+def test_documented_deadline_defaults_match_the_code() -> None:
     stated = re.findall(r"^\| `(\w+_s)` \| ([\d.]+) s \|", (DOCS / "design" / "failover.md").read_text(), re.MULTILINE)
     assert len(stated) >= 10
     for key, default in stated:
@@ -27,7 +27,7 @@ def test_a_deadline_has_the_default_that_the_page_states() -> None:
         assert {getattr(part, key) for part in parts} == {float(default)}, key
 
 
-def test_the_glossary_has_each_word_once_in_order_and_with_its_module() -> None:
+def test_glossary_terms_are_unique_sorted_and_name_their_module() -> None:
     parts = GLOSSARY.read_text().split("\n## ")[1:]
     rows = [[line.split(" | ") for line in part.splitlines() if line.startswith("| ")][1:] for part in parts]
     assert all(module.startswith("`") for part in rows for *_, module in part)

@@ -16,7 +16,7 @@ from tests.rigs.scripted_voter import ScriptedVoter, responds_json
 ROOT = Path(__file__).parents[2]
 
 
-def test_the_vector_of_the_semantics_page() -> None:
+def test_the_documented_id_vector_matches_the_code() -> None:
     text = (ROOT / "docs" / "reference" / "run-states.md").read_text()
     rows = dict(re.findall(r"^\| ([a-z_ ]+) \| `([^`]+)` \|$", text, re.MULTILINE))
     instant_ms = int(datetime.fromisoformat(rows["occurrence"]).timestamp() * 1000)
@@ -50,7 +50,7 @@ def test_the_readme_states_the_production_warnings() -> None:
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the lines are for curl")
-def test_a_change_by_curl_has_a_key_that_a_voter_takes(tmp_path: Path) -> None:
+def test_curl_examples_use_a_valid_idempotency_key(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "reference" / "authentication.md").read_text()
     (lines,) = re.findall(r"^```sh\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     token = tmp_path / "operator.token"

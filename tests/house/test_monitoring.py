@@ -29,7 +29,7 @@ async def exported() -> set[str]:
     return set(re.findall(r"^# TYPE (\S+)", (await voter.ask("GET", "/metrics")).body.decode(), re.MULTILINE))
 
 
-async def test_alerts_and_dashboard_ask_for_metrics_that_there_are() -> None:
+async def test_alerts_and_dashboard_use_existing_metrics() -> None:
     asked = {
         name for query in [*QUERIES, *(rule["expr"] for rule in RULES)] for name in re.findall(r"fencepost_\w+", query)
     }
@@ -37,7 +37,7 @@ async def test_alerts_and_dashboard_ask_for_metrics_that_there_are() -> None:
     assert asked <= await exported()
 
 
-async def test_the_page_has_a_row_for_each_metric_and_no_other() -> None:
+async def test_documented_metrics_match_the_code() -> None:
     cells = re.findall(r"^\| (`fencepost_[^|]*) \|", PAGE, re.MULTILINE)
     named = [name for cell in cells for name in re.findall(r"`(\w+)`", cell)]
     assert sorted(named) == sorted(await exported())

@@ -30,7 +30,7 @@ def test_a_mutant_matches_the_source_and_names_an_existing_check(fault: Fault) -
 
 
 @pytest.mark.parametrize("number", HAZARDS)
-def test_a_hazard_has_its_row_its_tests_and_its_faults(number: int) -> None:
+def test_every_hazard_has_a_design_row_tests_and_mutants(number: int) -> None:
     design = (ROOT / "cluster" / "DESIGN.md").read_text()
     (named,) = re.findall(rf"^\| {number} [^|]+\|[^|]+\|[^|]+\| `(test_\w+)` \|$", design, re.MULTILINE)
     script = (SCRIPTS / f"{named}.py").read_text()
@@ -38,10 +38,10 @@ def test_a_hazard_has_its_row_its_tests_and_its_faults(number: int) -> None:
     assert [fault for fault in FAULTS if fault.story == number]
 
 
-def test_a_fault_names_no_hazard_that_the_audit_does_not_know() -> None:
+def test_mutants_name_only_audited_hazards() -> None:
     assert {fault.story for fault in FAULTS} - {None} == set(HAZARDS)
 
 
-def test_the_product_has_enough_faults_and_few_that_the_simulation_may_miss() -> None:
+def test_enough_product_mutants_exist_and_are_covered_by_the_simulator() -> None:
     assert len({fault.name for fault in PRODUCT}) == len(PRODUCT) >= 30
     assert sum(fault.left is None for fault in PRODUCT) >= 20

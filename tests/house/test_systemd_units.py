@@ -22,7 +22,7 @@ def service(unit: Path) -> dict[str, str]:
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="this host has no systemd-analyze")
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.stem)
-def test_systemd_takes_it_without_a_word(unit: Path, tmp_path: Path) -> None:
+def test_units_verify_without_warnings(unit: Path, tmp_path: Path) -> None:
     """It exits with 0 even for a key that it does not know."""
     copy = tmp_path / unit.name.replace("@", "@node1")
     copy.write_text(unit.read_text().replace("/usr/bin/fencepost", "/bin/true"))
@@ -31,20 +31,20 @@ def test_systemd_takes_it_without_a_word(unit: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.stem)
-def test_its_command_is_one_that_fencepost_knows(unit: Path) -> None:
+def test_unit_commands_parse(unit: Path) -> None:
     words = service(unit)["ExecStart"].partition("/usr/bin/fencepost ")[2].partition("<")[0].split()
     arguments = parser().parse_words(words)
     assert arguments.command in unit.stem
 
 
-def test_a_worker_hands_over_where_systemd_ends_it_alone() -> None:
+def test_the_worker_unit_hands_over_jobs_and_kills_only_its_main_process() -> None:
     (worker,) = (service(unit) for unit in UNITS if "worker" in unit.stem)
     assert (worker["KillMode"], "--hand-over" in worker["ExecStart"]) == ("process", True)
     assert (worker["Delegate"], "--own-cgroup" in worker["ExecStart"]) == ("yes", True)
     assert int(worker["TimeoutStopSec"]) > 35, "it may need that long to give back what it has not begun"
 
 
-def test_a_restart_of_one_machine_leaves_commands_alone_as_that_of_a_worker_does() -> None:
+def test_the_single_machine_unit_leaves_jobs_running_on_restart() -> None:
     worker, up = (service(next(unit for unit in UNITS if name in unit.stem)) for name in ("worker", "up@"))
     for key in ("KillMode", "OOMPolicy", "TasksMax", "LimitNOFILE", "Restart"):
         assert up[key] == worker[key], key

@@ -81,7 +81,7 @@ def odd_line(chance: random.Random) -> bytes:
 
 
 @pytest.mark.parametrize("envelope", [{}, {"params": {"_meta": ENVELOPE}}], ids=["handshake", "envelope"])
-def test_no_stream_ends_the_server_and_only_the_protocol_comes_out(tmp_path: Path, envelope: dict[str, Any]) -> None:
+def test_fuzzed_input_never_stops_the_server_or_corrupts_stdout(tmp_path: Path, envelope: dict[str, Any]) -> None:
     """Both generations of the protocol: the first request decides which one a connection speaks."""
     chance = random.Random(LINES + len(envelope))
     last = {"jsonrpc": "2.0", "id": "last", "method": "tools/list", **envelope}
@@ -110,7 +110,7 @@ def test_no_stream_ends_the_server_and_only_the_protocol_comes_out(tmp_path: Pat
     process.stderr.close()
 
 
-def test_what_is_no_json_gets_its_error_once_and_the_end_of_the_input_ends_it(tmp_path: Path) -> None:
+def test_invalid_json_gets_one_error_and_eof_stops_the_server(tmp_path: Path) -> None:
     with server("--config", write_operator_config(tmp_path, closed_url())) as process:
         out, log = process.communicate(b"{nonsense\nfencepost status\n", HANG_S)
     refusals = [json.loads(line) for line in out.splitlines()]
@@ -118,7 +118,7 @@ def test_what_is_no_json_gets_its_error_once_and_the_end_of_the_input_ends_it(tm
     assert (process.returncode, log) == (0, b"")
 
 
-def test_a_client_that_reads_no_more_ends_it_without_a_word(tmp_path: Path) -> None:
+def test_a_closed_stdout_stops_the_server_silently(tmp_path: Path) -> None:
     with server("--config", write_operator_config(tmp_path, closed_url())) as process:
         assert process.stdin is not None
         assert process.stdout is not None
@@ -133,7 +133,7 @@ def test_a_client_that_reads_no_more_ends_it_without_a_word(tmp_path: Path) -> N
             process.stdin.close()
 
 
-def test_what_keeps_it_from_starting_is_one_line(tmp_path: Path) -> None:
+def test_a_startup_error_is_one_line(tmp_path: Path) -> None:
     config = write_operator_config(tmp_path, closed_url())
     (tmp_path / "mcp.py").write_text("raise ModuleNotFoundError('mcp')\n")
     without = {**ENVIRON, "PYTHONPATH": f"{tmp_path}{os.pathsep}{ENVIRON['PYTHONPATH']}"}

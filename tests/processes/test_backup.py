@@ -46,7 +46,7 @@ def has_schedule(data_dir: Path) -> bool:
         return bool(db.execute("SELECT count(*) FROM schedules").fetchone()[0])
 
 
-def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_alone_gives_one(tmp_path: Path) -> None:
+def test_the_documented_schedule_rotates_backups_and_an_isolated_voter_gives_one(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         folder = tmp_path / "backups"
         folder.mkdir()
@@ -86,7 +86,7 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
         assert (read.returncode, read.stdout) == (0, "ops backup\n"), read.stderr
 
 
-def test_a_new_disk_that_nobody_has_accepted_gives_no_empty_backup_and_no_empty_list(tmp_path: Path) -> None:
+def test_an_unaccepted_disk_serves_neither_an_empty_backup_nor_an_empty_list(tmp_path: Path) -> None:
     """The voter beside it still has everything, and is asked next."""
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.apply(never_due(block("toml")))

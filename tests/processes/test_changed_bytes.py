@@ -27,7 +27,7 @@ def command_in(path: Path) -> str:
         db.close()
 
 
-def test_a_changed_letter_of_a_command_is_never_run_and_is_put_right(tmp_path: Path) -> None:
+def test_a_corrupted_command_is_never_run_and_is_repaired(tmp_path: Path) -> None:
     out = tmp_path / "out"
     with running_cluster(tmp_path) as cluster:
         cluster.apply(SCHEDULE.replace("OUT", str(out)))

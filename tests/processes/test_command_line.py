@@ -41,7 +41,7 @@ def checked(done: subprocess.CompletedProcess[str], words: tuple[str, ...], code
     return done.stdout if code == 0 else done.stderr
 
 
-def test_one_life_of_a_schedule(tmp_path: Path) -> None:
+def test_schedule_lifecycle(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1) as cluster:
         path = tmp_path / "schedules.toml"
         path.write_text(command_schedule("job", RECORD_LAUNCH, every="1h"))
@@ -134,7 +134,7 @@ def test_cancel_stops_the_whole_process_group(tmp_path: Path) -> None:
 
 
 @pytest.mark.host
-def test_a_voter_that_does_not_own_relays_and_a_minority_says_that_it_is_stale(tmp_path: Path) -> None:
+def test_a_non_owner_relays_and_a_minority_reports_stale_data(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.apply(command_schedule("job", RECORD_LAUNCH, every="1h"))
         owner = cluster.wait_for_owner()

@@ -56,7 +56,7 @@ async def answer_to_cancel(window: Any) -> str:
     return str(says)
 
 
-async def test_output_is_read_live_and_a_cancel_is_told_as_it_is_while_the_owner_dies(tmp_path: Path) -> None:
+async def test_live_output_and_cancel_stay_accurate_while_the_owner_dies(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(command_schedule("long", COUNTS, every="1h"))
         assert cluster.cli("trigger", "test/long").returncode == 0
@@ -92,7 +92,7 @@ async def changed(window: Any, button: str, verb: str) -> None:
     await window.click("#question button:has-text('Close')")
 
 
-async def test_the_page_of_the_cluster_follows_a_voter_that_dies_and_a_freeze(tmp_path: Path) -> None:
+async def test_the_cluster_page_reflects_a_dead_voter_and_a_freeze(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         owner, url = cluster.wait_for_owner(), served(cluster)
         lost = next(name for name in cluster.voters if name != owner)

@@ -11,7 +11,7 @@ from tests.rigs.processes import events, free_base_port, running_cluster, wait_f
 pytestmark = pytest.mark.processes
 
 
-def test_a_copied_folder_takes_no_link_from_its_original_and_says_why_it_is_not_ready(tmp_path: Path) -> None:
+def test_a_cloned_folder_is_rejected_and_reports_why_it_is_not_ready(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.kill("node3")
         shutil.copytree(cluster.dir / "data" / "node3", cluster.dir / "data" / "copy")

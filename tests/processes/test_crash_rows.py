@@ -116,7 +116,7 @@ ALONE = (
 
 
 @pytest.mark.host
-def test_every_crash_of_a_worker_leaves_what_the_design_says(tmp_path: Path) -> None:
+def test_each_worker_crash_has_its_documented_outcome(tmp_path: Path) -> None:
     """Rows run concurrently, each with its own worker, pool and schedule."""
     rows = (*WORKERS, *DELIVERIES, *JOBS)
     names = [row.name for row in rows]
@@ -127,11 +127,11 @@ def test_every_crash_of_a_worker_leaves_what_the_design_says(tmp_path: Path) -> 
 
 
 @pytest.mark.host  # it keeps both cores busy for most of a minute
-def test_every_change_of_owners_leaves_what_the_design_says(tmp_path: Path) -> None:
+def test_each_owner_change_has_its_documented_outcome(tmp_path: Path) -> None:
     one_after_the_other(tmp_path, OWNERS, ["quorum-2"], voters=3)
 
 
-def test_an_owner_that_nobody_could_follow_leaves_what_the_design_says(tmp_path: Path) -> None:
+def test_a_lone_owners_crash_has_its_documented_outcome(tmp_path: Path) -> None:
     one_after_the_other(tmp_path, ALONE, ["stopped", "late"], voters=1)
 
 

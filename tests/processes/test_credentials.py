@@ -31,7 +31,7 @@ def works(cluster: Cluster, config: str = "operator.toml") -> bool:
     return cluster.cli("schedules", config=config).returncode == 0
 
 
-def test_what_stands_in_the_files_is_renewed_at_a_signal(tmp_path: Path) -> None:
+def test_file_credentials_are_reloaded_on_a_signal(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1, workers=0) as cluster:
         file = cluster.dir / "credentials" / "operator.token"
         old, new = file.read_text(), "n" * 64 + "\n"
@@ -109,7 +109,7 @@ def is_known(cluster: Cluster, node: int, token: str) -> bool:
 
 
 @pytest.mark.host
-def test_a_new_host_comes_renews_its_credential_and_goes(tmp_path: Path) -> None:
+def test_a_host_joins_rotates_its_credential_and_is_revoked(tmp_path: Path) -> None:
     with running_cluster(tmp_path, made=Cluster(tmp_path, workers=0, tls=True), workers=0) as cluster:
         cluster.apply(HELLO)
         host, seen = tmp_path / "web3", set[str]()
@@ -149,7 +149,7 @@ def test_a_new_host_comes_renews_its_credential_and_goes(tmp_path: Path) -> None
         assert not any(each[-40:] in logs for each in seen)
 
 
-def test_people_hand_out_no_more_than_they_have(tmp_path: Path) -> None:
+def test_users_cannot_grant_more_than_their_own_role(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=3, workers=0) as cluster:
         refused = cluster.cli("credential", "add", "rita", "--role", "recovery")
         assert (refused.returncode, "not 'recovery'" in refused.stderr) == (1, True)

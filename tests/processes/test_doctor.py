@@ -16,7 +16,7 @@ def content(folder: Path) -> dict[str, bytes]:
 
 
 @pytest.mark.host
-def test_a_cluster_before_its_start_while_it_runs_and_without_a_majority(tmp_path: Path) -> None:
+def test_doctor_before_start_while_running_and_without_a_majority(tmp_path: Path) -> None:
     made = Cluster(tmp_path, workers=1, tls=True).set_timing(**STABLE_OWNER)
     tokens = [path.read_text().strip() for path in (made.dir / "credentials").iterdir()]
 
@@ -54,7 +54,7 @@ def test_a_cluster_before_its_start_while_it_runs_and_without_a_majority(tmp_pat
         assert found["operator.toml", "voters"] == {"good"}
 
 
-def test_what_is_no_configuration_is_said_in_a_line(tmp_path: Path) -> None:
+def test_an_invalid_configuration_gives_a_one_line_error(tmp_path: Path) -> None:
     made = Cluster(tmp_path, voters=1, workers=0)
     for name in ("nowhere", str(made.dir / "data")):
         done = made.cli("doctor", "--config", name)

@@ -18,7 +18,7 @@ def finished(cluster: Cluster, name: str, state: str) -> dict[str, Any] | None:
 
 
 @pytest.mark.host
-def test_an_escapee_is_dead_when_its_attempt_is_cancelled_or_tried_again(tmp_path: Path) -> None:
+def test_an_escaped_process_is_killed_on_cancel_or_retry(tmp_path: Path) -> None:
     first, second = tmp_path / "first", tmp_path / "second"
     alive_at_retry = tmp_path / "alive_at_retry"
     again = (

@@ -51,7 +51,7 @@ def back_again(cluster: Cluster, name: str) -> None:
     wait_for(f"{name} to be back", lambda: cluster.is_ready(name) and cluster.has_linked(name))
 
 
-def test_a_killed_owner_is_followed_at_once(tmp_path: Path) -> None:
+def test_a_killed_owner_is_replaced_at_once(tmp_path: Path) -> None:
     took: list[float] = []
     with running_cluster(tmp_path, workers=0, made=cluster_of_slow_elections(tmp_path, tls=True)) as cluster:
         owner = cluster.wait_for_owner()
@@ -68,7 +68,7 @@ def test_a_killed_owner_is_followed_at_once(tmp_path: Path) -> None:
     assert sum(seconds >= WITHIN_S for seconds in took) <= split_votes(cluster)
 
 
-def test_a_stopped_owner_hands_over_before_it_ends(tmp_path: Path) -> None:
+def test_a_stopped_owner_transfers_leadership_before_exiting(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0, made=cluster_of_slow_elections(tmp_path)) as cluster:
         old = cluster.wait_for_owner()
         before = tenures(cluster)

@@ -94,7 +94,7 @@ def caught_up(cluster: Cluster, name: str) -> bool:
 
 
 @pytest.mark.host
-def test_the_owner_on_a_full_disk_steps_aside_and_comes_back_by_itself(tmp_path: Path, mounts: list[Path]) -> None:
+def test_an_owner_with_a_full_disk_steps_down_and_recovers(tmp_path: Path, mounts: list[Path]) -> None:
     cluster = Cluster(tmp_path)
     for name in cluster.voters:
         move_to_small_disk(cluster.dir / "data" / name, mounts)
@@ -169,9 +169,7 @@ def test_with_every_disk_full_nothing_is_permitted_and_all_recover(tmp_path: Pat
         assert set(launches(tmp_path, "tick").values()) == {1}
 
 
-def test_who_starts_or_examines_something_on_a_full_disk_is_told_to_make_room_and_to_keep_the_folder(
-    tmp_path: Path, mounts: list[Path]
-) -> None:
+def test_start_and_inspection_on_a_full_disk_advise_freeing_space(tmp_path: Path, mounts: list[Path]) -> None:
     """Another data_dir would make everything Unknown that the worker has under way."""
     cluster = Cluster(tmp_path, voters=1)
     voter, worker = cluster.dir / "data" / "node1", cluster.dir / "data" / "worker1"

@@ -63,7 +63,7 @@ class Person:
         return int(self.says("trigger", "demo/token", "--wait").splitlines()[-1])
 
 
-def test_nothing_of_one_machine_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_growing_a_single_machine_cluster_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     go = tmp_path / "go"
     os.mkfifo(go)
     (tmp_path / "schedules.toml").write_text(BLOCKING_SCHEDULE.format(pipe=go) + SAYS_TOKEN.format())

@@ -38,7 +38,7 @@ def accounted(cluster: Cluster, name: str) -> dict[str, str]:
 
 
 @pytest.mark.smoke
-def test_killing_the_owner_loses_and_doubles_nothing(tmp_path: Path) -> None:
+def test_killing_the_owner_loses_and_duplicates_nothing(tmp_path: Path) -> None:
     moments = random.Random(20261130)
     with running_cluster(tmp_path) as cluster:
         cluster.apply(command_schedule("tick", RECORD_LAUNCH))
@@ -104,7 +104,7 @@ def accepted(cluster: Cluster) -> str:
     return str(rows[0]["run_id"])
 
 
-def test_a_killed_worker_comes_back_to_the_command_that_outlived_it(tmp_path: Path) -> None:
+def test_a_restarted_worker_reattaches_to_its_running_command(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(SLOW)
         run_id = accepted(cluster)

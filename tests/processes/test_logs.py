@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 
 
 @pytest.mark.host
-def test_output_is_read_while_the_command_runs_after_it_and_not_without_its_worker(tmp_path: Path) -> None:
+def test_output_is_readable_during_and_after_a_run_while_its_worker_is_up(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         script = f"echo begun; echo trouble >&2; {WAIT_FOR_RELEASE}; echo done"
         cluster.apply(command_schedule("noisy", script, every="1h"))

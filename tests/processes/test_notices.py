@@ -37,7 +37,7 @@ command = {{ argv = ["sh", "-c", "test -e {flag} || {{ echo disk full; exit 1; }
 """
 
 
-def test_who_is_on_call_hears_of_a_failure_and_of_the_recovery(tmp_path: Path) -> None:
+def test_failure_and_recovery_notifications_are_delivered(tmp_path: Path) -> None:
     made, flag, mail = Cluster(tmp_path, voters=1), tmp_path / "mended", tmp_path / "mail"
     config = made.dir / "worker.toml"
     config.write_text('networks = ["127.0.0.0/8"]\n' + config.read_text())

@@ -34,7 +34,7 @@ def save(file: Path, text: str) -> None:
     draft.replace(file)
 
 
-def test_a_file_is_run_followed_and_picked_up_again(tmp_path: Path) -> None:
+def test_dev_runs_a_file_follows_edits_and_resumes_after_restart(tmp_path: Path) -> None:
     file = tmp_path / "schedules.toml"
     file.write_text(SCHEDULE.format(name="hello", code=0))
     with dev(tmp_path) as (_, said):
@@ -56,7 +56,7 @@ def test_a_file_is_run_followed_and_picked_up_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.host
-def test_a_command_outlives_the_end_and_is_taken_up_again(tmp_path: Path) -> None:
+def test_a_command_outlives_shutdown_and_is_reattached(tmp_path: Path) -> None:
     go = tmp_path / "go"
     os.mkfifo(go)
     (tmp_path / "schedules.toml").write_text(BLOCKING_SCHEDULE.format(pipe=go))
@@ -80,7 +80,7 @@ def test_a_command_outlives_the_end_and_is_taken_up_again(tmp_path: Path) -> Non
 
 
 @pytest.mark.host
-def test_killed_it_leaves_commands_alone_and_the_next_start_takes_them_up(tmp_path: Path) -> None:
+def test_commands_survive_a_kill_and_are_reattached_on_the_next_start(tmp_path: Path) -> None:
     go = tmp_path / "go"
     os.mkfifo(go)
     (tmp_path / "schedules.toml").write_text(BLOCKING_SCHEDULE.format(pipe=go))
@@ -109,7 +109,7 @@ def test_killed_it_leaves_commands_alone_and_the_next_start_takes_them_up(tmp_pa
             wait_for("the end of what the first one began", lambda: "demo/long Succeeded" in said.read_text())
 
 
-def test_a_dead_worker_is_started_again_while_the_voter_says_nothing(
+def test_a_dead_worker_is_restarted_while_the_voter_is_unresponsive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYTHONPATH", ENVIRON["PYTHONPATH"])
@@ -135,7 +135,7 @@ def test_a_dead_worker_is_started_again_while_the_voter_says_nothing(
 
 
 @pytest.mark.host
-def test_a_command_that_cannot_be_started_says_why_wherever_one_looks(tmp_path: Path) -> None:
+def test_a_command_start_failure_is_explained_in_every_view(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(
         SCHEDULE.format(name="disk", code=0)
         .replace('"sh", "-c", "echo this is disk; exit 0"', '"df -h / | tail -1"')
@@ -152,7 +152,7 @@ def test_a_command_that_cannot_be_started_says_why_wherever_one_looks(tmp_path: 
         assert "No such file or directory" in done.stderr
 
 
-def test_a_second_start_in_the_same_place_says_why_not(tmp_path: Path) -> None:
+def test_a_second_start_in_the_same_folder_is_rejected_with_a_reason(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0))
     with dev(tmp_path) as (_, said):
         wait_for("the first", lambda: "demo/hello created" in said.read_text())
@@ -169,7 +169,7 @@ def refused(folder: Path, file: str) -> subprocess.CompletedProcess[str]:
     return done
 
 
-def test_without_its_data_folder_it_names_the_lost_voter_and_what_helps(tmp_path: Path) -> None:
+def test_a_missing_data_folder_is_reported_with_advice(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0))
     assert main(["init", str(tmp_path / ".fencepost"), "--voters", "1"]) == 0
     shutil.rmtree(tmp_path / ".fencepost" / "data")
@@ -185,13 +185,13 @@ def test_a_pipe_cannot_be_followed(tmp_path: Path) -> None:
     assert (done.returncode, "not a regular file" in done.stderr) == (2, True)
 
 
-def test_a_file_that_is_not_right_makes_nothing(tmp_path: Path) -> None:
+def test_an_invalid_file_creates_nothing(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text("[[schedule]]\nname = 1\n")
     assert refused(tmp_path, "schedules.toml").returncode == 2
     assert [each.name for each in tmp_path.iterdir()] == ["schedules.toml"]
 
 
-def test_it_calls_the_functions_of_a_module_beside_the_file(tmp_path: Path) -> None:
+def test_tasks_are_loaded_from_a_module_next_to_the_file(tmp_path: Path) -> None:
     (tmp_path / "jobs.py").write_text(
         "from fencepost import Run, task\n\n\n@task('demo.hello')\ndef hello(run: Run, name: str) -> str:\n    return name\n"
     )

@@ -161,7 +161,7 @@ def answers(cluster: Cluster) -> Iterator[str]:
 
 
 @pytest.mark.host
-def test_c84_a_planted_secret_is_nowhere_else(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_c84_planted_secrets_do_not_leak(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(ENVIRON, "PYTHONDEVMODE", "1")
     made, said, hooks = Cluster(tmp_path, voters=1, tls=True), list[str](), WebhookReceiver(tmp_path)
     hooks.answer = answer

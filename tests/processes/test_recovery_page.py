@@ -184,7 +184,7 @@ class Page:
 
 
 @pytest.mark.host
-def test_the_page_is_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_recovery_guide_works_as_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     cluster = Cluster(tmp_path)
     cluster.set_timing(**STABLE_OWNER, contact_s=5.0)

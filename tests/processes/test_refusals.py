@@ -39,7 +39,7 @@ def refuses(cluster: Cluster, role: str, name: str) -> str:
     return lines[0]
 
 
-def test_a_voter_with_an_empty_folder(tmp_path: Path) -> None:
+def test_a_voter_refuses_an_empty_folder(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     data = next(p for p in cluster.dir.rglob("raft.db") if "node1" in str(p)).parent
     for path in data.iterdir():
@@ -49,7 +49,7 @@ def test_a_voter_with_an_empty_folder(tmp_path: Path) -> None:
     assert checksums(cluster.dir) == before
 
 
-def test_a_voter_with_the_folder_of_another_cluster(tmp_path: Path) -> None:
+def test_a_voter_refuses_another_clusters_folder(tmp_path: Path) -> None:
     (tmp_path / "a").mkdir()
     (tmp_path / "b").mkdir()
     one, two = Cluster(tmp_path / "a"), Cluster(tmp_path / "b")
@@ -64,7 +64,7 @@ def test_a_voter_with_the_folder_of_another_cluster(tmp_path: Path) -> None:
     assert checksums(one.dir) == before
 
 
-def test_a_port_in_use(tmp_path: Path) -> None:
+def test_a_port_in_use_prevents_startup(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", cluster.base + 1))
@@ -75,7 +75,7 @@ def test_a_port_in_use(tmp_path: Path) -> None:
 
 
 @pytest.mark.host
-def test_a_second_process_on_the_same_folders(tmp_path: Path) -> None:
+def test_a_second_process_on_the_same_folders_is_refused(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1) as cluster:
         wait_for("the worker to hold its lock", lambda: cluster.json("status")["workers"])
         assert "in use" in refuses(cluster, "runner", "node1")
@@ -88,7 +88,7 @@ def test_a_second_process_on_the_same_folders(tmp_path: Path) -> None:
             assert str(cluster.dir / "data") in line
 
 
-def test_an_unwritable_folder(tmp_path: Path) -> None:
+def test_an_unwritable_folder_prevents_startup(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, voters=1)
     data = next(cluster.dir.rglob("raft.db")).parent
     (data / "lock").unlink()
@@ -99,7 +99,7 @@ def test_an_unwritable_folder(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "nonsense", "name = 3\n", '[[schedule]]\nnamespace = "x"\n'])
-def test_a_bad_config(tmp_path: Path, text: str) -> None:
+def test_a_bad_config_prevents_startup(tmp_path: Path, text: str) -> None:
     cluster = Cluster(tmp_path)
     (cluster.dir / "node1.toml").write_text(text)
     assert "node1.toml" in refuses(cluster, "runner", "node1")

@@ -45,7 +45,7 @@ def follow(cluster: Cluster, words: list[str]) -> str:
 
 
 @pytest.mark.host
-def test_a_voter_whose_disk_is_lost_is_replaced_as_the_page_says_and_another_may_then_be_lost(tmp_path: Path) -> None:
+def test_the_documented_disk_replacement_restores_fault_tolerance(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         owner = cluster.wait_for_owner()
         if owner == "node3":  # the page is about a voter that is down: another one owns then
@@ -74,7 +74,7 @@ def test_a_voter_whose_disk_is_lost_is_replaced_as_the_page_says_and_another_may
         assert [row["name"] for row in cluster.json("schedules")] == ["after"]
 
 
-def test_a_voter_whose_host_is_gone_goes_on_at_another_address_with_a_file_made_from_another_voters(
+def test_a_lost_voter_is_replaced_at_another_address(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path, workers=0, tls=True)) as cluster:
@@ -111,7 +111,7 @@ def test_a_voter_whose_host_is_gone_goes_on_at_another_address_with_a_file_made_
         cluster.wait_for_owner()
 
 
-def test_a_new_disk_of_a_restored_cluster_is_taken_without_a_word_about_generations(tmp_path: Path) -> None:
+def test_replacing_a_disk_in_a_restored_cluster_needs_no_generation(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.wait_for_owner()
         assert cluster.cli("backup", "--into", str(tmp_path / "backups")).returncode == 0

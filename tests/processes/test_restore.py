@@ -81,7 +81,7 @@ def triggered(cluster: Cluster, name: str) -> str:
     return str(run_id)
 
 
-def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: Path) -> None:
+def test_workers_continue_after_a_restore_and_nothing_is_launched_twice(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=2) as cluster:
         cluster.apply(SCHEDULES.replace("{folder}", str(tmp_path)))
         long = triggered(cluster, "long")
@@ -123,7 +123,7 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
         assert restored, "what the backup does not know is on record as skipped"
 
 
-def test_a_cluster_whose_files_are_lost_too_comes_back_with_the_lines_of_the_page(tmp_path: Path) -> None:
+def test_the_documented_restore_recovers_a_cluster_without_its_config_files(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1, workers=0) as cluster:
         cluster.apply(command_schedule("kept", "true", every="1h"))
         assert cluster.cli("backup", "--into", str(tmp_path / "backups")).returncode == 0

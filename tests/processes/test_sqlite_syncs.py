@@ -73,7 +73,7 @@ def acts_by_step(folder: Path) -> dict[str, list[str]]:
     return acts
 
 
-def test_sqlite_syncs_what_the_simulated_disk_believes(tmp_path: Path) -> None:
+def test_sqlite_syncs_as_the_simulated_disk_assumes(tmp_path: Path) -> None:
     acts = acts_by_step(Path(os.path.realpath(tmp_path)))
     begun, copied = ["write wal's header", "sync wal"], ["sync wal", "write db", "sync db"]
     for durability, synced in (("FULL", ["sync wal"]), ("NORMAL", [])):

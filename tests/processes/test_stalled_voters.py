@@ -21,7 +21,7 @@ def caught_up(cluster: Cluster) -> bool:
 
 
 @pytest.mark.host
-def test_voters_that_were_stopped_for_seconds_come_back(tmp_path: Path) -> None:
+def test_voters_recover_after_being_suspended_for_seconds(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(command_schedule("tick", RECORD_LAUNCH))
         wait_for("the first launch", lambda: launches(tmp_path, "tick") or None)

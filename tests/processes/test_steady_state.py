@@ -37,7 +37,7 @@ def works_for_a_while(cluster: Cluster) -> None:
 
 
 @pytest.mark.host
-def test_the_same_work_again_leaves_nothing_more_behind(tmp_path: Path) -> None:
+def test_repeated_work_leaks_no_rows_files_or_memory(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, voters=1)
     for name, timing in (("worker", "retention_s = 1\nprune_every_s = 1"), ("node1", "sweep_s = 1\nlinger_s = 0.5")):
         config = cluster.dir / f"{name}.toml"

@@ -85,7 +85,7 @@ def without_syncs(calls: list[Call]) -> list[Call]:
     return [call for call in calls if call.name not in SYNCS]
 
 
-def test_everything_that_voters_say_has_been_synced_before(tmp_path: Path) -> None:
+def test_voters_sync_before_sending(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path).set_timing(**STABLE_OWNER)) as cluster:
         cluster.apply(command_schedule("tick", RECORD_LAUNCH))
         owner = cluster.wait_for_owner()

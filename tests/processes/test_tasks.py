@@ -81,7 +81,7 @@ def newest(cluster: Cluster, name: str) -> dict[str, Any]:
 
 
 @pytest.mark.host
-def test_of_three_copies_of_the_program_on_the_page_one_runs_each_job(tmp_path: Path) -> None:
+def test_each_job_runs_in_one_of_three_instances_of_the_example(tmp_path: Path) -> None:
     made = Cluster(tmp_path, voters=1, tls=True)
     with running_cluster(tmp_path, made=made) as cluster, programs(cluster, copies=3) as folder:
         wait_for("three copies", lambda: len(cluster.json("status")["workers"]) == 4)
@@ -100,7 +100,7 @@ def test_of_three_copies_of_the_program_on_the_page_one_runs_each_job(tmp_path: 
 
 
 @pytest.mark.host  # mypy reads the whole package once more
-def test_the_programs_of_the_page_are_typed(tmp_path: Path) -> None:
+def test_the_documented_programs_type_check(tmp_path: Path) -> None:
     for name in ("jobs.py", "with_aiohttp.py"):
         (tmp_path / name).write_text(BLOCKS[name])
     words = [sys.executable, "-m", "mypy", "--strict", "--config-file=", "--follow-imports=silent"]
@@ -111,7 +111,7 @@ def test_the_programs_of_the_page_are_typed(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_a_task_runs_where_it_is_known_and_its_end_is_what_its_process_could_tell(tmp_path: Path) -> None:
+def test_tasks_are_routed_to_capable_workers_and_report_shutdowns_and_kills(tmp_path: Path) -> None:
     """An old copy beside a new one; the new one is told to end in the middle, its successor is killed."""
     made = Cluster(tmp_path, voters=1)
     with (made.dir / "worker.toml").open("a") as config:
@@ -148,7 +148,7 @@ def test_a_task_runs_where_it_is_known_and_its_end_is_what_its_process_could_tel
             assert len(begun(killed)) == 1
 
 
-def test_a_function_that_does_not_end_is_cut_off_with_its_worker_and_never_said_to_have_ended(tmp_path: Path) -> None:
+def test_an_unstoppable_task_is_never_reported_as_finished(tmp_path: Path) -> None:
     deaf = """
 import time
 from pathlib import Path

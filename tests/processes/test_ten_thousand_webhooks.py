@@ -63,7 +63,7 @@ def storm(cluster: Cluster, draw: Random, until_s: float) -> Counter[str]:
     return killed
 
 
-def test_each_instant_reaches_its_endpoint_and_has_one_effect(tmp_path: Path) -> None:
+def test_each_occurrence_is_delivered_and_has_one_effect(tmp_path: Path) -> None:
     draw, hooks = Random(SEED), WebhookReceiver(tmp_path)
     trouble = Random(SEED + 1)
 

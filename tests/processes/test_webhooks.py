@@ -60,7 +60,7 @@ def tenant() -> Iterator[tuple[int, list[tuple[str, str, str, bytes]]]]:
             server.shutdown()
 
 
-def test_a_delivery_that_is_refused_comes_again_with_the_same_key_and_body(
+def test_a_rejected_delivery_is_retried_with_the_same_key_and_body(
     tmp_path: Path,
 ) -> None:
     made = Cluster(tmp_path, voters=1)

@@ -57,7 +57,7 @@ async def joined(one: Voter, name: str = "w1", value: bytes = VALUE) -> None:
     await do(one, JoinCredential, digest(SECRET), digest(value), "h1", by=name)
 
 
-def test_listeners_know_at_once_who_came_and_who_went(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listeners_see_added_and_revoked_credentials_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(credentials, "ROTATION_GRACE_MS", 5_000)
 
     async def story() -> None:
@@ -78,7 +78,7 @@ def test_listeners_know_at_once_who_came_and_who_went(monkeypatch: pytest.Monkey
     simulate(story)
 
 
-def test_a_value_that_has_ended_stays_so_when_the_clock_goes_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expired_token_stays_expired_when_the_clock_goes_back(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(credentials, "ROTATION_GRACE_MS", 5_000)
 
     async def story() -> None:
@@ -101,7 +101,7 @@ def test_a_value_that_has_ended_stays_so_when_the_clock_goes_back(monkeypatch: p
     simulate(story)
 
 
-def test_a_name_of_the_voters_files_is_theirs_alone() -> None:
+def test_a_file_credential_overrides_a_replicated_one_of_the_same_name() -> None:
     async def story() -> None:
         one = voter()
         async with following(one) as bearers:
@@ -114,7 +114,7 @@ def test_a_name_of_the_voters_files_is_theirs_alone() -> None:
     simulate(story)
 
 
-def test_a_revoked_worker_gets_no_more_work_and_keeps_none_from_others() -> None:
+def test_a_revoked_worker_gets_no_more_work_and_does_not_block_others() -> None:
     async def story() -> None:
         one = voter()
         async with following(one):
@@ -140,7 +140,7 @@ def test_a_revoked_worker_gets_no_more_work_and_keeps_none_from_others() -> None
 
 
 @pytest.mark.parametrize(("ledger", "life"), [("l1", 2**53 - 1), ("a-ledger-of-the-thief", 1)])
-def test_a_thief_who_was_thrown_out_keeps_the_name_from_nobody(ledger: str, life: int) -> None:
+def test_a_revoked_stolen_token_does_not_lock_out_the_real_worker(ledger: str, life: int) -> None:
     """The right host has joined anew; its worker was started again, so it is another life with a lower number."""
 
     async def story() -> None:
@@ -163,7 +163,7 @@ def test_a_thief_who_was_thrown_out_keeps_the_name_from_nobody(ledger: str, life
     simulate(story)
 
 
-def test_the_end_of_an_older_value_takes_nothing_from_a_worker_that_goes_on() -> None:
+def test_revoking_the_previous_token_does_not_disturb_a_running_worker() -> None:
     async def story() -> None:
         one = voter()
         async with following(one):

@@ -48,7 +48,7 @@ async def running(trail: RefusalAuditor, story: Callable[[], Awaitable[None]]) -
     task.cancel()
 
 
-def test_a_flood_writes_a_line_a_minute() -> None:
+def test_a_flood_writes_one_audit_event_a_minute() -> None:
     async def main() -> None:
         voter = Voter("node1", "node1")
         trail = RefusalAuditor(name="node1", owner=voter, send_summary=nobody)
@@ -69,7 +69,7 @@ def test_a_flood_writes_a_line_a_minute() -> None:
     simulate(main)
 
 
-def test_a_voter_that_does_not_own_tells_the_owner_and_counts_on_while_there_is_none() -> None:
+def test_a_non_owner_forwards_refusals_and_keeps_counting_without_an_owner() -> None:
     async def main() -> None:
         owner, follower = Voter("node1", "node1"), Voter("node2", None)
         own = RefusalAuditor(name="node1", owner=owner, send_summary=nobody)
@@ -95,7 +95,7 @@ def test_a_voter_that_does_not_own_tells_the_owner_and_counts_on_while_there_is_
     simulate(main)
 
 
-def test_what_is_not_done_is_told_with_the_next_summary() -> None:
+def test_an_unwritten_summary_is_included_in_the_next() -> None:
     async def main() -> None:
         voter = Voter("node1", "node1")
         trail = RefusalAuditor(name="node1", owner=voter, send_summary=nobody)
@@ -113,6 +113,6 @@ def test_what_is_not_done_is_told_with_the_next_summary() -> None:
     simulate(main)
 
 
-def test_a_line_has_no_word_of_a_strangers_choice() -> None:
+def test_an_audit_line_has_no_caller_controlled_fields() -> None:
     assert set(Line.__struct_fields__) == {"actor", "what", "why", "fields"}
     assert set(LineFields.__struct_fields__) == {"voter", "disk_id", "request", "address", "count"}

@@ -44,7 +44,7 @@ def listening(argv: list[str], folder: Path, **env: str) -> Iterator[int]:
         running.wait(10)
 
 
-async def test_the_javascript_of_the_page(tmp_path: Path) -> None:
+async def test_the_documented_javascript_receiver_works(tmp_path: Path) -> None:
     assert shutil.which("node"), "no Node.js here: apt-get install nodejs npm"
     (tmp_path / "node_modules").symlink_to(HOST / "node_modules")
     (tmp_path / "receiver.mjs").write_text(blocks("js")[0])

@@ -31,7 +31,7 @@ def headers(body: bytes, secret: str = NEW, *, key: str = KEY, ago_s: int = 0) -
     }
 
 
-def test_a_genuine_request_gives_the_key_that_was_signed() -> None:
+def test_a_valid_request_returns_the_signed_key() -> None:
     for body in (b"{}", b"\xff not text"):
         assert verify(body, headers(body), NEW) == KEY
         assert verify(body, headers(body, OLD), [NEW, OLD]) == KEY
@@ -50,13 +50,13 @@ def test_a_genuine_request_gives_the_key_that_was_signed() -> None:
         lambda _: headers(b"{}", key="'); DROP TABLE booking --"),
     ],
 )
-def test_anything_else_is_refused(alter: Callable[[dict[str, str]], dict[str, str]]) -> None:
+def test_an_invalid_request_is_rejected(alter: Callable[[dict[str, str]], dict[str, str]]) -> None:
     with pytest.raises(Refused):
         verify(b"{}", alter(headers(b"{}")), NEW)
 
 
 @given(st.dictionaries(st.sampled_from(["webhook-id", "webhook-timestamp", "webhook-signature"]), st.text()))
-def test_no_header_makes_it_fail_in_another_way(odd: dict[str, str]) -> None:
+def test_arbitrary_headers_raise_only_refused(odd: dict[str, str]) -> None:
     with pytest.raises(Refused):
         verify(b"{}", {name.lower(): value for name, value in headers(b"{}").items()} | {"webhook-id": "x"} | odd, NEW)
 
@@ -85,7 +85,7 @@ def driver(path: Path, *, dies: bool = False) -> bool:
         return first
 
 
-def test_the_work_is_done_once_and_a_rollback_forgets_the_key_with_it(database: Path) -> None:
+def test_work_is_done_once_and_a_rollback_releases_the_key(database: Path) -> None:
     with pytest.raises(ConnectionError):
         driver(database, dies=True)
     assert bookings(database) == 0
@@ -93,7 +93,7 @@ def test_the_work_is_done_once_and_a_rollback_forgets_the_key_with_it(database: 
     assert bookings(database) == 1
 
 
-def test_of_requests_at_the_same_time_one_does_the_work(database: Path) -> None:
+def test_only_one_of_several_concurrent_requests_does_the_work(database: Path) -> None:
     together = threading.Barrier(8)
     firsts = []
 
@@ -110,7 +110,7 @@ def test_of_requests_at_the_same_time_one_does_the_work(database: Path) -> None:
     assert bookings(database) == 1
 
 
-def test_a_connection_that_commits_each_statement_is_refused_before_anything_is_noted(database: Path) -> None:
+def test_an_autocommit_connection_is_rejected_before_any_write(database: Path) -> None:
     with closing(sqlite3.connect(database, isolation_level=None)) as db:
         with pytest.raises(NoTransaction):
             once(db, KEY)

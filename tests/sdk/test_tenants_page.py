@@ -19,7 +19,7 @@ from tests.sdk.page import blocks
 SECRET = f"whsec_{b64encode(b'k' * 32).decode()}"
 
 
-async def test_the_python_and_the_sql_of_the_page(tmp_path: Path) -> None:
+async def test_the_documented_python_and_sql_receiver_works(tmp_path: Path) -> None:
     write_secret(tmp_path, "key", SECRET)
     with_package, with_library = blocks("python")
     async with receiver() as at, webhook_engine(tmp_path) as engine:
@@ -43,7 +43,7 @@ async def test_the_python_and_the_sql_of_the_page(tmp_path: Path) -> None:
         exec(with_library, known | {"body": b"other", "headers": dict(first.headers)})
 
 
-async def test_the_shell_lines_of_the_page(tmp_path: Path) -> None:
+async def test_the_documented_shell_commands_work(tmp_path: Path) -> None:
     write_secret(tmp_path, "key", SECRET)
     instant_of, signature_of = blocks("sh")
     async with receiver() as at, webhook_engine(tmp_path) as engine:

@@ -75,19 +75,19 @@ def test_every_saved_struct_and_field_still_exists() -> None:
 
 
 @pytest.mark.parametrize("story", KEPT)
-def test_a_log_leads_to_the_results_and_rows_to_which_it_led_then(story: str) -> None:
+def test_a_saved_log_replays_to_the_same_results_and_rows(story: str) -> None:
     then, commands = KEPT[story]
     assert outcome(commands) == then
 
 
-def test_there_are_logs_and_a_changed_one_leads_elsewhere() -> None:
+def test_saved_logs_exist_and_a_changed_one_is_detected() -> None:
     then, commands = next(iter(KEPT.values()))
     assert len(KEPT) > 10
     assert outcome(commands[:-1]) != then
 
 
 @pytest.mark.parametrize(("kind", "sample"), samples("frames"))
-def test_a_message_between_voters_is_read(kind: str, sample: str) -> None:
+def test_saved_voter_messages_decode(kind: str, sample: str) -> None:
     frame = bytes.fromhex(sample)
     message = voters.decode_frame(frame).message
     assert type(message).__name__ == kind
@@ -95,14 +95,14 @@ def test_a_message_between_voters_is_read(kind: str, sample: str) -> None:
     assert now[-1][: len(then[-1])] == then[-1]
 
 
-def test_a_voter_of_that_version_is_let_in() -> None:
+def test_a_voter_of_the_saved_version_is_accepted() -> None:
     assert {voters.decode_hello(bytes.fromhex(saved["hello"])).version for saved in MESSAGES} == {
         voters.PROTOCOL_VERSION
     }
 
 
 @pytest.mark.parametrize(("kind", "body"), samples("bodies"))
-def test_a_message_between_workers_and_voters_is_read(kind: str, body: Any) -> None:
+def test_saved_worker_messages_decode(kind: str, body: Any) -> None:
     now = msgspec.json.decode(msgspec.json.encode(msgspec.convert(body, getattr(workers, kind))))
     assert holds(now, body)
 
@@ -116,7 +116,7 @@ def holds(now: Any, then: Any) -> bool:
     return bool(now == then)
 
 
-def test_an_image_holds_what_the_tables_held(tmp_path: Path) -> None:
+def test_a_saved_image_matches_the_saved_tables(tmp_path: Path) -> None:
     unpacked(tmp_path)
     with closing(sqlite3.connect(":memory:")) as restored, closing(sqlite3.connect(":memory:")) as saved:
         with (tmp_path / IMAGE).open("rb") as file:
@@ -133,7 +133,7 @@ def test_an_image_holds_what_the_tables_held(tmp_path: Path) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(120)
-def test_a_voter_and_a_worker_go_on_from_the_folders_of_that_version(tmp_path: Path) -> None:
+def test_a_voter_and_a_worker_continue_from_the_saved_folders(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, voters=1).set_timing(sweep_s=3_600)  # retention would prune the saved runs
     unpacked(tmp_path / "saved")
     for name in DATA:

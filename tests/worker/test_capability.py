@@ -14,7 +14,7 @@ def made() -> LaunchCapability:
     return LaunchCapability("r1", 1, 7, mint=MINT)
 
 
-def test_it_is_spent_once() -> None:
+def test_a_capability_is_spent_once() -> None:
     capability = made()
     assert capability.spend("r1", 1) == 7
     with pytest.raises(CapabilityMisuse, match="already spent"):
@@ -22,23 +22,23 @@ def test_it_is_spent_once() -> None:
 
 
 @pytest.mark.parametrize("key", [("r2", 1), ("r1", 2)])
-def test_it_covers_its_own_attempt_only(key: tuple[str, int]) -> None:
+def test_a_capability_covers_only_its_own_attempt(key: tuple[str, int]) -> None:
     with pytest.raises(CapabilityMisuse, match="does not cover"):
         made().spend(*key)
 
 
 @pytest.mark.parametrize("way", [copy.copy, copy.deepcopy, pickle.dumps])
-def test_it_cannot_be_copied(way: Callable[[object], object]) -> None:
+def test_a_capability_cannot_be_copied(way: Callable[[object], object]) -> None:
     with pytest.raises(CapabilityMisuse):
         way(made())
 
 
-def test_nobody_else_makes_one() -> None:
+def test_a_capability_cannot_be_forged() -> None:
     with pytest.raises(CapabilityMisuse):
         LaunchCapability("r1", 1, 7, mint=object())
 
 
-def test_the_ledger_alone_mints_and_only_in_consume() -> None:
+def test_only_the_ledgers_consume_mints_capabilities() -> None:
     folder = Path(worker.__file__).parent
     users = {
         path.relative_to(folder).as_posix()

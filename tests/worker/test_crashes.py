@@ -58,7 +58,7 @@ STORIES = {"plain": plain, "refused": refused, "cancelled": cancelled, "late": l
 
 @pytest.mark.parametrize("story", STORIES)
 @pytest.mark.slow
-def test_killed_at_every_place(story: str, folder: Path) -> None:
+def test_a_kill_at_any_point_never_submits_twice(story: str, folder: Path) -> None:
     loop = VirtualLoop()
     count = len(places(loop, World(loop, folder / "whole"), STORIES[story]))
     assert count > 10
@@ -85,7 +85,7 @@ def test_killed_at_every_place(story: str, folder: Path) -> None:
 
 @pytest.mark.parametrize("seed", range(120))
 @pytest.mark.slow
-def test_any_number_of_lives_with_lost_replies_and_cancels(seed: int, folder: Path) -> None:
+def test_repeated_crashes_with_lost_replies_and_cancels(seed: int, folder: Path) -> None:
     """Replay: pytest 'tests/worker/test_crashes.py::…[SEED]'; nothing here iterates a set or hashes text."""
     loop = VirtualLoop()
     world = World(loop, folder / "w1", seed=seed)

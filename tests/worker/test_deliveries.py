@@ -27,7 +27,7 @@ def test_a_worker_that_hands_its_commands_over_waits_for_its_deliveries(loop: Vi
     assert loop.time() < 10.0
 
 
-def test_a_delivery_that_is_cut_off_with_its_worker_is_reported_and_never_observed(
+def test_a_delivery_interrupted_by_a_worker_exit_is_reported_and_not_reattached(
     loop: VirtualLoop, world: World
 ) -> None:
     world.addressable, world.work_s = True, 60.0

@@ -69,7 +69,7 @@ HOST = Host()
 @pytest.mark.processes
 @pytest.mark.usefixtures("kill_leftovers")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # with the defect goes what it leaves
-async def test_each_call_to_the_host_may_fail_once_and_the_engine_says_so_by_its_contract(folder: Path) -> None:
+async def test_any_host_call_may_fail_once_within_the_engine_contract(folder: Path) -> None:
     async def commands(place: Path, refused: Site | None = None) -> list[str]:
         """Run one command whose keeper has to be forked, and one after it; return what the engine must not raise."""
         one, broken = engine(place), []
@@ -98,7 +98,7 @@ async def test_each_call_to_the_host_may_fail_once_and_the_engine_says_so_by_its
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM, errno.EAGAIN, errno.ENOSPC, errno.EIO])
-def test_a_fault_of_one_attempt_costs_that_attempt_alone(loop: VirtualLoop, world: World, code: int) -> None:
+def test_a_failure_in_one_attempt_affects_only_that_attempt(loop: VirtualLoop, world: World, code: int) -> None:
     world.owner.ready = [("r1", 1), ("r2", 1)]
     world.work_s = 5.0
     plain = world.submit

@@ -9,7 +9,7 @@ from tests.rigs.worker import Attempt, World, claim
 RUN = ("r1", 1)
 
 
-def test_nobody_says_that_nothing_is_left_of_it(loop: VirtualLoop, world: World) -> None:
+def test_an_unsupported_job_kind_is_reported_as_unknown(loop: VirtualLoop, world: World) -> None:
     ledger = world.open()
     launched = claim(RUN, incarnation="before", ledger=ledger.id)
     steps = (

@@ -39,7 +39,7 @@ def crash_when_accepted(loop: VirtualLoop, world: World) -> str:
     return world.owner.incarnation
 
 
-def test_the_next_life_observes_the_work_and_reports_its_real_result(loop: VirtualLoop, world: World) -> None:
+def test_the_next_incarnation_observes_the_work_and_reports_its_real_result(loop: VirtualLoop, world: World) -> None:
     remote(world)
     first = crash_when_accepted(loop, world)
     world.sent.clear()
@@ -54,7 +54,7 @@ def test_the_next_life_observes_the_work_and_reports_its_real_result(loop: Virtu
     check_invariants(world)
 
 
-def test_work_that_ended_while_nobody_looked_is_reported_too(loop: VirtualLoop, world: World) -> None:
+def test_work_that_finished_while_unobserved_is_reported(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=5.0)
     crash_when_accepted(loop, world)
     loop.run_until_complete(world.wait_until(lambda: loop.time() > world.ends_at_s[RUN] + 60))
@@ -63,7 +63,7 @@ def test_work_that_ended_while_nobody_looked_is_reported_too(loop: VirtualLoop, 
     check_invariants(world)
 
 
-def test_the_next_life_stops_it_when_it_is_cancelled(loop: VirtualLoop, world: World) -> None:
+def test_the_next_incarnation_stops_cancelled_work(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=1e6)
     crash_when_accepted(loop, world)
     world.owner.cancel(RUN)
@@ -73,7 +73,7 @@ def test_the_next_life_stops_it_when_it_is_cancelled(loop: VirtualLoop, world: W
     check_invariants(world)
 
 
-def test_a_stop_that_an_earlier_life_noted_is_said_to_the_engine_again(loop: VirtualLoop, world: World) -> None:
+def test_a_stop_recorded_by_an_earlier_incarnation_is_resent_to_the_engine(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=1e6)
     crash_when_accepted(loop, world)
     world.owner.cancel(RUN)
@@ -93,7 +93,7 @@ def test_a_stop_that_an_earlier_life_noted_is_said_to_the_engine_again(loop: Vir
     check_invariants(world)
 
 
-def test_any_number_of_lives_may_die_observing_it(loop: VirtualLoop, world: World) -> None:
+def test_work_survives_any_number_of_worker_crashes(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=300.0)
     crash_when_accepted(loop, world)
     for _ in range(3):
@@ -106,7 +106,7 @@ def test_any_number_of_lives_may_die_observing_it(loop: VirtualLoop, world: Worl
     check_invariants(world)
 
 
-def test_what_is_observed_on_takes_a_slot(loop: VirtualLoop, world: World) -> None:
+def test_reattached_work_uses_a_slot(loop: VirtualLoop, world: World) -> None:
     remote(world)
     crash_when_accepted(loop, world)
     world.owner.ready.append(("r2", 1))
@@ -118,7 +118,7 @@ def test_what_is_observed_on_takes_a_slot(loop: VirtualLoop, world: World) -> No
     check_invariants(world)
 
 
-def test_work_that_is_not_there_any_more_is_unknown(loop: VirtualLoop, world: World) -> None:
+def test_vanished_work_is_unknown(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=1e3)
     crash_when_accepted(loop, world)
     world.ends_at_s[RUN] = 0.0
@@ -129,7 +129,9 @@ def test_work_that_is_not_there_any_more_is_unknown(loop: VirtualLoop, world: Wo
     assert "no such execution" in world.owner.attempts[RUN].reports[-1].evidence
 
 
-def test_a_stopping_worker_leaves_it_running_and_the_next_life_takes_it_up(loop: VirtualLoop, world: World) -> None:
+def test_a_stopping_worker_leaves_work_running_and_the_next_incarnation_reattaches(
+    loop: VirtualLoop, world: World
+) -> None:
     remote(world, work_s=1e4)
     crash_when_accepted(loop, world)
     assert loop.run_until_complete(world.run_incarnation(lambda: bool(world.reattached)))  # drained while it ran
@@ -140,7 +142,7 @@ def test_a_stopping_worker_leaves_it_running_and_the_next_life_takes_it_up(loop:
     check_invariants(world)
 
 
-def test_a_worker_that_hands_over_ends_at_once_and_says_so_of_all_that_runs(loop: VirtualLoop, world: World) -> None:
+def test_a_worker_that_hands_over_exits_at_once_and_reports_all_running_work(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=1e4)
     world.owner.ready.append(("r2", 1))
     both = {RUN, ("r2", 1)}
@@ -214,7 +216,7 @@ IN_ITS_OWN = Host("m1 02:fc", "boot 1", "unit/1")
         ("unit/1", None, False),
     ],
 )
-def test_the_empty_cgroup_of_an_earlier_life_proves_that_nothing_is_alive(
+def test_an_earlier_incarnations_empty_cgroup_proves_that_nothing_is_alive(
     loop: VirtualLoop, world: World, emptied: str, next_host: Host | None, *, proved: bool
 ) -> None:
     killed_with_work(loop, world, IN_ITS_OWN)
@@ -223,7 +225,7 @@ def test_the_empty_cgroup_of_an_earlier_life_proves_that_nothing_is_alive(
     assert heard(world)[-1] is (Quiet if proved else CannotTell)
 
 
-def test_what_an_earlier_life_left_is_proved_gone_once_it_is(loop: VirtualLoop, world: World) -> None:
+def test_an_attempt_is_proved_quiet_once_the_old_cgroup_empties(loop: VirtualLoop, world: World) -> None:
     killed_with_work(loop, world, IN_ITS_OWN)
 
     def proved() -> bool:
@@ -234,7 +236,7 @@ def test_what_an_earlier_life_left_is_proved_gone_once_it_is(loop: VirtualLoop, 
     assert loop.run_until_complete(world.run_incarnation(proved, host=Host("m1 02:fc", "boot 1", "unit/2")))
 
 
-def test_a_proof_confirms_the_stop_of_what_is_cancelled_later(loop: VirtualLoop, world: World) -> None:
+def test_host_proof_confirms_the_stop_of_a_later_cancel(loop: VirtualLoop, world: World) -> None:
     killed_with_work(loop, world)
     world.alive.clear()  # as its host is started again
 
@@ -247,7 +249,7 @@ def test_a_proof_confirms_the_stop_of_what_is_cancelled_later(loop: VirtualLoop,
     check_invariants(world)
 
 
-def test_a_new_boot_proves_it_of_what_was_lost_before_too(loop: VirtualLoop, world: World) -> None:
+def test_a_reboot_also_proves_earlier_lost_attempts_quiet(loop: VirtualLoop, world: World) -> None:
     killed_with_work(loop, world)
     assert loop.run_until_complete(world.run_incarnation(host=HERE))
     assert heard(world)[-1] is CannotTell
@@ -255,9 +257,7 @@ def test_a_new_boot_proves_it_of_what_was_lost_before_too(loop: VirtualLoop, wor
     assert loop.run_until_complete(world.run_incarnation(proved, host=Host("m1 02:fc", "boot 2")))
 
 
-def test_a_disk_that_was_carried_to_another_machine_proves_nothing_there_either(
-    loop: VirtualLoop, world: World
-) -> None:
+def test_a_disk_moved_to_another_machine_proves_nothing_after_a_reboot(loop: VirtualLoop, world: World) -> None:
     """It crashes there before it has judged what came along, and that machine is started again."""
     killed_with_work(loop, world)
     world.crashes = CrashInjector(at=0)
@@ -268,7 +268,7 @@ def test_a_disk_that_was_carried_to_another_machine_proves_nothing_there_either(
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
-def test_from_the_receipt_on_every_crash_ends_in_the_real_result(folder: Path, *, cancelled: bool) -> None:
+def test_every_crash_after_the_receipt_yields_the_real_result(folder: Path, *, cancelled: bool) -> None:
     loop = VirtualLoop()
 
     def story(name: str, crashes: CrashInjector) -> tuple[World, bool]:
@@ -302,7 +302,7 @@ def test_from_the_receipt_on_every_crash_ends_in_the_real_result(folder: Path, *
     loop.close()
 
 
-def test_a_command_is_not_addressable(folder: Path) -> None:
+def test_a_command_without_a_keeper_record_cannot_be_reattached(folder: Path) -> None:
     class NoClock:
         def mono_s(self) -> float:
             return 0.0

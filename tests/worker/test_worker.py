@@ -49,9 +49,7 @@ def test_a_run_succeeds(loop: VirtualLoop, world: World) -> None:
 
 
 @pytest.mark.parametrize("alive", [True, False])
-def test_where_the_engines_answer_is_lost_the_host_says_whether_the_work_lives(
-    loop: VirtualLoop, world: World, alive: bool
-) -> None:
+def test_an_unknown_submission_reports_whether_the_work_is_alive(loop: VirtualLoop, world: World, alive: bool) -> None:
     async def submit(capability: LaunchCapability, _: Claim) -> FakeWork:
         capability.spend(*RUN)
         if alive:
@@ -67,7 +65,7 @@ def test_where_the_engines_answer_is_lost_the_host_says_whether_the_work_lives(
 
 
 @pytest.mark.parametrize(("submit_takes_s", "work_s"), [(0.0, 0.08), (0.2, 0.0)])
-def test_a_short_run_is_reported_in_one_word(
+def test_a_short_run_is_sent_as_one_report(
     loop: VirtualLoop, world: World, submit_takes_s: float, work_s: float
 ) -> None:
     world.owner.ready = [RUN]
@@ -90,9 +88,7 @@ def test_longer_work_is_reported_as_accepted_while_it_runs(loop: VirtualLoop, wo
     assert isinstance(said, Accept)
 
 
-def test_an_acceptance_that_was_lost_is_reported_once_the_engine_says_that_it_has_the_work(
-    loop: VirtualLoop, world: World
-) -> None:
+def test_a_lost_acceptance_is_reported_once_the_engine_confirms_the_job(loop: VirtualLoop, world: World) -> None:
     submit = world.submit
 
     async def losing(capability: LaunchCapability, claim: Claim) -> FakeWork:
@@ -110,7 +106,7 @@ def test_an_acceptance_that_was_lost_is_reported_once_the_engine_says_that_it_ha
     assert said.execution_id == "x/r1"
 
 
-def test_runs_that_come_together_share_their_commits(loop: VirtualLoop, world: World) -> None:
+def test_concurrent_runs_share_commits(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [(f"r{n}", 1) for n in range(100)]
     world.work_s = 0.0
     assert loop.run_until_complete(world.run_incarnation(slots=100))
@@ -134,9 +130,7 @@ def test_a_poll_says_which_pools_this_process_serves(loop: VirtualLoop, world: W
     assert loop.run_until_complete(polled(None)) is None
 
 
-def test_the_permit_reply_is_lost_and_the_same_reservation_learns_of_the_same_permit(
-    loop: VirtualLoop, world: World
-) -> None:
+def test_a_lost_permit_reply_is_recovered_with_the_same_reservation(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     lost = iter([True, True, False])
     world.lose_reply = lambda message: isinstance(message, Permits) and next(lost)
@@ -148,7 +142,7 @@ def test_the_permit_reply_is_lost_and_the_same_reservation_learns_of_the_same_pe
     assert world.submitted[RUN] == 1
 
 
-def test_a_grant_after_its_limit_is_forfeited_even_if_the_host_slept(loop: VirtualLoop, world: World) -> None:
+def test_a_late_grant_is_forfeited_even_if_the_host_was_suspended(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
 
     def sleep(attempt: Attempt) -> None:
@@ -162,7 +156,7 @@ def test_a_grant_after_its_limit_is_forfeited_even_if_the_host_slept(loop: Virtu
     assert world.owner.attempts[("r1", 2)].state == "Succeeded"
 
 
-def test_a_worker_that_stood_still_between_its_note_and_the_start_starts_nothing(
+def test_a_worker_paused_between_consume_and_start_starts_nothing(
     loop: VirtualLoop, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By then a human may have attested the attempt, since its permit could not be used any more."""
@@ -199,7 +193,7 @@ def test_a_slow_ledger_commit_does_not_extend_the_permit(loop, world, monkeypatc
     assert 9 < remaining_s[0] <= 10  # of the permit's 60 s
 
 
-def test_without_an_answer_for_the_limit_the_attempt_is_fenced(loop: VirtualLoop, world: World) -> None:
+def test_an_unanswered_permit_request_is_given_up_at_its_limit(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     begun_s = loop.time()
     world.lose_reply = lambda message: isinstance(message, Permits) and loop.time() < begun_s + 70
@@ -209,7 +203,7 @@ def test_without_an_answer_for_the_limit_the_attempt_is_fenced(loop: VirtualLoop
 
 
 @pytest.mark.parametrize("denial", ["not_due", "frozen"])
-def test_a_permit_that_may_come_later_is_asked_for_again(loop: VirtualLoop, world: World, denial: str) -> None:
+def test_a_temporarily_denied_permit_is_requested_again(loop: VirtualLoop, world: World, denial: str) -> None:
     world.owner.ready = [RUN]
     world.owner.denial = denial
 
@@ -237,7 +231,7 @@ def test_a_denied_permit_is_fenced_by_the_quorum(loop: VirtualLoop, world: World
     assert world.owner.attempts[("r1", 2)].state == "Succeeded"
 
 
-def test_a_host_without_room_is_no_fault_of_the_work(loop: VirtualLoop, world: World) -> None:
+def test_a_temporary_refusal_by_the_host_is_not_started(loop: VirtualLoop, world: World) -> None:
     """Another tenant may have taken all there is."""
 
     async def submit(capability: LaunchCapability, _: Claim) -> FakeWork:
@@ -251,7 +245,7 @@ def test_a_host_without_room_is_no_fault_of_the_work(loop: VirtualLoop, world: W
     assert (attempt.state, attempt.reason) == ("Failed", "not_started")
 
 
-def test_a_target_that_does_not_fit_its_digest_never_reaches_an_engine(loop: VirtualLoop, world: World) -> None:
+def test_a_target_that_does_not_match_its_digest_never_reaches_an_engine(loop: VirtualLoop, world: World) -> None:
     def altered(reply: PollReply) -> PollReply:
         tree = CommandTarget(argv=("tree",))
         claims = [replace(each, target=tree) if each.binding.attempt == 1 else each for each in reply.claims]
@@ -276,7 +270,7 @@ def test_a_refusal_of_the_engine_is_a_definite_failure(loop: VirtualLoop, world:
     assert (finish.tail, finish.retry_after_ms) == ("nosuch: No such file or directory", 1_000)
 
 
-def test_an_end_that_cannot_be_proved_is_unknown_and_is_not_tried_again(loop: VirtualLoop, world: World) -> None:
+def test_an_unprovable_outcome_is_unknown_and_is_not_retried(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.unknown_reason = "not ended by SIGKILL: alive: process(es) 42"
     assert loop.run_until_complete(world.run_incarnation())
@@ -286,7 +280,7 @@ def test_an_end_that_cannot_be_proved_is_unknown_and_is_not_tried_again(loop: Vi
     assert list(world.owner.attempts) == [RUN]
 
 
-def test_what_comes_to_light_of_lost_work_is_reported(loop: VirtualLoop, world: World) -> None:
+def test_new_evidence_about_lost_work_is_reported(loop: VirtualLoop, world: World) -> None:
     """The last of its processes dies; later its keeper proves how it had ended."""
     world.owner.ready = [RUN]
     world.unknown_reason = "not ended by SIGKILL: alive: process(es) 42"
@@ -306,9 +300,7 @@ def test_what_comes_to_light_of_lost_work_is_reported(loop: VirtualLoop, world: 
     check_invariants(world)
 
 
-def test_work_that_is_lost_from_sight_is_not_listed_as_seen_until_the_next_poll_is_due(
-    loop: VirtualLoop, world: World
-) -> None:
+def test_unobservable_work_triggers_an_immediate_poll(loop: VirtualLoop, world: World) -> None:
     """As long as the last poll says that the work goes on, a human may not attest it."""
     world.owner.ready = [RUN]
     world.unknown_reason = "it is out of sight"
@@ -376,7 +368,7 @@ def test_cancel_between_permit_and_launch_never_launches(loop: VirtualLoop, worl
     assert any(isinstance(said, ConfirmStopped) and not said.consumed for said in world.owner.attempts[RUN].reports)
 
 
-def test_a_stop_before_the_permit_is_heard_of_frees_the_slot_at_once(loop: VirtualLoop, world: World) -> None:
+def test_a_stop_before_the_permit_reply_frees_the_slot_at_once(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.lose_reply = lambda message: isinstance(message, Permits)
 
@@ -394,7 +386,7 @@ def test_a_stop_before_the_permit_is_heard_of_frees_the_slot_at_once(loop: Virtu
     assert world.submitted[RUN] == 0
 
 
-def test_a_stop_during_submission_waits_and_then_stops_it(loop: VirtualLoop, world: World) -> None:
+def test_a_stop_during_submission_takes_effect_after_it(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.work_s, world.submit_takes_s = 100.0, 3.0
 
@@ -470,9 +462,7 @@ def test_reports_wait_on_disk_while_no_owner_answers(loop: VirtualLoop, world: W
     assert len(world.sent) < 200, "it backs off"
 
 
-def test_after_answers_without_a_claim_it_polls_again_at_once_but_not_in_a_circle(
-    loop: VirtualLoop, world: World
-) -> None:
+def test_empty_poll_replies_are_retried_at_once_then_with_backoff(loop: VirtualLoop, world: World) -> None:
     """An owner may answer at once for reasons of its own; a claim that comes then must not wait for a deaf worker."""
     world.owner.has_updates = lambda: True
     polls_s: list[float] = []
@@ -483,7 +473,7 @@ def test_after_answers_without_a_claim_it_polls_again_at_once_but_not_in_a_circl
     assert min(pauses_s[4:20]) > 0.2
 
 
-def test_room_that_answers_make_is_offered_at_once(
+def test_capacity_freed_by_acknowledgements_is_offered_at_once(
     loop: VirtualLoop, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A poll lists all rows that have something to say: a worker has room for as many as it could list."""
@@ -496,7 +486,7 @@ def test_room_that_answers_make_is_offered_at_once(
     assert loop.time() - begun_s < 2.0, "no poll without room was waited out"
 
 
-def test_slots_bound_what_runs_and_a_freed_slot_is_offered_at_once(loop: VirtualLoop, world: World) -> None:
+def test_slots_limit_running_jobs_and_a_freed_slot_is_offered_at_once(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [(f"r{n}", 1) for n in range(6)]
     most = 0
     begun_s = loop.time()
@@ -512,7 +502,7 @@ def test_slots_bound_what_runs_and_a_freed_slot_is_offered_at_once(loop: Virtual
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
 
 
-def test_a_full_disk_costs_new_claims_and_not_running_work(loop: VirtualLoop, world: World) -> None:
+def test_a_full_disk_blocks_new_claims_but_not_running_work(loop: VirtualLoop, world: World) -> None:
     world.owner.ready, world.work_s = [RUN, ("r2", 1)], 20.0
 
     def first_succeeded() -> bool:
@@ -570,7 +560,7 @@ def test_a_poll_after_a_permit_request_lists_its_reservation(loop: VirtualLoop, 
         assert run_id in listed
 
 
-def test_drain_fences_what_was_not_consumed_and_leaves_long_work_running(loop: VirtualLoop, world: World) -> None:
+def test_drain_fences_unconsumed_attempts_and_leaves_long_work_running(loop: VirtualLoop, world: World) -> None:
     world.work_s = 500.0
     world.owner.ready = [("r1", 1)]
 
@@ -595,7 +585,7 @@ def test_drain_fences_what_was_not_consumed_and_leaves_long_work_running(loop: V
 
 
 @pytest.mark.parametrize("busy", [False, True])
-def test_a_stopping_worker_says_at_once_that_it_has_no_room(loop: VirtualLoop, world: World, busy: bool) -> None:
+def test_a_stopping_worker_reports_zero_capacity_at_once(loop: VirtualLoop, world: World, busy: bool) -> None:
     """Else the owner would claim for it what its held poll still offers to take."""
     world.work_s = 500.0
     world.owner.ready = [RUN] if busy else []
@@ -618,7 +608,7 @@ def test_a_stopping_worker_says_at_once_that_it_has_no_room(loop: VirtualLoop, w
     assert world.owner.attempts.keys() == ({RUN} if busy else set())
 
 
-def test_the_last_poll_of_a_worker_that_ends_lists_no_work_under_way(loop: VirtualLoop, world: World) -> None:
+def test_the_last_poll_of_an_exiting_worker_lists_no_running_work(loop: VirtualLoop, world: World) -> None:
     """Else it would look busy for as long as its silence is of account."""
     world.work_s = 10.0
     world.owner.ready = [RUN]
@@ -637,7 +627,7 @@ def test_the_last_poll_of_a_worker_that_ends_lists_no_work_under_way(loop: Virtu
     assert said[-1] in {"ended", "gone"}
 
 
-def test_a_claim_that_crosses_the_stop_is_given_back_at_once(loop: VirtualLoop, world: World) -> None:
+def test_a_claim_that_races_with_shutdown_is_returned_at_once(loop: VirtualLoop, world: World) -> None:
     """Else it would wait for its claim deadline before another worker could have it."""
 
     async def story() -> None:
@@ -656,7 +646,7 @@ def test_a_claim_that_crosses_the_stop_is_given_back_at_once(loop: VirtualLoop, 
     assert world.submitted[RUN] == 0
 
 
-def test_a_retired_life_ends_after_its_work_and_launches_nothing_more(loop: VirtualLoop, world: World) -> None:
+def test_a_retired_incarnation_exits_after_its_work_and_launches_nothing_more(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.work_s = 100.0
 
@@ -676,7 +666,9 @@ def test_a_retired_life_ends_after_its_work_and_launches_nothing_more(loop: Virt
 
 
 @pytest.mark.parametrize("field", ["worker", "incarnation", "ledger"])
-def test_a_claim_for_another_is_not_touched(loop: VirtualLoop, world: World, field: str) -> None:
+def test_a_claim_for_another_worker_incarnation_or_ledger_is_ignored(
+    loop: VirtualLoop, world: World, field: str
+) -> None:
     world.owner.ready = [RUN]
 
     def mistaken(reply: PollReply) -> PollReply:
@@ -690,7 +682,7 @@ def test_a_claim_for_another_is_not_touched(loop: VirtualLoop, world: World, fie
     assert world.count_unanswered_rows() == 0
 
 
-def test_the_words_of_a_replaced_owner_are_not_heard(loop: VirtualLoop, world: World) -> None:
+def test_replies_from_a_replaced_owner_are_ignored(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     polled = 0
 
@@ -706,7 +698,7 @@ def test_the_words_of_a_replaced_owner_are_not_heard(loop: VirtualLoop, world: W
     assert {message.epoch for message in world.sent if isinstance(message, Poll)} == {0, 8}
 
 
-def test_a_broken_ledger_ends_the_worker_itself(loop: VirtualLoop, world: World) -> None:
+def test_a_broken_ledger_stops_the_worker(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
 
     async def story() -> None:
@@ -740,12 +732,12 @@ def test_cancelling_the_worker_leaves_work_and_row_alone(loop: VirtualLoop, worl
 
 
 @pytest.mark.parametrize("slots", [0, -1, 10_001])
-def test_slots_out_of_range_stop_the_start(world: World, slots: int) -> None:
+def test_slots_out_of_range_prevent_startup(world: World, slots: int) -> None:
     with pytest.raises(ValueError, match=f"invalid slot count {slots}"), world.worker(slots=slots, timing=Timing()):
         pass
 
 
-def test_a_worker_keeps_to_its_places_whatever_it_is_given(loop: VirtualLoop, world: World) -> None:
+def test_a_worker_never_exceeds_its_slots_whatever_it_is_assigned(loop: VirtualLoop, world: World) -> None:
     """The owner here claims for every free place, of whatever kind; what finds none waits, and is taken at once when it does."""
     world.owner.ready = [(f"c{n}", 1) for n in range(4)] + [(f"w{n}", 1) for n in range(6)]
     world.owner.webhooks = frozenset(f"w{n}" for n in range(6))
@@ -763,7 +755,7 @@ def test_a_worker_keeps_to_its_places_whatever_it_is_given(loop: VirtualLoop, wo
     assert loop.time() - begun_s < 4 * (world.work_s + 1.0), "no poll without a place was waited out"
 
 
-def test_an_owner_that_answers_long_lists_too_late_gets_shorter_ones(loop: VirtualLoop, world: World) -> None:
+def test_batches_shrink_when_the_owner_answers_too_slowly(loop: VirtualLoop, world: World) -> None:
     """Else the same thousand words would be said again and again, and no permit would come before it is void."""
     world.owner.ready = [(f"r{n:03}", 1) for n in range(200)]
     world.lose_reply = lambda message: isinstance(message, Permits | Reports) and len(message.items) > 20

@@ -131,7 +131,7 @@ async def _get(port: int, path: str, token: bytes = TOKEN) -> RawResponse:
     return await send_raw(port, request_bytes("GET", path, b"Authorization: Bearer " + token))
 
 
-async def test_status_is_this_voters_own_view(port: int) -> None:
+async def test_status_reports_this_voters_local_view(port: int) -> None:
     answer = await _get(port, "/cluster/status")
     assert json.loads(answer.body) == {
         "name": "node1",
@@ -179,7 +179,7 @@ async def test_every_route_is_for_the_cluster_role_only(port: int, path: str) ->
     assert (await _get(port, path, b"wrong-token-0123456")).status == 401
 
 
-async def test_rows_come_in_pages_with_the_index_they_stand_at(port: int) -> None:
+async def test_table_pages_include_the_applied_index(port: int) -> None:
     first = json.loads((await _get(port, "/cluster/data/runs?limit=2")).body)
     assert (first["table"], first["applied_index"], first["columns"]) == ("runs", 8, ["run_id", "digest"])
     assert first["rows"] == [["r1", {"hex": "01"}], ["r2", None]]
@@ -188,7 +188,7 @@ async def test_rows_come_in_pages_with_the_index_they_stand_at(port: int) -> Non
 
 
 @pytest.mark.parametrize("query", ["limit=0", "limit=1001", "limit=-1", "limit=x", "limit=", "limit=%D9%A1", "after=x"])
-async def test_a_wrong_page_is_400(port: int, query: str) -> None:
+async def test_an_invalid_page_request_is_400(port: int, query: str) -> None:
     assert (await _get(port, f"/cluster/data/runs?{query}")).status == 400
 
 
@@ -198,13 +198,13 @@ async def test_only_known_tables_are_read(port: int, name: str) -> None:
     assert (answer.status, json.loads(answer.body)["detail"].rpartition("; ")[2]) == (404, "known: runs.")
 
 
-async def test_a_voter_that_shuts_down_says_so(port: int, node: FakeNode) -> None:
+async def test_a_closed_voter_responds_503(port: int, node: FakeNode) -> None:
     node.closed = True
     answer = await _get(port, "/cluster/data/runs")
     assert (answer.status, json.loads(answer.body)["certainty"]) == (503, "not_done")
 
 
-async def test_a_relayed_request_arrives_whole_and_its_answer_comes_back(client: RelayClient, above: FakeAbove) -> None:
+async def test_a_relay_preserves_the_request_and_the_response(client: RelayClient, above: FakeAbove) -> None:
     above.answer = Reply(202, b"\x80", "application/msgpack", {"Fencepost-Stale": "7", "Set-Cookie": "a=b"})
     assert await client.relay("node1", RELAYED) == Reply(202, b"\x80", "application/msgpack", {"Fencepost-Stale": "7"})
     assert above.requests == [RELAYED]
@@ -216,7 +216,7 @@ async def test_any_method_is_relayed(client: RelayClient, above: FakeAbove, meth
     assert above.requests == [RelayRequest(method, "/v1/runs", CALLER)]
 
 
-async def test_a_problem_of_the_far_end_is_its_answer(client: RelayClient, above: FakeAbove) -> None:
+async def test_a_relay_returns_the_remote_problem_response(client: RelayClient, above: FakeAbove) -> None:
     above.answer = Problem(
         401, "Unauthorized", "no", "not_done", headers={"WWW-Authenticate": "Bearer"}, retry_after_s=2
     )
@@ -228,7 +228,7 @@ async def test_a_problem_of_the_far_end_is_its_answer(client: RelayClient, above
     )
 
 
-async def test_a_fault_at_the_far_end_leaves_the_outcome_unknown(client: RelayClient, above: FakeAbove) -> None:
+async def test_a_remote_exception_leaves_the_outcome_unknown(client: RelayClient, above: FakeAbove) -> None:
     above.answer = KeyError("secret")
     with pytest.raises(ReplyLost, match=r"^node1 failed while handling the request \(HTTP 500\)$"):
         await client.relay("node1", RELAYED)
@@ -243,7 +243,7 @@ async def test_no_connection_means_not_done(client: RelayClient, listener: Liste
     assert not above.requests
 
 
-async def test_a_refused_cluster_bearer_means_not_done(port: int, above: FakeAbove) -> None:
+async def test_a_rejected_cluster_token_means_not_done(port: int, above: FakeAbove) -> None:
     client = RelayClient(urls={"node1": f"http://127.0.0.1:{port}"}, token=OPERATOR)
     with pytest.raises(Unreachable, match=r"rejected the forwarded request \(HTTP 403\).*same cluster credential"):
         await client.relay("node1", RELAYED)
@@ -252,7 +252,7 @@ async def test_a_refused_cluster_bearer_means_not_done(port: int, above: FakeAbo
 
 
 @pytest.mark.parametrize("limits", [Limits(requests=0), Limits(requests_per_caller=0)])
-async def test_no_room_at_the_listener_means_not_done(
+async def test_an_overloaded_listener_means_not_done(
     client: RelayClient, listener: Listener, above: FakeAbove, limits: Limits
 ) -> None:
     listener._limiter = RequestLimiter(limits)
@@ -267,7 +267,7 @@ async def test_a_body_above_the_limit_means_not_done(client: RelayClient, above:
     assert not above.requests
 
 
-async def test_a_connection_cut_while_it_is_answered_leaves_the_outcome_unknown(
+async def test_a_disconnect_during_the_response_leaves_the_outcome_unknown(
     client: RelayClient, listener: Listener, above: FakeAbove
 ) -> None:
     above.gate = asyncio.Event()
@@ -278,7 +278,7 @@ async def test_a_connection_cut_while_it_is_answered_leaves_the_outcome_unknown(
     assert isinstance(relayed.result(), ReplyLost)
 
 
-async def test_an_answer_that_does_not_come_in_time_leaves_the_outcome_unknown(port: int, above: FakeAbove) -> None:
+async def test_a_response_timeout_leaves_the_outcome_unknown(port: int, above: FakeAbove) -> None:
     above.gate = asyncio.Event()
     client = RelayClient(urls={"node1": f"http://127.0.0.1:{port}"}, token=TOKEN, reply_s=0.2)
     assert isinstance(await _fault_of(client.relay("node1", RELAYED)), ReplyLost)
@@ -303,7 +303,7 @@ async def test_a_post_is_sent_once_when_its_connection_breaks() -> None:
     await server.wait_closed()
 
 
-async def test_a_redirect_is_not_followed_since_the_callers_bearer_would_go_along(port: int, above: FakeAbove) -> None:
+async def test_a_relay_does_not_follow_redirects(port: int, above: FakeAbove) -> None:
     async def redirect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         location = f"http://127.0.0.1:{port}/cluster/relay"
@@ -327,14 +327,14 @@ async def test_a_relay_without_a_proper_path_is_400(port: int, above: FakeAbove,
     assert not above.requests
 
 
-async def test_a_strange_caller_is_passed_on_as_the_bytes_it_is(port: int, above: FakeAbove) -> None:
+async def test_caller_header_bytes_are_relayed_unchanged(port: int, above: FakeAbove) -> None:
     headers = [b"Authorization: Bearer " + TOKEN, b"Fencepost-Path: /v1/runs"]
     await send_raw(port, request_bytes("GET", "/cluster/relay", *headers))
     await send_raw(port, request_bytes("GET", "/cluster/relay", *headers, b"Fencepost-Caller: Bearer \xe9"))
     assert [request.caller for request in above.requests] == [b"", b"Bearer \xe9"]
 
 
-async def test_neither_bearer_of_a_relay_is_shown_or_logged(client: RelayClient, above: FakeAbove) -> None:
+async def test_relay_tokens_are_never_shown_or_logged(client: RelayClient, above: FakeAbove) -> None:
     above.answer = KeyError(CALLER)
     with structlog.testing.capture_logs() as lines:
         fault = await _fault_of(client.relay("node1", RELAYED))
@@ -350,7 +350,7 @@ async def _fault_of(relaying: object) -> Exception:
     raise AssertionError("it was answered")
 
 
-async def test_a_summary_of_refusals_is_taken_or_not(client: RelayClient, above: FakeAbove) -> None:
+async def test_send_refusals_returns_whether_the_summary_was_accepted(client: RelayClient, above: FakeAbove) -> None:
     assert await client.send_refusals("node1", b"summary")
     above.answer = NotApplied(NotAppliedReason.NOT_LEADER)
     assert not await client.send_refusals("node1", b"again")

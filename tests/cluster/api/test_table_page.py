@@ -45,17 +45,17 @@ def db() -> sqlite3.Connection:
     return made
 
 
-def test_a_table_with_rowids_goes_by_them_since_its_key_may_be_null(db: sqlite3.Connection) -> None:
+def test_a_rowid_table_is_paged_by_rowid_because_its_key_may_be_null(db: sqlite3.Connection) -> None:
     assert [page.rows for page in _all_pages(db, "plain", 2)] == [((None, b""), ("b", b"2")), (("a", None),)]
 
 
-def test_rows_that_go_do_not_shift_the_next_page(db: sqlite3.Connection) -> None:
+def test_deleted_rows_do_not_shift_the_next_page(db: sqlite3.Connection) -> None:
     first = read_page(db, "plain", after=None, limit=2)
     db.execute("DELETE FROM plain WHERE rowid <= 2")
     assert read_page(db, "plain", after=first.next, limit=2).rows == (("a", None),)
 
 
-def test_a_full_page_at_the_end_says_that_it_is_the_end(db: sqlite3.Connection) -> None:
+def test_a_full_last_page_has_no_next_cursor(db: sqlite3.Connection) -> None:
     assert read_page(db, "plain", after=None, limit=3).next is None
 
 
@@ -68,7 +68,7 @@ def test_large_rows_make_short_pages(db: sqlite3.Connection, monkeypatch: pytest
 @pytest.mark.parametrize(
     "cursor", ["", "x", "é", "kQE=x", "kgEC", "gA==", "kaA=\n", "kc//////////8=", "wA==", "A" * 4000]
 )
-def test_what_is_no_cursor_of_this_table_is_refused(db: sqlite3.Connection, cursor: str) -> None:
+def test_an_invalid_cursor_is_rejected(db: sqlite3.Connection, cursor: str) -> None:
     with pytest.raises(BadCursor):
         read_page(db, "plain", after=cursor, limit=1)
 

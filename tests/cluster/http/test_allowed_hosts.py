@@ -22,7 +22,7 @@ NAMES = frozenset({"jobs.example.org"})
         "Jobs.Example.org:443",
     ],
 )
-def test_names_of_its_own_and_addresses_are_taken(host: str) -> None:
+def test_allowed_host_names_and_ip_addresses_are_accepted(host: str) -> None:
     check_host_and_origin([host], [], NAMES)
     check_host_and_origin([host], [f"https://{host.lower()}"], NAMES)
 
@@ -41,7 +41,7 @@ def test_names_of_its_own_and_addresses_are_taken(host: str) -> None:
         ["jobs.example.org.evil"],
     ],
 )
-def test_any_other_name_is_refused_with_what_to_do(hosts: list[str]) -> None:
+def test_an_unknown_host_name_is_rejected_with_advice(hosts: list[str]) -> None:
     with pytest.raises(Problem) as refused:
         check_host_and_origin(hosts, [], NAMES)
     assert (refused.value.status, refused.value.certainty) == (421, "not_done")
@@ -52,7 +52,7 @@ def test_any_other_name_is_refused_with_what_to_do(hosts: list[str]) -> None:
     "origin",
     ["null", "http://evil.example", "http://localhost:3000", "http://127.0.0.1", "https://jobs.example.org.evil"],
 )
-def test_a_page_of_somebody_else_is_refused(origin: str) -> None:
+def test_a_foreign_origin_is_rejected(origin: str) -> None:
     with pytest.raises(Problem) as refused:
         check_host_and_origin(["localhost:7301"], [origin], NAMES)
     assert refused.value.status == 403
@@ -60,11 +60,11 @@ def test_a_page_of_somebody_else_is_refused(origin: str) -> None:
         check_host_and_origin([], [origin], NAMES)
 
 
-def test_the_page_of_a_console_behind_a_proxy_that_names_the_voter_itself_is_taken() -> None:
+def test_an_allowed_origin_is_accepted_behind_a_proxy_that_rewrites_host() -> None:
     check_host_and_origin(["127.0.0.1:7301"], ["https://jobs.example.org"], NAMES)
 
 
-def test_where_programs_alone_ask_any_name_will_do_and_no_page() -> None:
+def test_an_internal_listener_accepts_any_host_but_no_origin() -> None:
     check_host_and_origin(["node1.internal:7101"], [], None)
     check_host_and_origin([], [], None)
     check_host_and_origin([], [], NAMES)

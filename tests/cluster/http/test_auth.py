@@ -19,7 +19,7 @@ BEARERS = Authenticator([(ANN, ANN_TOKEN), (BOB, BOB_TOKEN)])
 
 
 @pytest.mark.parametrize("scheme", [b"Bearer", b"bearer", b"BEARER"])
-def test_each_token_names_its_own_principal(scheme: bytes) -> None:
+def test_each_token_maps_to_its_principal(scheme: bytes) -> None:
     assert BEARERS.authenticate([scheme + b" " + ANN_TOKEN]) is ANN
     assert BEARERS.authenticate([scheme + b" " + BOB_TOKEN]) is BOB
 
@@ -44,20 +44,20 @@ def test_each_token_names_its_own_principal(scheme: bytes) -> None:
         [b"Bearer \x00" + ANN_TOKEN],
     ],
 )
-def test_anything_else_is_nobody(headers: list[bytes]) -> None:
+def test_an_invalid_authorization_header_is_unauthenticated(headers: list[bytes]) -> None:
     assert BEARERS.authenticate(headers) is None
 
 
 @given(st.lists(st.binary(max_size=64), max_size=3))
-def test_any_bytes_are_judged_without_a_fault(headers: list[bytes]) -> None:
+def test_authentication_never_raises_on_arbitrary_bytes(headers: list[bytes]) -> None:
     assert BEARERS.authenticate(headers) is None
 
 
-def test_a_listener_without_credentials_lets_nobody_in() -> None:
+def test_a_listener_without_credentials_rejects_all_requests() -> None:
     assert Authenticator([]).authenticate([b"Bearer "]) is None
 
 
-def test_two_equal_tokens_are_refused_by_the_principals_names() -> None:
+def test_duplicate_tokens_are_rejected_with_the_principal_names() -> None:
     with pytest.raises(Unfit, match=r"'ann' and 'bob' hold the same token") as refusal:
         Authenticator([(ANN, ANN_TOKEN), (BOB, ANN_TOKEN)])
     assert ANN_TOKEN.decode() not in str(refusal.value)
@@ -66,7 +66,7 @@ def test_two_equal_tokens_are_refused_by_the_principals_names() -> None:
 @pytest.mark.parametrize(
     "token", [b"", b"short", b"a token with spaces", b"nul-\x00-0123456789abcd", "é".encode() * 16, b"x" * 4097]
 )
-def test_what_is_no_token_is_refused_without_showing_it(token: bytes) -> None:
+def test_an_invalid_token_is_rejected_without_being_shown(token: bytes) -> None:
     with pytest.raises(Unfit, match="'ann'") as refusal:
         Authenticator([(ANN, token)])
     assert not token or repr(token)[2:-1] not in str(refusal.value)
@@ -84,45 +84,45 @@ def _file(folder: Path, content: bytes, mode: int = 0o600) -> Path:
 
 
 @pytest.mark.parametrize("end", [b"", b"\n", b"\r\n"])
-def test_a_file_holds_the_token_and_perhaps_a_newline(tmp_path: Path, end: bytes) -> None:
+def test_a_token_file_may_end_with_a_newline(tmp_path: Path, end: bytes) -> None:
     assert load_token(_file(tmp_path, ANN_TOKEN + end)) == ANN_TOKEN
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o601])
-def test_a_file_that_others_may_touch_is_refused(tmp_path: Path, mode: int) -> None:
+def test_a_token_file_with_loose_permissions_is_rejected(tmp_path: Path, mode: int) -> None:
     with pytest.raises(Unfit, match=rf"token is accessible to other users \(mode {mode:04o}\); run: chmod 600"):
         load_token(_file(tmp_path, ANN_TOKEN, mode))
 
 
 @pytest.mark.parametrize("content", [b"", b"\n", b"short\n", ANN_TOKEN + b"\n\n", b"x" * 5000])
-def test_a_file_without_a_usable_token_is_refused_by_name_only(tmp_path: Path, content: bytes) -> None:
+def test_an_invalid_token_file_is_rejected_without_showing_its_content(tmp_path: Path, content: bytes) -> None:
     path = _file(tmp_path, content)
     with pytest.raises(Unfit, match=str(path)) as refusal:
         load_token(path)
     assert ANN_TOKEN.decode() not in str(refusal.value)
 
 
-def test_a_missing_file_is_one_clear_line(tmp_path: Path) -> None:
+def test_a_missing_token_file_gives_a_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(Unfit, match=r"nowhere cannot be read \(No such file or directory\)"):
         load_token(tmp_path / "nowhere")
 
 
 @pytest.mark.parametrize("token", [ANN_TOKEN.decode(), "ab/" + "c" * 300, f"head.{'b' * 40}.{'c' * 40}"])
-def test_a_token_in_the_place_of_a_path_is_not_shown(tmp_path: Path, token: str) -> None:
+def test_a_token_passed_as_a_path_is_not_shown(tmp_path: Path, token: str) -> None:
     with pytest.raises(Unfit, match="may be a token itself; put the token in a file") as refused:
         load_token(tmp_path / token)
     assert str(tmp_path) in str(refused.value)
     assert token.rpartition("/")[2] not in str(refused.value)
 
 
-def test_a_named_pipe_holds_up_nobody(tmp_path: Path) -> None:
+def test_a_named_pipe_as_token_file_does_not_block(tmp_path: Path) -> None:
     path = tmp_path / "token"
     os.mkfifo(path, 0o600)
     with pytest.raises(Unfit, match="is empty"):
         load_token(path)
 
 
-def test_a_file_may_hold_the_token_before_as_well(tmp_path: Path) -> None:
+def test_a_token_file_may_also_hold_the_previous_token(tmp_path: Path) -> None:
     path = _file(tmp_path, BOB_TOKEN + b"\n" + ANN_TOKEN + b"\n")
     assert load_tokens(path) == (BOB_TOKEN, ANN_TOKEN)
     assert load_token(path) == BOB_TOKEN, "its holder presents the first one"
@@ -133,7 +133,7 @@ def test_a_file_with_a_third_token_is_refused(tmp_path: Path) -> None:
         load_tokens(_file(tmp_path, b"\n".join([ANN_TOKEN, BOB_TOKEN, b"cat-0123456789abcdef"])))
 
 
-def test_credentials_are_replaced_as_a_whole_or_stay() -> None:
+def test_credentials_are_replaced_atomically() -> None:
     bearers = Authenticator([(ANN, ANN_TOKEN)])
     bearers.set_local([(BOB, BOB_TOKEN), (BOB, BOB_TOKEN.upper())])
     assert bearers.authenticate([b"Bearer " + ANN_TOKEN]) is None

@@ -135,40 +135,40 @@ WRONG = {
 
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("headers", WRONG.values(), ids=WRONG.keys())
-async def test_every_wrong_bearer_gets_the_same_401_on_every_path(port: int, path: str, headers: list[bytes]) -> None:
+async def test_every_invalid_token_gets_the_same_401_on_every_path(port: int, path: str, headers: list[bytes]) -> None:
     _assert_unauthorized(await send_raw(port, request_bytes("GET", path, *headers)))
 
 
 @pytest.mark.parametrize("odd", [b"X-Odd: \x00", b"nonsense", b"Content-Length: -1"])
-async def test_what_is_no_http_is_told_so_if_its_bearer_is_valid(port: int, odd: bytes, house: House) -> None:
+async def test_malformed_http_with_a_valid_token_gets_400(port: int, odd: bytes, house: House) -> None:
     for headers in ([GOOD, odd], [odd, GOOD.lower().replace(TOKEN.lower(), TOKEN)]):
         answer = await send_raw(port, request_bytes("GET", "/echo", *headers))
         assert (answer.status, json.loads(answer.body)["certainty"]) == (400, "not_done")
     assert not house.requests
 
 
-async def test_a_wrong_bearer_with_a_large_body_is_still_a_readable_401(port: int) -> None:
+async def test_an_invalid_token_with_a_large_body_gets_a_readable_401(port: int) -> None:
     _assert_unauthorized(await send_raw(port, request_bytes("POST", "/echo", body=b"x" * 500_000)))
 
 
-async def test_what_is_not_http_is_answered_like_a_wrong_bearer(port: int) -> None:
+async def test_non_http_bytes_get_the_same_401_as_an_invalid_token(port: int) -> None:
     _assert_unauthorized(await send_raw(port, b"\x16\x03\x01\x02\x00nonsense\r\n\r\n"))
 
 
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("size", [9_000, 1 << 20])
-async def test_an_oversized_bearer_gets_431_even_while_it_still_sends(port: int, path: str, size: int) -> None:
+async def test_an_oversized_token_gets_431_while_the_client_is_still_sending(port: int, path: str, size: int) -> None:
     header = b"Authorization: Bearer " + TOKEN * (size // len(TOKEN))
     answer = await send_raw(port, request_bytes("GET", path, header))
     assert (answer.status, json.loads(answer.body)["certainty"]) == (431, "not_done")
 
 
-async def test_the_answer_outlives_a_sender_who_sends_more_than_any_buffer_holds(port: int) -> None:
+async def test_a_431_reaches_a_client_that_overflows_all_buffers(port: int) -> None:
     answer = await send_raw(port, request_bytes("GET", "/echo", b"Authorization: Bearer " + b"x" * (12 << 20)))
     assert answer.status == 431
 
 
-async def test_a_sender_without_end_is_cut_off(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_endless_sender_is_disconnected(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(aiohttp_server, "LINGER_S", 60)
     monkeypatch.setattr(aiohttp_server, "LINGER_MAX_BYTES", 1 << 20)
     _reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -190,7 +190,7 @@ async def test_too_many_headers_get_431(port: int) -> None:
     assert answer.status == 431
 
 
-async def test_a_request_reaches_its_handler_whole(port: int, house: House) -> None:
+async def test_a_request_reaches_its_handler_unchanged(port: int, house: House) -> None:
     wanted = request_bytes(
         "POST",
         "/echo?limit=5&q=a%20b",
@@ -226,12 +226,14 @@ async def test_path_parameters_are_decoded(port: int, house: House) -> None:
         ("GET", "/ending", 503),
     ],
 )
-async def test_refusals_after_the_bearer(port: int, method: str, path: str, status: int) -> None:
+async def test_rejections_after_authentication_are_marked_not_done(
+    port: int, method: str, path: str, status: int
+) -> None:
     answer = await send_raw(port, request_bytes(method, path, GOOD))
     assert (answer.status, json.loads(answer.body)["certainty"]) == (status, "not_done")
 
 
-async def test_the_role_is_judged_before_the_body_and_after_the_path(port: int, house: House) -> None:
+async def test_checks_run_in_the_order_path_role_body_size(port: int, house: House) -> None:
     worker = b"Authorization: Bearer " + OTHER
     too_large = b"x" * 2000
     assert (await send_raw(port, request_bytes("POST", "/nowhere", worker, body=too_large))).status == 404
@@ -243,7 +245,7 @@ async def test_the_role_is_judged_before_the_body_and_after_the_path(port: int, 
     assert refused["detail"] == "The role 'worker' may not use this path; it needs: operator."
 
 
-async def test_a_body_of_unstated_length_is_cut_at_the_limit(port: int, house: House) -> None:
+async def test_a_body_without_content_length_is_limited(port: int, house: House) -> None:
     chunks = b"".join(b"64\r\n" + b"x" * 100 + b"\r\n" for _ in range(11)) + b"0\r\n\r\n"
     head = request_bytes("POST", "/echo", GOOD, b"Transfer-Encoding: chunked")
     assert (await send_raw(port, head + chunks)).status == 413
@@ -262,31 +264,31 @@ async def test_a_wrongly_framed_body_never_reaches_the_handler(port: int, house:
     assert not house.requests
 
 
-async def test_a_doubled_query_parameter_is_refused(port: int) -> None:
+async def test_a_duplicate_query_parameter_is_rejected(port: int) -> None:
     answer = await send_raw(port, request_bytes("GET", "/echo?limit=1&limit=2", GOOD))
     assert (answer.status, json.loads(answer.body)["detail"]) == (400, "The query parameter 'limit' is given twice.")
 
 
-async def test_a_problem_says_when_to_come_back(port: int) -> None:
+async def test_a_problem_response_includes_retry_after(port: int) -> None:
     answer = await send_raw(port, request_bytes("GET", "/refuse", GOOD))
     assert (answer.status, answer.headers["retry-after"]) == (503, "1")
 
 
-async def test_a_broken_handler_is_500_unknown_without_a_trace(port: int) -> None:
+async def test_a_handler_exception_is_500_unknown_without_a_traceback(port: int) -> None:
     answer = await send_raw(port, request_bytes("POST", "/broken", GOOD, body=b"body-SECRET"))
     assert (answer.status, json.loads(answer.body)["certainty"]) == (500, "unknown")
     assert b"KeyError" not in answer.body
     assert b"SECRET" not in answer.body
 
 
-async def test_fail_stop_escapes_and_answers_nothing(listener: Listener, port: int) -> None:
+async def test_fail_stop_propagates_without_a_response(listener: Listener, port: int) -> None:
     with pytest.raises(asyncio.IncompleteReadError):
         await send_raw(port, request_bytes("GET", "/stop", GOOD))
     with pytest.raises(FailStop, match="disk"):
         await listener.watch()
 
 
-async def test_nothing_of_a_token_is_logged(
+async def test_tokens_are_never_logged(
     port: int, capfd: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG)
@@ -305,7 +307,7 @@ async def test_nothing_of_a_token_is_logged(
     assert "test_listener.py" in everything
 
 
-async def test_however_often_a_caller_sends_what_nobody_can_read_the_log_says_so_once(port: int) -> None:
+async def test_repeated_malformed_requests_are_logged_once(port: int) -> None:
     with structlog.testing.capture_logs() as lines:
         for _ in range(5):
             assert (await send_raw(port, b"\0SECRET\r\n\r\n")).status == 401
@@ -317,7 +319,7 @@ async def test_however_often_a_caller_sends_what_nobody_can_read_the_log_says_so
     ]
 
 
-async def test_aiohttps_own_loggers_say_nothing_of_what_they_quote(port: int, caplog: pytest.LogCaptureFixture) -> None:
+async def test_aiohttp_loggers_do_not_leak_request_content(port: int, caplog: pytest.LogCaptureFixture) -> None:
     assert port
     with structlog.testing.capture_logs() as lines:
         for name in ["server", "web", "access", "websocket", "client", "internal"]:
@@ -327,7 +329,7 @@ async def test_aiohttps_own_loggers_say_nothing_of_what_they_quote(port: int, ca
     assert "SECRET" not in repr(lines)
 
 
-async def test_a_socket_speaks_until_its_handler_returns(port: int) -> None:
+async def test_a_websocket_echoes_messages_up_to_the_size_limit(port: int) -> None:
     headers = {"Authorization": f"Bearer {TOKEN.decode()}"}
     async with (
         aiohttp.ClientSession() as session,
@@ -351,7 +353,7 @@ async def test_an_abandoned_websocket_handshake_is_not_logged_as_an_error(port):
     assert lines == []
 
 
-async def test_a_broken_socket_handler_just_ends_the_socket(port: int) -> None:
+async def test_a_websocket_handler_exception_only_closes_the_socket(port: int) -> None:
     headers = {"Authorization": f"Bearer {TOKEN.decode()}"}
     with structlog.testing.capture_logs() as lines:
         async with aiohttp.ClientSession() as session:
@@ -364,7 +366,7 @@ async def test_a_broken_socket_handler_just_ends_the_socket(port: int) -> None:
     assert "SECRET" not in repr(lines)
 
 
-def test_a_port_in_use_is_one_clear_line_even_before_it_is_served(socket: sockets.socket) -> None:
+def test_a_port_in_use_gives_a_one_line_error_before_serving(socket: sockets.socket) -> None:
     port = socket.getsockname()[1]
     refusal = rf"^cluster listener: 127\.0\.0\.1:{port} is in use; .*\[listen\]$"
     with pytest.raises(Unfit, match=refusal), bind_socket("cluster", "127.0.0.1", port):
@@ -372,20 +374,20 @@ def test_a_port_in_use_is_one_clear_line_even_before_it_is_served(socket: socket
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "nowhere.invalid"])
-def test_an_address_of_another_host_is_one_clear_line(host: str) -> None:
+def test_binding_a_non_local_address_gives_a_one_line_error(host: str) -> None:
     refusal = rf"^cluster listener: cannot listen on {host}:0 \(.+\); correct the address under \[listen\]$"
     with pytest.raises(Unfit, match=refusal), bind_socket("cluster", host, 0):
         raise AssertionError("bound elsewhere")
 
 
-def test_an_address_that_is_given_up_is_free_again() -> None:
+def test_a_released_address_can_be_bound_again() -> None:
     with bind_socket("cluster", "127.0.0.1", 0) as first:
         port = first.getsockname()[1]
     with bind_socket("cluster", "127.0.0.1", port) as second:
         assert second.getsockname()[1] == port
 
 
-async def test_close_ends_idle_connections_and_open_requests(listener: Listener, port: int, house: House) -> None:
+async def test_close_terminates_idle_connections_and_open_requests(listener: Listener, port: int, house: House) -> None:
     _reader, idle = await asyncio.open_connection("127.0.0.1", port)
     async with asyncio.TaskGroup() as group:
         hanging = group.create_task(_expect_the_end(port))

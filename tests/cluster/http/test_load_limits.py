@@ -72,7 +72,7 @@ async def ask(session: aiohttp.ClientSession, url: str, name: str) -> tuple[int,
         return reply.status, reply.headers.get("Retry-After"), json.loads(body)["certainty"] if body else ""
 
 
-async def test_too_many_requests_of_one_and_of_all_are_refused_and_room_comes_back(socket: sockets.socket) -> None:
+async def test_per_credential_and_total_request_limits_reject_then_recover(socket: sockets.socket) -> None:
     house = House()
     async with (
         house.serving(socket, Limits(requests=3, requests_per_caller=2)) as url,
@@ -90,7 +90,7 @@ async def test_too_many_requests_of_one_and_of_all_are_refused_and_room_comes_ba
         assert (await ask(session, url, "ann"))[0] == 200
 
 
-async def test_a_connection_too_many_is_told_so_if_all_others_are_being_answered(socket: sockets.socket) -> None:
+async def test_an_excess_connection_gets_503_when_all_others_are_busy(socket: sockets.socket) -> None:
     house = House()
     async with (
         house.serving(socket, Limits(connections=2)) as url,
@@ -115,7 +115,7 @@ STRANGER = b"POST /wait HTTP/1.1\r\nHost: x\r\nContent-Length: 99\r\n\r\n"
 
 
 @pytest.mark.parametrize("sent", [b"", HALF_A_HEAD, STRANGER], ids=["nothing", "half a head", "no bearer"])
-async def test_whoever_takes_all_connections_keeps_nobody_out(socket: sockets.socket, sent: bytes) -> None:
+async def test_unauthenticated_connections_cannot_lock_out_clients(socket: sockets.socket, sent: bytes) -> None:
     """The strangers come again for each that is dropped; what is being answered goes on, and new callers get in."""
     house = House()
     async with (
@@ -137,7 +137,7 @@ async def test_whoever_takes_all_connections_keeps_nobody_out(socket: sockets.so
 
 
 @pytest.mark.slow
-async def test_whoever_does_not_read_an_answer_keeps_nobody_out(socket: sockets.socket) -> None:
+async def test_a_client_that_does_not_read_its_response_cannot_lock_out_others(socket: sockets.socket) -> None:
     house = House()
     house.body = json.dumps({"certainty": "x" * (32 << 20)}).encode()  # more than any buffer between the two holds
     async with house.serving(socket, Limits(connections=1)) as url, dialled(url) as (_, deaf):
@@ -152,7 +152,7 @@ async def test_whoever_does_not_read_an_answer_keeps_nobody_out(socket: sockets.
 HALF_A_BODY = b"POST /wait HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nContent-Length: 99\r\n\r\n{"
 
 
-async def test_half_requests_of_a_credential_hold_up_nobody_and_least_itself(socket: sockets.socket) -> None:
+async def test_incomplete_request_bodies_do_not_block_any_credential(socket: sockets.socket) -> None:
     """They take neither its requests nor, however many there are, all connections; the oldest is cut off for the next."""
     house = House()
     house.let_go.set()
@@ -171,7 +171,7 @@ async def test_half_requests_of_a_credential_hold_up_nobody_and_least_itself(soc
         assert [await until_cut(reader) for reader in readers[:14]] == [b""] * 14
 
 
-async def test_answers_that_a_credential_does_not_read_are_bounded(socket: sockets.socket) -> None:
+async def test_unread_responses_are_bounded_per_credential(socket: sockets.socket) -> None:
     house = House()
     house.let_go.set()
     house.body = b"x" * (32 << 20)  # more than any buffer between the two holds
@@ -186,7 +186,7 @@ async def test_answers_that_a_credential_does_not_read_are_bounded(socket: socke
             assert len(await until_cut(reader)) < len(house.body)
 
 
-async def test_half_a_head_is_cut_off_and_a_request_under_way_is_not(
+async def test_the_header_timeout_drops_partial_headers_but_not_active_requests(
     socket: sockets.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     house = House()
@@ -204,7 +204,7 @@ async def test_half_a_head_is_cut_off_and_a_request_under_way_is_not(
         assert await until_cut(polling) == b"", "the second request's head has a deadline too"
 
 
-async def test_a_head_that_comes_byte_by_byte_gets_no_more_time(
+async def test_trickled_headers_do_not_extend_the_header_timeout(
     socket: sockets.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(aiohttp_server, "HEADER_TIMEOUT_S", 0.2)
@@ -237,7 +237,7 @@ async def dialled(url: str) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio
             await writer.wait_closed()
 
 
-def test_a_credential_that_ends_its_requests_is_forgotten() -> None:
+def test_the_request_limiter_drops_idle_credentials() -> None:
     crowd = RequestLimiter(Limits(requests=2, requests_per_caller=2))
     for n in range(100):
         with crowd.admitted(f"p{n}"):
@@ -248,7 +248,7 @@ def test_a_credential_that_ends_its_requests_is_forgotten() -> None:
     assert (crowd._total, crowd._per_caller) == (0, {})
 
 
-def test_a_credential_has_so_much_at_once_and_then_its_pace_and_others_theirs() -> None:
+def test_the_rate_limiter_allows_a_burst_then_a_steady_rate_per_credential() -> None:
     allowance = RateLimiter(burst=3)
 
     def asks(name: str, mono_s: float, per_s: float = 2.0) -> int | None:

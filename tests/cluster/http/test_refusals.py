@@ -10,7 +10,7 @@ from fencepost.cluster.http.refusals import (
 )
 
 
-def test_the_most_frequent_are_named_and_all_are_counted() -> None:
+def test_the_most_frequent_refusals_are_listed_and_all_are_counted() -> None:
     refusals = RefusalCounter()
     for n in range(10_000):
         refusals.note(Refusal(None, f"10.0.{n % 2_000 // 250}.{n % 250}", "management"))
@@ -24,7 +24,7 @@ def test_the_most_frequent_are_named_and_all_are_counted() -> None:
     assert refusals.take() == []
 
 
-def test_no_crowd_of_strangers_and_no_other_credential_hides_what_one_was_refused() -> None:
+def test_a_flood_of_refusals_does_not_hide_another_credentials_refusal() -> None:
     refusals = RefusalCounter()
     for n in range(1_000):
         for _ in range(3):
@@ -38,7 +38,7 @@ def test_no_crowd_of_strangers_and_no_other_credential_hides_what_one_was_refuse
     assert sum(count for _, count in told) == 6_001
 
 
-def test_few_are_all_told() -> None:
+def test_repeats_of_one_refusal_are_summed() -> None:
     refusals = RefusalCounter()
     one = Refusal("tina", "127.0.0.1", "POST /v1/freeze")
     refusals.note(one)

@@ -27,7 +27,7 @@ TABLE = RouteTable(
         ("DELETE", "/cluster/relay", "relay", {}),
     ],
 )
-def test_found(method: str, path: str, target: str, params: dict[str, str]) -> None:
+def test_a_matching_route_is_found(method: str, path: str, target: str, params: dict[str, str]) -> None:
     assert TABLE.find(method, path) == (target, params)
 
 
@@ -38,12 +38,12 @@ def test_unknown_path(path: str) -> None:
     assert (refusal.value.status, refusal.value.certainty) == (404, "not_done")
 
 
-def test_unknown_method_names_the_known_ones() -> None:
+def test_an_unknown_method_lists_the_allowed_methods() -> None:
     with pytest.raises(Problem) as refusal:
         TABLE.find("PUT", "/v1/runs/r1")
     assert (refusal.value.status, refusal.value.headers["Allow"]) == (405, "GET, HEAD, POST")
 
 
-def test_two_routes_for_one_thing_are_a_fault_of_the_program() -> None:
+def test_a_duplicate_route_is_an_assertion_error() -> None:
     with pytest.raises(AssertionError, match="two routes for GET /a"):
         RouteTable([("GET", "/a", 1), ("GET", "/a", 2)])

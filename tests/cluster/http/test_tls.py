@@ -66,7 +66,7 @@ def without_certificate(issuer: ClusterCA) -> ssl.SSLContext:
     return made
 
 
-async def test_no_stranger_chooses_how_dear_a_handshake_is(issuer: ClusterCA) -> None:
+async def test_expensive_ecdh_curves_are_rejected(issuer: ClusterCA) -> None:
     async with listening(issuer.contexts("node1").for_workers) as port:
         for curve, is_taken in (("secp384r1", False), ("secp521r1", False), ("prime256v1", True)):
             caller = without_certificate(issuer)
@@ -75,7 +75,7 @@ async def test_no_stranger_chooses_how_dear_a_handshake_is(issuer: ClusterCA) ->
             assert (status != 0) == is_taken, curve
 
 
-async def test_a_bearer_counts_only_with_the_certificate_that_names_it(issuer: ClusterCA) -> None:
+async def test_a_token_requires_the_matching_client_certificate(issuer: ClusterCA) -> None:
     own, others, voters = (
         issuer.contexts(name, role).client  # type: ignore[arg-type] - the roles are right
         for name, role in (("worker1", "worker"), ("worker2", "worker"), ("worker1", "voter"))
@@ -92,18 +92,18 @@ async def test_a_bearer_counts_only_with_the_certificate_that_names_it(issuer: C
         assert (await ask(port, "invited", without_certificate(issuer)))[0] == 200, "who joins has none yet"
 
 
-async def test_voters_turn_strangers_away_before_they_say_a_word(issuer: ClusterCA) -> None:
+async def test_the_voter_listener_requires_a_client_certificate(issuer: ClusterCA) -> None:
     async with listening(issuer.contexts("node1").for_voters) as port:
         assert (await ask(port, "cluster", without_certificate(issuer)))[0] == 0
         assert (await ask(port, "cluster", issuer.contexts("node2").client))[0] == 200
 
 
-async def test_a_listener_for_anybody_asks_for_no_certificate(issuer: ClusterCA) -> None:
+async def test_a_public_listener_requests_no_client_certificate(issuer: ClusterCA) -> None:
     async with listening(issuer.contexts("node1").without_client_auth) as port:
         assert (await ask(port, "worker1", without_certificate(issuer)))[0] == 200
 
 
-async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go_on(issuer: ClusterCA) -> None:
+async def test_a_new_certificate_applies_to_new_connections_and_keeps_open_ones(issuer: ClusterCA) -> None:
     contexts, own = issuer.contexts("node1"), issuer.contexts("worker1", "worker").client
     request = f"GET / HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKENS['worker1']}\r\n\r\n".encode()
     async with listening(contexts.for_workers) as port, AsyncExitStack() as callers:
@@ -132,7 +132,7 @@ async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go
         ("bare", "it presented no certificate: configure [tls]"),
     ],
 )
-async def test_why_there_is_no_tls_is_said_once(issuer: ClusterCA, caller: str, words: str) -> None:
+async def test_a_tls_failure_reason_is_logged_once(issuer: ClusterCA, caller: str, words: str) -> None:
     other = ClusterCA()
     tls = {
         "ended": lambda: issuer.contexts("node2", later_ms=-2 * YEAR_MS).client,
@@ -151,7 +151,7 @@ async def test_why_there_is_no_tls_is_said_once(issuer: ClusterCA, caller: str, 
     assert [(line["caller"], line["why"].startswith(words)) for line in lines] == [("127.0.0.1", True)], lines
 
 
-async def test_who_speaks_tls_at_a_plain_listener_is_told_of_once(issuer: ClusterCA) -> None:
+async def test_tls_on_a_plain_http_listener_is_logged_once(issuer: ClusterCA) -> None:
     with structlog.testing.capture_logs() as lines:
         async with listening(None) as port:
             for _ in range(3):
@@ -160,7 +160,7 @@ async def test_who_speaks_tls_at_a_plain_listener_is_told_of_once(issuer: Cluste
     assert [line["why"][:45] for line in lines] == ["the client uses TLS, but this listener uses plain HTTP"[:45]]
 
 
-async def test_whoever_only_looks_whether_somebody_listens_is_no_news(issuer: ClusterCA) -> None:
+async def test_a_bare_tcp_probe_is_not_logged(issuer: ClusterCA) -> None:
     with structlog.testing.capture_logs() as lines:
         async with listening(issuer.contexts("node1").for_voters) as port:
             for _ in range(5):
@@ -171,7 +171,7 @@ async def test_whoever_only_looks_whether_somebody_listens_is_no_news(issuer: Cl
     assert lines == []
 
 
-async def test_whoever_has_shaken_hands_gives_way_to_nobody_who_does(
+async def test_new_handshakes_do_not_evict_established_connections(
     issuer: ClusterCA, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(aiohttp_server, "MAX_HANDSHAKES", 1)
@@ -193,7 +193,7 @@ async def test_whoever_has_shaken_hands_gives_way_to_nobody_who_does(
 
 @pytest.mark.parametrize(("connections", "shaking"), [(20, 4_096), (4_096, 20)])
 @pytest.mark.slow
-async def test_a_thousand_half_handshakes_hold_up_nobody(
+async def test_a_thousand_incomplete_handshakes_do_not_block_clients(
     issuer: ClusterCA, monkeypatch: pytest.MonkeyPatch, connections: int, shaking: int
 ) -> None:
     """No more of them are open than the listener bears: the oldest gives way, long before its time is up."""

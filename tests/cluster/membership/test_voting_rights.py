@@ -45,14 +45,14 @@ def configure(name: str, disk_id: str, before: dict[str, str] | None = None) -> 
         (None, 99, False),  # nobody is known to
     ],
 )
-def test_who_may_vote_stand_and_be_counted(disk: VoterDisk | None, applied_index: int, *, is_entitled: bool) -> None:
+def test_has_voting_rights(disk: VoterDisk | None, applied_index: int, *, is_entitled: bool) -> None:
     assert has_voting_rights(disk, disk_id=ONE, applied_index=applied_index) is is_entitled
 
 
 # ---- the configuration
 
 
-def test_a_change_replaces_one_disk_and_tells_a_disk_without_a_genesis_of_all_others() -> None:
+def test_a_change_replaces_one_disk_and_gives_a_joining_disk_the_configuration() -> None:
     change = Change("node3", NEW, BEFORE)
     ours = genesis_configuration(identity()).with_change(20, change)
     theirs = genesis_configuration(
@@ -66,14 +66,14 @@ def test_a_change_replaces_one_disk_and_tells_a_disk_without_a_genesis_of_all_ot
     assert [ours.is_retired("node1", disk_id) for disk_id in (ONE, THREE)] == [False, False]
 
 
-def test_of_two_changes_the_later_one_holds_and_what_the_first_one_said_of_others_stays() -> None:
+def test_successive_changes_keep_earlier_replacements() -> None:
     configuration = genesis_configuration(identity()).with_change(20, Change("node3", NEW, BEFORE))
     configuration = configuration.with_change(30, Change("node2", NEWER, BEFORE | {"node3": NEW}))
     assert configuration.disk("node3") == VoterDisk(20, NEW)
     assert configuration.disk("node2") == VoterDisk(30, NEWER)
 
 
-def test_a_disk_that_is_named_again_speaks_from_then_on_whatever_was_before() -> None:
+def test_a_retired_disk_that_is_named_again_becomes_current() -> None:
     """No leader of ours writes that; but what is committed means the same to all."""
     configuration = (
         genesis_configuration(identity())
@@ -84,14 +84,14 @@ def test_a_disk_that_is_named_again_speaks_from_then_on_whatever_was_before() ->
     assert configuration.is_retired("node3", NEW)
 
 
-def test_a_disk_made_later_knows_nobody_before_an_entry_tells_it() -> None:
+def test_a_replacement_disk_starts_with_an_empty_configuration() -> None:
     assert (
         genesis_configuration(replacement_identity(cluster_id=CLUSTER, name="node3", disk_id=NEW, members=BEFORE))
         == Configuration()
     )
 
 
-def test_a_change_survives_its_journey_and_what_is_none_is_no_command() -> None:
+def test_a_change_round_trips_and_a_malformed_one_is_invalid() -> None:
     change = Change("node3", NEW, BEFORE)
     assert decode_change(encode_change(change)) == change
     assert is_valid_entry(configure("node3", NEW))
@@ -116,7 +116,7 @@ def voting_rights(holding: Holding) -> VotingRights:
     return VotingRights(identity("node3"), holding, holding)
 
 
-def test_an_entry_in_the_log_is_in_force_before_it_is_applied_and_not_after_it_is_gone() -> None:
+def test_a_configuration_entry_takes_effect_on_append_and_ends_on_truncation() -> None:
     holding = Holding(genesis_configuration(identity()), 19)
     mine = voting_rights(holding)
     mine.record_peer_disk("node2", TWO)
@@ -137,7 +137,7 @@ def test_an_entry_in_the_log_is_in_force_before_it_is_applied_and_not_after_it_i
     assert mine.no_vote_reason is None
 
 
-def test_an_entry_that_is_applied_is_not_taken_a_second_time_from_the_log() -> None:
+def test_an_applied_configuration_entry_is_not_reapplied_from_the_log() -> None:
     configuration = (
         genesis_configuration(identity())
         .with_change(20, Change("node2", NEW, BEFORE))
@@ -151,7 +151,7 @@ def test_an_entry_that_is_applied_is_not_taken_a_second_time_from_the_log() -> N
     assert mine.retired_disk_error("node2", ONE) is None, "a disk that nobody has heard of may follow"
 
 
-def test_what_an_earlier_disk_said_of_itself_is_not_held_for_the_next_ones_word() -> None:
+def test_a_new_disk_does_not_inherit_the_applied_index_of_the_old_one() -> None:
     mine = voting_rights(Holding(genesis_configuration(identity()).with_change(20, Change("node2", NEW, BEFORE)), 19))
     assert mine.record_peer_disk("node2", TWO)
     mine.record_applied_index("node2", 99)
@@ -167,7 +167,7 @@ def test_what_an_earlier_disk_said_of_itself_is_not_held_for_the_next_ones_word(
     ("disk_id", "told", "word"),
     [(TWO, 99, "retired"), (NEW, 19, "catching_up"), (NEW, 20, "voter"), (NEWER, 99, "not_accepted")],
 )
-def test_what_a_linked_disk_is_worth_in_a_word(disk_id: str, told: int, word: str) -> None:
+def test_voting_status_of_a_connected_disk(disk_id: str, told: int, word: str) -> None:
     mine = voting_rights(Holding(genesis_configuration(identity()).with_change(20, Change("node2", NEW, BEFORE)), 30))
     mine.record_peer_disk("node2", disk_id)
     mine.record_applied_index("node2", told)
@@ -177,7 +177,7 @@ def test_what_a_linked_disk_is_worth_in_a_word(disk_id: str, told: int, word: st
 # ---- on disk
 
 
-def test_the_log_keeps_its_configuring_entries_at_hand_through_everything(tmp_path: Path) -> None:
+def test_the_log_tracks_configuration_entries_across_restart_and_compaction(tmp_path: Path) -> None:
     create_disk(tmp_path / "disk", identity())
     path = tmp_path / "disk" / "raft.db"
     log = LogStore(path)
@@ -199,7 +199,7 @@ def test_the_log_keeps_its_configuring_entries_at_hand_through_everything(tmp_pa
     log.close()
 
 
-def test_the_checkpoint_remembers_every_disk_that_was_named(tmp_path: Path) -> None:
+def test_the_checkpoint_stores_every_disk_that_was_ever_configured(tmp_path: Path) -> None:
     create_disk(tmp_path / "disk", identity())
     path = tmp_path / "disk" / "checkpoint.db"
     store = CheckpointStore(path, identity(), AppendMachine())
@@ -219,7 +219,7 @@ def test_the_checkpoint_remembers_every_disk_that_was_named(tmp_path: Path) -> N
     copied.close()
 
 
-def test_a_joining_disk_is_made_and_read_back_as_one_that_was_not_there_at_genesis(tmp_path: Path) -> None:
+def test_a_replacement_identity_round_trips_and_is_not_an_original_disk(tmp_path: Path) -> None:
     made = replacement_identity(cluster_id=CLUSTER, name="node3", disk_id=NEW, members=BEFORE)
     create_disk(tmp_path / "disk", made)
     assert read_identity(tmp_path / "disk") == made
@@ -253,12 +253,12 @@ LEADER_VIEW = LeaderView("node1", frozenset(BEFORE), CONFIGURATION, 20, {"node2"
         ({"configuration": CONFIGURATION.with_change(19, Change("node3", NEW, BEFORE)).with_change(20, Change("node3", NEWER, BEFORE))}, "replaced earlier"),
     ],
 )  # fmt: skip
-def test_when_a_replacement_is_refused_and_in_which_words(change: dict[str, object], words: str | None) -> None:
+def test_replacement_error_messages(change: dict[str, object], words: str | None) -> None:
     why = replacement_error("node3", NEW, dataclasses.replace(LEADER_VIEW, **change))
     assert why is None if words is None else words in str(why)
 
 
-def test_a_disk_that_nobody_accepted_names_the_way_also_for_when_all_are_lost() -> None:
+def test_an_unaccepted_disk_suggests_replace_or_restore() -> None:
     own = dataclasses.replace(identity("node3"), disk_id=NEW)
     trouble = str(VotingRights(own, *[Holding(genesis_configuration(identity()), 30)] * 2).no_vote_reason)
     assert f"`fencepost voter replace node3 --disk {NEW}` against another voter" in trouble

@@ -44,32 +44,32 @@ def test_a_batch_at_the_end_is_appended() -> None:
     assert [entry.index for entry in verdict.new_entries] == [4, 5]
 
 
-def test_a_shorter_batch_sent_again_truncates_nothing() -> None:
+def test_a_resent_shorter_batch_truncates_nothing() -> None:
     verdict = check_append(batch(1, 0, 1), Log([0, 1, 1, 1]))
     assert verdict == Accepted(truncate_from=None, new_entries=(), matched=2, commit_index=1)
 
 
-def test_a_heartbeat_truncates_nothing_and_acknowledges_only_what_it_names() -> None:
+def test_a_heartbeat_truncates_nothing_and_matches_only_up_to_its_index() -> None:
     verdict = check_append(batch(2, 1, commit=4), Log([0, 1, 1, 1]))
     assert verdict == Accepted(truncate_from=None, new_entries=(), matched=2, commit_index=2)
 
 
-def test_only_a_real_conflict_truncates_and_from_there_only() -> None:
+def test_a_conflict_truncates_only_from_the_conflicting_entry() -> None:
     verdict = check_append(batch(1, 0, 1, 2, 2), Log([0, 1, 1, 1, 1]))
     assert isinstance(verdict, Accepted)
     assert (verdict.truncate_from, verdict.matched) == (3, 4)
 
 
-def test_a_gap_asks_for_what_follows_our_end() -> None:
+def test_a_gap_requests_entries_after_the_end_of_the_log() -> None:
     assert check_append(batch(9, 2), Log([0, 1, 1])) == Conflict(4)
 
 
-def test_a_conflict_skips_the_whole_term_but_not_what_is_committed() -> None:
+def test_a_conflict_skips_the_whole_term_but_not_committed_entries() -> None:
     assert check_append(batch(5, 3), Log([0, 1, 2, 2, 2])) == Conflict(3)
     assert check_append(batch(5, 3), Log([0, 1, 2, 2, 2], commit_index=3)) == Conflict(4)
 
 
-def test_a_leader_that_contradicts_what_is_committed_stops_the_voter() -> None:
+def test_a_leader_that_contradicts_committed_entries_stops_the_voter() -> None:
     with pytest.raises(FailStop):
         check_append(batch(2, 9), Log([0, 1, 1], commit_index=3))
     with pytest.raises(FailStop):

@@ -44,13 +44,13 @@ def harness(tmp_path: Path) -> Bench:
     return Bench(tmp_path)
 
 
-def test_who_follows_nobody_applies_what_is_committed_at_once_and_nothing_beyond(harness: Bench) -> None:
+def test_a_non_follower_applies_committed_entries_immediately(harness: Bench) -> None:
     assert harness.tick(7, follows=False) == 6
     assert not harness.applying.must_apply_now(follows=False)
     assert harness.tick(7, follows=False) == 0
 
 
-def test_what_is_committed_and_not_on_this_disk_waits(harness: Bench) -> None:
+def test_committed_entries_are_not_applied_before_they_are_on_disk(harness: Bench) -> None:
     harness.log.append(b"\x00late", 22, 1)
     assert harness.tick(22, follows=False) == 20
     harness.log.sync()
@@ -66,7 +66,7 @@ def test_a_tick_is_bounded_in_entries_and_in_bytes(harness: Bench, monkeypatch: 
     assert harness.tick(21, follows=False) == 1, "at least one, or it never goes on"
 
 
-def test_a_follower_lets_entries_lie_for_two_seconds_and_then_applies_all_of_them(
+def test_a_follower_defers_applying_for_two_seconds_then_applies_everything(
     harness: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(applying, "MAX_ENTRIES_PER_TICK", 3)
@@ -81,7 +81,7 @@ def test_a_follower_lets_entries_lie_for_two_seconds_and_then_applies_all_of_the
     assert harness.tick(10) == 1
 
 
-def test_what_has_just_come_is_acknowledged_before_more_is_applied(harness: Bench) -> None:
+def test_new_entries_are_acknowledged_before_more_are_applied(harness: Bench) -> None:
     assert harness.tick(21) == 0, "it may lie"
     harness.pass_s(9.0)
     harness.log.append(b"\x00new", 22, 1)
@@ -105,13 +105,13 @@ def test_a_follower_is_never_far_behind(harness: Bench, monkeypatch: pytest.Monk
     assert [harness.tick(8), harness.tick(9)] == [0, 3], "entries of 100 bytes each"
 
 
-def test_what_a_follower_lets_lie_is_less_than_half_a_second_of_work() -> None:
+def test_deferred_entries_are_less_than_half_a_second_of_work() -> None:
     """As it was measured: 0.2 ms for a run from its making to its end, in 1,118 bytes; 0.21 ms for a command that makes one."""
     assert applying.MAX_DEFERRED_BYTES / 1118 * 0.2e-3 < 0.45
     assert applying.MAX_DEFERRED_ENTRIES * 0.21e-3 < 0.45
 
 
-def test_an_entry_that_says_who_counts_does_not_lie_and_a_no_op_does(harness: Bench) -> None:
+def test_a_no_op_is_deferred_but_a_configuration_entry_is_not(harness: Bench) -> None:
     harness.log.append(NO_OP, 22, 1)
     harness.log.append(CONFIGURE + encode_change(Change("node2", "d" * 32, {})), 23, 1)
     harness.log.sync()
@@ -120,7 +120,7 @@ def test_an_entry_that_says_who_counts_does_not_lie_and_a_no_op_does(harness: Be
     assert harness.tick(23) == 2
 
 
-def test_who_reads_has_all_that_is_committed_by_then_applied(harness: Bench) -> None:
+def test_a_read_applies_all_committed_entries(harness: Bench) -> None:
     assert harness.tick(4) == 0
     assert harness.applying.catch_up() == 4
     assert harness.tick(4) == 3
@@ -133,7 +133,7 @@ def try_out(harness: Bench, *indices: int) -> None:
             assert trial.try_apply(harness.log.entry(index).command) is None
 
 
-def test_a_batch_that_was_tried_is_applied_whole_however_large(harness: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_trial_batch_is_applied_whole_regardless_of_size(harness: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applying, "MAX_ENTRIES_PER_TICK", 2)
     try_out(harness, 2, 3, 4, 5, 6)
     assert harness.tick(1, follows=False) == 0
@@ -141,7 +141,7 @@ def test_a_batch_that_was_tried_is_applied_whole_however_large(harness: Bench, m
     assert harness.tick(6, follows=False) == 5
 
 
-def test_a_part_of_a_batch_that_is_committed_does_not_wait_for_the_rest(harness: Bench) -> None:
+def test_the_committed_part_of_a_batch_is_applied_without_the_rest(harness: Bench) -> None:
     """The rest may need it: a disk that an entry names counts once that entry is applied."""
     try_out(harness, 2, 3, 4)
     assert harness.tick(3, follows=False) == 2

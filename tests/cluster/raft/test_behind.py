@@ -58,7 +58,7 @@ def test_a_follower_acknowledges_at_once_and_applies_later(harness: ReplicaHarne
     assert harness.replica.read(appended) == ["a", "b"]
 
 
-def test_a_follower_catches_up_as_soon_as_it_asks_for_votes(harness: ReplicaHarness) -> None:
+def test_a_follower_catches_up_when_it_starts_an_election(harness: ReplicaHarness) -> None:
     follow(harness)
     harness.replica.disconnected(harness.links["node2"])
     harness.replica.on_connection_refused("node2")
@@ -67,14 +67,14 @@ def test_a_follower_catches_up_as_soon_as_it_asks_for_votes(harness: ReplicaHarn
     assert harness.replica.leadership.role == "follower"
 
 
-def test_a_follower_that_is_bidden_to_take_over_catches_up(harness: ReplicaHarness) -> None:
+def test_a_leadership_transfer_target_catches_up(harness: ReplicaHarness) -> None:
     follow(harness)
     harness.receive("node2", 1, TimeoutNow())
     assert calls(harness) == [b"a", b"b"]
     assert harness.links["node3"].sent(RequestVote)
 
 
-def test_what_a_killed_follower_had_not_applied_its_next_life_applies(harness: ReplicaHarness) -> None:
+def test_a_killed_follower_applies_deferred_entries_after_restart(harness: ReplicaHarness) -> None:
     follow(harness)
     harness.replica.close()
     harness.open()
@@ -82,14 +82,14 @@ def test_what_a_killed_follower_had_not_applied_its_next_life_applies(harness: R
     assert harness.replica.read(appended) == ["a", "b"]
 
 
-def test_a_follower_on_a_full_disk_lets_nobody_wait_for_its_tables(harness: ReplicaHarness) -> None:
+def test_reads_on_a_follower_with_a_full_disk_do_not_wait(harness: ReplicaHarness) -> None:
     follow(harness)
     harness.free_bytes = 0
     harness.replica.tick()
     assert not harness.replica.read_must_wait(harness.replica.catch_up())
 
 
-def test_while_a_tick_waits_for_its_disk_tables_and_status_agree(harness: ReplicaHarness) -> None:
+def test_tables_and_status_agree_while_a_tick_waits_for_a_flush(harness: ReplicaHarness) -> None:
     follow(harness)
     harness.replica.catch_up()
     harness.replica.received(
@@ -120,7 +120,7 @@ def test_a_leader_applies_a_command_once(harness: ReplicaHarness) -> None:
     assert (calls(harness), harness.replica.read(appended)) == ([b"work"], ["work"])
 
 
-def test_what_waits_for_its_commit_is_gone_when_leadership_ends_and_comes_back_if_it_is_committed(
+def test_an_uncommitted_trial_is_rolled_back_when_leadership_ends(
     harness: ReplicaHarness,
 ) -> None:
     term = become_leader(harness)
@@ -135,7 +135,7 @@ def test_what_waits_for_its_commit_is_gone_when_leadership_ends_and_comes_back_i
     assert harness.checkpoint.applied_index == 4
 
 
-def test_a_leader_whose_disk_fills_up_gives_up_what_waits(harness: ReplicaHarness) -> None:
+def test_a_leader_whose_disk_fills_up_rolls_back_its_trial(harness: ReplicaHarness) -> None:
     become_leader(harness)
     harness.replica.propose(b"mine", lambda _: None)
     harness.replica.tick()
@@ -144,7 +144,7 @@ def test_a_leader_whose_disk_fills_up_gives_up_what_waits(harness: ReplicaHarnes
     assert (harness.replica.leadership.role, harness.checkpoint.entries_in_trial) == ("follower", 0)
 
 
-def test_what_is_committed_of_a_batch_is_answered_without_the_rest(harness: ReplicaHarness) -> None:
+def test_committed_proposals_of_a_batch_are_answered_without_the_rest(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     heard: list[Outcome] = []
     for command in (b"a", b"b", b"c"):
@@ -172,7 +172,7 @@ def test_a_new_leader_takes_its_first_proposal_once_it_has_applied_everything(ha
     assert calls(harness) == [b"a", b"b", b"c"]
 
 
-def test_a_read_that_finds_the_disk_broken_ends_the_voter_before_it_writes_again(harness: ReplicaHarness) -> None:
+def test_a_storage_failure_during_a_read_stops_the_voter_before_it_writes(harness: ReplicaHarness) -> None:
     follow(harness)
     harness.catch_up()
     harness.receive("node2", 1, Append(5, 4, 1, ((1, b"\x00c"),)))
@@ -189,7 +189,7 @@ def test_a_read_that_finds_the_disk_broken_ends_the_voter_before_it_writes_again
     assert harness.replica.read(appended) == ["a", "b", "c"]
 
 
-def test_a_leader_that_always_has_a_command_under_way_is_read_all_the_same(harness: ReplicaHarness) -> None:
+def test_continuous_proposals_do_not_starve_reads(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     harness.replica.propose(b"a", lambda _: None)
     harness.replica.tick()
@@ -203,7 +203,7 @@ def test_a_leader_that_always_has_a_command_under_way_is_read_all_the_same(harne
         assert harness.checkpoint.entries_in_trial == 1
 
 
-def test_a_disk_that_fails_at_the_very_end_keeps_no_voter_from_closing(harness: ReplicaHarness) -> None:
+def test_a_storage_failure_does_not_prevent_closing(harness: ReplicaHarness) -> None:
     follow(harness)
     harness.catch_up()
     harness.checkpoint._db.execute("DROP TABLE appended")

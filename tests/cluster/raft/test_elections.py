@@ -23,7 +23,7 @@ def at(seconds: float, view: VoterView = LATE) -> VoterView:
 # ---- standing only with leave
 
 
-def test_a_voter_that_is_late_asks_before_it_stands_and_its_term_stays() -> None:
+def test_a_timed_out_voter_runs_a_pre_vote_without_raising_its_term() -> None:
     mine = elections()
     assert mine.tick(replace(LATE, deadline_s=100.1), may_campaign=True) == ElectionStep(100.1)
     assert mine.tick(LATE, may_campaign=True) == ElectionStep(100.0 + TIMEOUT_S, PreVote(9, 3))
@@ -38,7 +38,7 @@ def test_a_voter_that_is_late_asks_before_it_stands_and_its_term_stays() -> None
     assert mine.tick(waiting, may_campaign=True) == ElectionStep(100.4), "leave is used up"
 
 
-def test_leave_for_another_term_or_of_an_earlier_round_is_none() -> None:
+def test_pre_votes_for_another_term_or_round_are_ignored() -> None:
     mine = elections()
     mine.handle_message(LATE, "node1", 4, WouldVote(5))
     mine.tick(LATE, may_campaign=True)
@@ -55,7 +55,7 @@ def test_leave_for_another_term_or_of_an_earlier_round_is_none() -> None:
     assert mine.tick(later, may_campaign=True) == ElectionStep(101.0)
 
 
-def test_a_leader_that_speaks_ends_the_round() -> None:
+def test_leader_contact_cancels_the_pre_vote_round() -> None:
     mine = elections()
     mine.tick(LATE, may_campaign=True)
     mine.handle_message(LATE, "node1", 4, WouldVote(5))
@@ -64,7 +64,7 @@ def test_a_leader_that_speaks_ends_the_round() -> None:
     assert mine.tick(replace(LATE, deadline_s=101.0), may_campaign=True) == ElectionStep(101.0)
 
 
-def test_leave_that_a_candidate_had_for_the_next_term_is_void_once_it_has_won_this_one() -> None:
+def test_winning_an_election_discards_pre_votes_for_the_next_term() -> None:
     """Else it would raise the term as soon as it steps down, however long after."""
     mine, waiting = elections(), replace(LATE, role="candidate")
     assert mine.tick(waiting, may_campaign=True).pre_vote is not None
@@ -74,25 +74,25 @@ def test_leave_that_a_candidate_had_for_the_next_term_is_void_once_it_has_won_th
     assert mine.tick(replace(LATE, deadline_s=101.0), may_campaign=True) == ElectionStep(101.0)
 
 
-def test_a_lone_voter_needs_nobody() -> None:
+def test_a_lone_voter_needs_no_pre_votes() -> None:
     assert elections("node1", ("node1",)).tick(LATE, may_campaign=True).deadline_s == NOW
 
 
-def test_who_may_not_stand_asks_nobody() -> None:
+def test_a_voter_that_may_not_campaign_sends_no_pre_vote() -> None:
     assert elections().tick(LATE, may_campaign=False) == ElectionStep(100.0 + TIMEOUT_S)
 
 
-def test_a_leader_never_stands() -> None:
+def test_a_leader_never_campaigns() -> None:
     assert elections().tick(replace(LATE, role="leader"), may_campaign=True) == ElectionStep(100.0)
 
 
-def test_a_stall_pushes_the_own_deadline_out() -> None:
+def test_a_stall_extends_the_election_deadline() -> None:
     mine = elections()
     assert mine.tick(at(0.2), may_campaign=True) == ElectionStep(100.2 + TIMEOUT_S / 2)
     assert mine.tick(replace(at(0.3), deadline_s=100.25), may_campaign=True).pre_vote is not None
 
 
-def test_who_was_not_due_before_has_not_stalled() -> None:
+def test_sleeping_for_the_scheduled_interval_is_not_a_stall() -> None:
     late = replace(at(0.29), deadline_s=100.2)
     assert elections().tick(late, may_campaign=True, interval_s=0.15).pre_vote is not None
     assert elections().tick(late, may_campaign=True, interval_s=0.1).pre_vote is None
@@ -112,13 +112,11 @@ def test_who_was_not_due_before_has_not_stalled() -> None:
         (PreVote(9, 3), 3, (Alive(),)),
     ],
 )
-def test_the_answer_to_a_pre_vote_is_what_the_vote_would_be(
-    asking: PreVote, term: int, answer: tuple[object, ...]
-) -> None:
+def test_a_pre_vote_is_answered_like_the_real_vote(asking: PreVote, term: int, answer: tuple[object, ...]) -> None:
     assert elections().handle_message(LATE, "node1", term, asking) == answer
 
 
-def test_a_voter_sticks_to_the_leader_that_it_hears() -> None:
+def test_a_voter_rejects_candidates_while_its_leader_is_reachable() -> None:
     mine = elections()
     mine.record_leader_contact("node1", 100.0)
     for request in (RequestVote(99, 4), RequestVote(99, 4, by_leader_transfer=False)):
@@ -129,7 +127,7 @@ def test_a_voter_sticks_to_the_leader_that_it_hears() -> None:
     assert mine.handle_message(at(0.31), "node3", 4, PreVote(99, 4)) == (WouldVote(5),)
 
 
-def test_a_leader_sticks_to_itself_while_a_majority_answers() -> None:
+def test_a_leader_rejects_candidates_while_a_majority_responds() -> None:
     fresh, stale = 100.0, 99.0
     leading = replace(LATE, role="leader")
     assert elections().has_live_leader(replace(leading, answered_s=(fresh, fresh, stale, stale)))
@@ -148,7 +146,7 @@ def test_a_leader_sticks_to_itself_while_a_majority_answers() -> None:
         (3, None, RequestVote(9, 3, by_leader_transfer=True), Alive()),
     ],
 )
-def test_one_vote_a_term_for_a_log_that_lacks_nothing(
+def test_one_vote_per_term_and_only_for_an_up_to_date_log(
     term: int, voted_for: str | None, asking: RequestVote, verdict: Vote | Alive
 ) -> None:
     assert elections().decide_vote(LATE, "node3", term, asking, voted_for) == verdict
@@ -157,7 +155,7 @@ def test_one_vote_a_term_for_a_log_that_lacks_nothing(
 # ---- a leader that is gone
 
 
-def test_stickiness_lapses_on_own_evidence_about_the_own_leader_only() -> None:
+def test_stickiness_ends_only_when_the_current_leader_is_seen_gone() -> None:
     mine = elections()
     mine.record_leader_contact("node1", 100.0)
     assert mine.record_leader_gone("node3", at(0.1)) is None
@@ -168,7 +166,7 @@ def test_stickiness_lapses_on_own_evidence_about_the_own_leader_only() -> None:
     assert mine.has_live_leader(at(0.1)), "it speaks: it is not gone"
 
 
-def test_those_that_see_the_same_leader_gone_stand_one_after_the_other() -> None:
+def test_campaigns_are_staggered_after_the_leader_is_gone() -> None:
     waiting = replace(LATE, deadline_s=101.0)
     starts = []
     for name in FIVE[1:]:
@@ -181,13 +179,13 @@ def test_those_that_see_the_same_leader_gone_stand_one_after_the_other() -> None
     assert first.record_leader_gone("node3", waiting) == 100.0
 
 
-def test_a_leader_does_not_stand_because_the_one_it_followed_before_is_gone() -> None:
+def test_a_leader_ignores_that_its_predecessor_is_gone() -> None:
     mine = elections()
     mine.record_leader_contact("node1", 100.0)
     assert mine.record_leader_gone("node1", replace(LATE, role="leader")) is None
 
 
-def test_who_knows_the_leader_gone_asks_again_soon_but_not_for_ever() -> None:
+def test_fast_pre_vote_retries_after_leader_loss_are_time_limited() -> None:
     mine = elections("node1")
     mine.record_leader_contact("node3", 100.0)
     mine.record_leader_gone("node3", LATE)
@@ -202,7 +200,7 @@ def test_who_knows_the_leader_gone_asks_again_soon_but_not_for_ever() -> None:
 # ---- bidden by the leader
 
 
-def test_a_bidden_voter_stands_at_once_and_says_so_once() -> None:
+def test_timeout_now_starts_one_immediate_transfer_election() -> None:
     mine, waiting = elections(), replace(LATE, deadline_s=101.0)
     mine.record_leader_contact("node1", 100.0)
     mine.handle_message(waiting, "node1", 4, TimeoutNow())
@@ -211,7 +209,7 @@ def test_a_bidden_voter_stands_at_once_and_says_so_once() -> None:
     assert mine.tick(waiting, may_campaign=True) == ElectionStep(101.0)
 
 
-def test_a_bid_is_void_once_another_term_has_begun() -> None:
+def test_timeout_now_is_discarded_in_a_later_term() -> None:
     mine = elections()
     mine.record_leader_contact("node1", 100.0)
     mine.handle_message(LATE, "node1", 4, TimeoutNow())
@@ -223,7 +221,7 @@ def test_a_bid_is_void_once_another_term_has_begun() -> None:
 @pytest.mark.parametrize(
     ("peer", "term", "role"), [("node3", 4, "follower"), ("node1", 3, "follower"), ("node1", 4, "candidate")]
 )
-def test_only_the_leader_of_this_term_bids(peer: str, term: int, role: str) -> None:
+def test_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: int, role: str) -> None:
     mine, waiting = elections(), replace(LATE, deadline_s=101.0, role=role)
     mine.record_leader_contact("node1", 100.0)
     mine.handle_message(waiting, peer, term, TimeoutNow())
@@ -244,24 +242,24 @@ MUTE = replace(LATE, may_vote=False)
 
 
 @pytest.mark.parametrize(("term", "by_leader_transfer"), [(4, False), (5, False), (5, True)])
-def test_who_has_no_say_votes_for_nobody_but_adopts_the_term(term: int, *, by_leader_transfer: bool) -> None:
+def test_a_non_voter_grants_no_vote_but_adopts_the_term(term: int, *, by_leader_transfer: bool) -> None:
     request = RequestVote(99, 4, by_leader_transfer)
     assert elections().decide_vote(LATE, "node3", term, request, None) == Vote()
     assert elections().decide_vote(MUTE, "node3", term, request, None) == Alive()
 
 
-def test_who_has_no_say_still_sticks_to_its_leader() -> None:
+def test_a_non_voter_keeps_leader_stickiness() -> None:
     mine = elections()
     mine.record_leader_contact("node1", 100.0)
     assert mine.decide_vote(at(0.1, MUTE), "node3", 5, RequestVote(99, 4), None) is None
 
 
-def test_who_has_no_say_does_not_say_that_it_would_vote_but_tells_its_term() -> None:
+def test_a_non_voter_grants_no_pre_vote_but_reports_its_term() -> None:
     assert elections().handle_message(MUTE, "node1", 4, PreVote(99, 4)) == ()
     assert elections().handle_message(MUTE, "node1", 3, PreVote(99, 4)) == (Alive(),)
 
 
-def test_who_has_no_say_stands_neither_late_nor_with_leave_nor_when_its_leader_is_gone() -> None:
+def test_a_non_voter_never_campaigns() -> None:
     mine = elections("node1")
     mine.record_leader_contact("node3", 100.0)
     mine.record_leader_gone("node3", MUTE)
@@ -276,14 +274,14 @@ def test_who_has_no_say_stands_neither_late_nor_with_leave_nor_when_its_leader_i
     )
 
 
-def test_a_bid_to_who_has_no_say_is_void_also_once_it_has_one() -> None:
+def test_timeout_now_sent_to_a_non_voter_stays_void_after_it_gains_rights() -> None:
     mine, waiting = elections(), replace(LATE, deadline_s=101.0)
     mine.record_leader_contact("node1", 100.0)
     mine.handle_message(replace(waiting, may_vote=False), "node1", 4, TimeoutNow())
     assert mine.tick(waiting, may_campaign=True) == ElectionStep(101.0)
 
 
-def test_a_bid_is_void_if_the_say_is_lost_before_it_is_heeded() -> None:
+def test_timeout_now_is_discarded_if_voting_rights_are_lost_first() -> None:
     mine, waiting = elections(), replace(LATE, deadline_s=101.0)
     mine.record_leader_contact("node1", 100.0)
     mine.handle_message(waiting, "node1", 4, TimeoutNow())

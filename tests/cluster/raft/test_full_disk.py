@@ -64,7 +64,7 @@ def said(harness: ReplicaHarness) -> list[Message]:
     return [frame.message for link in harness.links.values() for kind in ELECTION for frame in link.sent(kind)]
 
 
-def test_it_never_stands_nor_asks_whether_it_may(harness: ReplicaHarness) -> None:
+def test_a_full_voter_neither_campaigns_nor_sends_pre_votes(harness: ReplicaHarness) -> None:
     fill(harness)
     harness.wait(5.0)
     harness.replica.disconnected(harness.links["node2"])
@@ -75,7 +75,7 @@ def test_it_never_stands_nor_asks_whether_it_may(harness: ReplicaHarness) -> Non
     assert harness.replica.leader is None, "it knows all the same that the leader is gone"
 
 
-def test_leave_that_came_before_is_not_used(harness: ReplicaHarness) -> None:
+def test_a_full_voter_discards_pre_votes_it_received_earlier(harness: ReplicaHarness) -> None:
     harness.wait(1.3)
     harness.receive("node3", 3, WouldVote(4), tick=False)
     fill(harness)
@@ -84,7 +84,7 @@ def test_leave_that_came_before_is_not_used(harness: ReplicaHarness) -> None:
 
 
 @pytest.mark.parametrize("asking", [PreVote(9, 9), RequestVote(9, 9), RequestVote(9, 9, by_leader_transfer=True)])
-def test_it_votes_for_nobody_says_so_to_nobody_and_adopts_no_term(harness: ReplicaHarness, asking: Message) -> None:
+def test_a_full_voter_grants_no_votes_and_adopts_no_term(harness: ReplicaHarness, asking: Message) -> None:
     fill(harness)
     harness.wait(2.0)  # nothing to stick to any more
     harness.receive("node3", 9, asking)
@@ -92,14 +92,14 @@ def test_it_votes_for_nobody_says_so_to_nobody_and_adopts_no_term(harness: Repli
     assert (harness.replica.leadership.term, harness.log.term) == (3, 3)
 
 
-def test_no_later_term_is_adopted_from_any_answer(harness: ReplicaHarness) -> None:
+def test_a_full_voter_adopts_no_term_from_responses(harness: ReplicaHarness) -> None:
     fill(harness)
     for answer in (Alive(), Matched(2), Conflict(2), Vote(), WouldVote(10)):
         harness.receive("node3", 9, answer)
     assert harness.replica.leadership.term == 3
 
 
-def test_it_is_no_heir_not_even_once_there_is_room(harness: ReplicaHarness) -> None:
+def test_a_full_voter_ignores_timeout_now_even_after_space_is_freed(harness: ReplicaHarness) -> None:
     fill(harness)
     harness.receive("node2", 3, TimeoutNow())
     empty(harness)
@@ -108,7 +108,7 @@ def test_it_is_no_heir_not_even_once_there_is_room(harness: ReplicaHarness) -> N
     assert (harness.replica.leadership.role, harness.replica.leadership.term) == ("follower", 3)
 
 
-def test_a_doubt_of_its_tables_waits_for_room(harness: ReplicaHarness) -> None:
+def test_a_corruption_mark_is_persisted_once_space_is_freed(harness: ReplicaHarness) -> None:
     def kept() -> object:
         return harness.log._db.execute("SELECT doubt FROM raft_state").fetchone()[0]
 
@@ -120,7 +120,7 @@ def test_a_doubt_of_its_tables_waits_for_room(harness: ReplicaHarness) -> None:
     assert kept() == harness.log.corruption
 
 
-def test_it_appends_nothing_and_heeds_who_leads(harness: ReplicaHarness) -> None:
+def test_a_full_voter_appends_nothing_but_tracks_the_leader(harness: ReplicaHarness) -> None:
     fill(harness)
     last_index = harness.log.last_index
     harness.receive("node3", 5, Append(3, 2, 3, ((5, NO_OP),)))
@@ -131,7 +131,7 @@ def test_it_appends_nothing_and_heeds_who_leads(harness: ReplicaHarness) -> None
     assert (harness.replica.leader, harness.links["node2"].sent(Full)) == ("node3", []), "an older leader is none"
 
 
-def test_with_room_again_it_sticks_to_the_leader_that_it_heeded(harness: ReplicaHarness) -> None:
+def test_leader_stickiness_holds_after_space_is_freed(harness: ReplicaHarness) -> None:
     fill(harness)
     harness.wait(5.0)
     harness.receive("node2", 3, Append(2, 2, 3, ()))
@@ -144,7 +144,7 @@ def test_with_room_again_it_sticks_to_the_leader_that_it_heeded(harness: Replica
     assert harness.links["node2"].sent(Matched)
 
 
-def test_with_room_again_it_first_reads_then_stands_as_others_do(harness: ReplicaHarness) -> None:
+def test_after_space_is_freed_a_voter_waits_a_timeout_before_campaigning(harness: ReplicaHarness) -> None:
     fill(harness)
     harness.wait(5.0)
     empty(harness)
@@ -155,7 +155,7 @@ def test_with_room_again_it_first_reads_then_stands_as_others_do(harness: Replic
     assert harness.replica.leadership.role == "candidate"
 
 
-def test_a_candidate_gives_up_and_no_vote_makes_it_leader(harness: ReplicaHarness) -> None:
+def test_a_candidate_whose_disk_fills_up_becomes_a_follower(harness: ReplicaHarness) -> None:
     harness.wait(1.3)
     harness.receive("node3", 3, WouldVote(4))
     assert harness.replica.leadership.role == "candidate"
@@ -164,7 +164,7 @@ def test_a_candidate_gives_up_and_no_vote_makes_it_leader(harness: ReplicaHarnes
     assert harness.replica.leadership.role == "follower"
 
 
-def test_a_leader_in_the_middle_of_a_handover_resigns_and_the_wish_does_not_outlive_it(harness: ReplicaHarness) -> None:
+def test_a_full_disk_ends_leadership_and_cancels_a_pending_transfer(harness: ReplicaHarness) -> None:
     term = lead(harness)
     harness.replica.propose(b"work", lambda _: None)
     harness.replica.transfer_leadership()
@@ -187,7 +187,7 @@ def test_a_leader_in_the_middle_of_a_handover_resigns_and_the_wish_does_not_outl
 # ---- who leads beside a full one
 
 
-def test_a_full_peer_is_not_bidden_though_it_is_as_caught_up_and_first_by_name(harness: ReplicaHarness) -> None:
+def test_a_full_peer_is_not_chosen_as_transfer_target(harness: ReplicaHarness) -> None:
     term = lead(harness)
     harness.receive("node2", 3, Full())
     harness.replica.transfer_leadership()
@@ -199,7 +199,7 @@ def test_a_full_peer_is_not_bidden_though_it_is_as_caught_up_and_first_by_name(h
     assert len(harness.links["node2"].sent(TimeoutNow)) == 1, "it has room again"
 
 
-def test_with_all_peers_full_a_handover_is_hopeless(harness: ReplicaHarness) -> None:
+def test_a_transfer_is_impossible_when_all_peers_are_full(harness: ReplicaHarness) -> None:
     lead(harness)
     for peer in ("node2", "node3"):
         harness.receive(peer, 3, Full())
@@ -208,7 +208,7 @@ def test_with_all_peers_full_a_handover_is_hopeless(harness: ReplicaHarness) -> 
     assert harness.replica.leadership.role == "follower"
 
 
-def test_each_voter_tells_the_others_that_its_disk_is_nearly_full(harness: ReplicaHarness) -> None:
+def test_voters_report_low_disk_space_to_their_peers(harness: ReplicaHarness) -> None:
     def low() -> list[str]:
         return [each.name for each in harness.replica.status().voters if each.low]
 
@@ -225,7 +225,7 @@ def test_each_voter_tells_the_others_that_its_disk_is_nearly_full(harness: Repli
     assert low() == ["node1"]
 
 
-def test_while_handing_over_the_cluster_version_is_not_raised_either(harness: ReplicaHarness) -> None:
+def test_the_cluster_version_is_not_raised_during_a_transfer(harness: ReplicaHarness) -> None:
     harness.machine.version = 2
     term = lead(harness)
     harness.receive("node2", term, VoterStatus(harness.log.last_index, 2))
@@ -238,7 +238,7 @@ def test_while_handing_over_the_cluster_version_is_not_raised_either(harness: Re
     assert harness.log.last_index == last_index
 
 
-def test_a_command_that_comes_while_handing_over_is_refused_untried(harness: ReplicaHarness) -> None:
+def test_a_command_during_a_transfer_is_rejected_without_a_trial(harness: ReplicaHarness) -> None:
     lead(harness)
     harness.replica.transfer_leadership()
     heard: list[object] = []

@@ -138,7 +138,7 @@ def raw_frames(draw: st.DrawFn) -> bytes:
 @settings(max_examples=30, suppress_health_check=[HealthCheck.too_slow])
 @given(raws=st.lists(raw_frames(), min_size=1, max_size=12))
 @pytest.mark.slow
-def test_no_frame_of_a_member_stops_a_voter_or_moves_what_is_committed(
+def test_no_member_frame_stops_a_voter_or_changes_committed_entries(
     become: Callable[[ReplicaHarness], None], raws: list[bytes]
 ) -> None:
     with voter(become) as harness:
@@ -182,9 +182,7 @@ def test_no_frame_of_a_member_stops_a_voter_or_moves_what_is_committed(
         *("an unknown kind", "a number too large", "an unknown command", "a pickle", "too long"),
     ],
 )  # fmt: skip
-def test_what_is_no_frame_of_this_link_changes_nothing_and_is_counted(
-    become: Callable[[ReplicaHarness], None], raw: bytes
-) -> None:
+def test_an_invalid_frame_is_counted_and_changes_nothing(become: Callable[[ReplicaHarness], None], raw: bytes) -> None:
     with voter(become) as harness:
         before, refused = state(harness), harness.replica.refused_frames
         come_in(harness, raw)
@@ -192,7 +190,7 @@ def test_what_is_no_frame_of_this_link_changes_nothing_and_is_counted(
         assert not harness.links["node2"].closed
 
 
-def test_a_stranger_is_shown_out_and_what_it_says_changes_nothing() -> None:
+def test_a_non_member_is_disconnected_and_its_frames_are_ignored() -> None:
     with voter(follower) as harness:
         stranger, before = FakeLink("node9"), state(harness)
         harness.replica.connected(stranger)
@@ -202,7 +200,7 @@ def test_a_stranger_is_shown_out_and_what_it_says_changes_nothing() -> None:
         assert stranger.closed == ["node9 is not a member of this cluster"]
 
 
-def test_an_acknowledgement_of_what_was_never_sent_ends_its_link_and_counts_as_nothing() -> None:
+def test_acknowledging_unsent_entries_closes_the_link() -> None:
     with voter(leader) as harness:
         term, last, heard = harness.log.term, harness.log.last_index, list[object]()
         harness.replica.propose(b"mine", heard.append)
@@ -220,7 +218,7 @@ def test_an_acknowledgement_of_what_was_never_sent_ends_its_link_and_counts_as_n
 
 
 @ROLES
-def test_a_term_that_no_election_reaches_ends_its_link_and_is_not_adopted(
+def test_an_implausibly_high_term_closes_the_link_and_is_not_adopted(
     become: Callable[[ReplicaHarness], None],
 ) -> None:
     for message in (
@@ -259,7 +257,7 @@ SOUND = Piece(50, 1, bytes(32), 200, 0, zlib.crc32(CONTENT), CONTENT)
     ],
     ids=str,
 )
-def test_a_piece_that_does_not_fit_is_not_kept(changes: dict[str, int]) -> None:
+def test_an_invalid_snapshot_piece_is_dropped(changes: dict[str, int]) -> None:
     with voter(follower) as harness:
         harness.free_bytes = 1 << 30
         before = state(harness)
@@ -275,7 +273,7 @@ def test_a_piece_that_does_not_fit_is_not_kept(changes: dict[str, int]) -> None:
 @pytest.mark.parametrize(
     "other", [SOUND, msgspec.structs.replace(SOUND, digest=bytes(31) + b"1", offset=100)], ids=["again", "another copy"]
 )
-def test_a_piece_that_overlaps_or_is_of_another_copy_never_joins_what_is_kept(other: Piece) -> None:
+def test_an_overlapping_or_foreign_snapshot_piece_is_dropped(other: Piece) -> None:
     with voter(follower) as harness:
         before = state(harness)
         for piece in (SOUND, other, msgspec.structs.replace(SOUND, offset=100)):

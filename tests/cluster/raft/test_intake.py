@@ -48,7 +48,7 @@ def desk(tmp_path: Path) -> Desk:
     return Desk(tmp_path)
 
 
-def test_what_fails_is_refused_with_its_fault_and_the_rest_is_appended(desk: Desk) -> None:
+def test_a_failing_command_is_rejected_and_the_rest_are_appended(desk: Desk) -> None:
     desk.offer(b"a", b"poison", b"b")
     assert desk.append() == [b"a", b"b"]
     desk.apply()
@@ -62,7 +62,7 @@ def test_what_fails_is_refused_with_its_fault_and_the_rest_is_appended(desk: Des
     assert isinstance(desk.heard[b"b"], Applied)
 
 
-def test_a_command_is_applied_once_and_seen_by_nobody_before_it_is_committed(desk: Desk) -> None:
+def test_a_command_is_applied_once_and_is_invisible_until_committed(desk: Desk) -> None:
     before = desk.checkpoint.digest
     desk.offer(b"a", b"poison", b"b")
     desk.append()
@@ -79,7 +79,7 @@ def test_a_command_is_applied_once_and_seen_by_nobody_before_it_is_committed(des
     desk.checkpoint.close()
 
 
-def test_what_a_trial_made_enters_the_digest_as_if_it_were_applied_now(desk: Desk, tmp_path: Path) -> None:
+def test_a_trial_gives_the_same_digest_as_a_normal_apply(desk: Desk, tmp_path: Path) -> None:
     desk.offer(b"a", b"b")
     desk.append()
     desk.apply()
@@ -89,7 +89,7 @@ def test_what_a_trial_made_enters_the_digest_as_if_it_were_applied_now(desk: Des
     assert follower.digest == desk.checkpoint.digest
 
 
-def test_what_is_taken_back_is_nowhere_and_can_be_applied_again(desk: Desk) -> None:
+def test_a_rolled_back_trial_leaves_no_trace_and_can_be_reapplied(desk: Desk) -> None:
     desk.offer(b"a")
     desk.append()
     desk.apply()
@@ -105,7 +105,7 @@ def test_what_is_taken_back_is_nowhere_and_can_be_applied_again(desk: Desk) -> N
     ]
 
 
-def test_a_batch_of_which_nothing_passes_holds_up_nobody(desk: Desk) -> None:
+def test_a_fully_rejected_batch_does_not_block_the_next(desk: Desk) -> None:
     desk.offer(b"poison")
     assert desk.append() == []
     assert desk.checkpoint.request_idle()
@@ -113,7 +113,7 @@ def test_a_batch_of_which_nothing_passes_holds_up_nobody(desk: Desk) -> None:
     assert desk.append() == [b"a"]
 
 
-def test_what_is_the_clusters_own_takes_effect_with_its_commit(desk: Desk) -> None:
+def test_configuration_and_version_entries_take_effect_on_commit(desk: Desk) -> None:
     """A disk that is named, and a version, stand in memory too: a trial that is taken back must leave them alone."""
     desk.machine.version = 2
     named = Change("node2", "d" * 32, {})
@@ -132,12 +132,12 @@ def test_what_is_the_clusters_own_takes_effect_with_its_commit(desk: Desk) -> No
     assert desk.checkpoint.read(appended) == ["a", "b"]
 
 
-def test_what_is_refused_leaves_nothing_behind_for_those_after_it(desk: Desk) -> None:
+def test_a_rejected_command_does_not_affect_later_commands(desk: Desk) -> None:
     desk.offer(b"rival1", b"poison", b"rival2", b"c")
     assert desk.append() == [b"rival1", b"c"], "two rivals in a row, though something failed between them"
 
 
-def test_a_result_that_cannot_enter_the_digest_is_found_too(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_result_that_cannot_be_digested_fails_the_trial(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     def apply(_db: sqlite3.Connection, command: bytes) -> object:
         return object() if command == b"odd" else None
 
@@ -146,7 +146,7 @@ def test_a_result_that_cannot_enter_the_digest_is_found_too(desk: Desk, monkeypa
     assert desk.append() == [b"even"]
 
 
-def test_one_batch_is_under_way_at_a_time_and_leaves_the_state_that_the_next_one_meets(desk: Desk) -> None:
+def test_one_batch_is_in_flight_at_a_time_and_the_next_sees_its_state(desk: Desk) -> None:
     desk.offer(b"rival1")
     assert desk.append() == [b"rival1"]
     desk.offer(b"rival2", b"c")
@@ -156,7 +156,7 @@ def test_one_batch_is_under_way_at_a_time_and_leaves_the_state_that_the_next_one
     assert desk.append() == [b"c"], "two rivals in a row"
 
 
-def test_a_no_op_waits_for_no_batch_unless_others_wait_who_would_wait_for_it(desk: Desk) -> None:
+def test_a_no_op_waits_for_a_batch_only_when_commands_are_queued(desk: Desk) -> None:
     desk.offer(b"a")
     desk.append()
     desk.proposals.enqueue_barrier(lambda _: None)
@@ -174,7 +174,7 @@ def test_a_no_op_waits_for_no_batch_unless_others_wait_who_would_wait_for_it(des
     assert [entry.command for entry in desk.log.entries_after(3, 9)] == [NO_OP, b"\x00b"]
 
 
-def test_what_waits_for_a_batch_is_refused_when_leadership_ends_and_the_batch_is_unknown(desk: Desk) -> None:
+def test_losing_leadership_rejects_queued_commands_and_leaves_the_batch_unknown(desk: Desk) -> None:
     desk.offer(b"a")
     desk.append()
     desk.offer(b"b")
@@ -186,7 +186,7 @@ def test_what_waits_for_a_batch_is_refused_when_leadership_ends_and_the_batch_is
     assert isinstance(desk.heard[b"b"], NotApplied)
 
 
-def test_a_wal_that_is_to_be_emptied_gets_its_turn_between_two_batches(desk: Desk) -> None:
+def test_a_due_wal_checkpoint_runs_between_batches(desk: Desk) -> None:
     desk.offer(b"a")
     desk.append()
     assert not desk.checkpoint.request_idle()
@@ -200,14 +200,14 @@ def test_a_wal_that_is_to_be_emptied_gets_its_turn_between_two_batches(desk: Des
     assert desk.append() == [b"b"]
 
 
-def test_another_entry_in_the_place_of_a_tried_one_stops_the_leader(desk: Desk) -> None:
+def test_applying_an_entry_that_differs_from_its_trial_stops_the_leader(desk: Desk) -> None:
     desk.offer(b"a")
     desk.append()
     with pytest.raises(FailStop, match="differs from the one applied in the trial"):
         desk.checkpoint.apply(Entry(b"\x00other", 2, 1))
 
 
-def test_a_failing_database_is_nobodys_command(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_database_error_is_not_blamed_on_a_command(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     def apply(db: sqlite3.Connection, _command: bytes) -> object:
         db.execute("ROLLBACK")
         raise sqlite3.OperationalError("disk I/O error")

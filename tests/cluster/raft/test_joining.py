@@ -50,7 +50,7 @@ def pre_vote(harness: ReplicaHarness) -> int:
 
 
 @pytest.mark.parametrize(("disk_id", "role"), [(MEMBERS["node2"], "candidate"), (NEW, "follower")])
-def test_leave_to_stand_counts_from_the_disk_in_force_only(harness: ReplicaHarness, disk_id: str, role: str) -> None:
+def test_pre_votes_count_only_from_the_configured_disk(harness: ReplicaHarness, disk_id: str, role: str) -> None:
     harness.link("node2", disk_id=disk_id)
     term = pre_vote(harness)
     harness.receive("node2", 1, WouldVote(term))
@@ -58,7 +58,7 @@ def test_leave_to_stand_counts_from_the_disk_in_force_only(harness: ReplicaHarne
 
 
 @pytest.mark.parametrize(("disk_id", "role"), [(MEMBERS["node2"], "leader"), (NEW, "candidate")])
-def test_a_vote_counts_from_the_disk_in_force_only(harness: ReplicaHarness, disk_id: str, role: str) -> None:
+def test_votes_count_only_from_the_configured_disk(harness: ReplicaHarness, disk_id: str, role: str) -> None:
     harness.link("node2")
     term = pre_vote(harness)
     harness.receive("node2", 1, WouldVote(term))
@@ -76,7 +76,7 @@ def lead(harness: ReplicaHarness) -> int:
     return term
 
 
-def test_an_acknowledgement_of_another_disk_moves_what_is_sent_next_and_commits_nothing(
+def test_an_unaccepted_disks_ack_advances_replication_but_commits_nothing(
     harness: ReplicaHarness,
 ) -> None:
     term = lead(harness)
@@ -91,7 +91,7 @@ def test_an_acknowledgement_of_another_disk_moves_what_is_sent_next_and_commits_
     assert harness.log.commit_index == harness.log.last_index
 
 
-def test_what_the_lost_disk_had_acknowledged_is_neither_held_nor_asked_of_the_new_one(harness: ReplicaHarness) -> None:
+def test_a_new_disk_does_not_inherit_the_lost_disks_match_index(harness: ReplicaHarness) -> None:
     term, last, followers = lead(harness), harness.log.last_index, harness.replica._voter.followers
     harness.link("node3")
     harness.receive("node3", term, Matched(last))
@@ -107,7 +107,7 @@ def test_what_the_lost_disk_had_acknowledged_is_neither_held_nor_asked_of_the_ne
 
 
 @pytest.mark.parametrize(("later", "committed"), [(0, True), (1, False)])
-def test_only_a_disk_that_still_follows_this_leader_tells_it_that_its_own_entry_is_committed(
+def test_a_new_disks_applied_index_counts_only_in_the_leaders_term(
     harness: ReplicaHarness, later: int, *, committed: bool
 ) -> None:
     """Under a later leader it may have applied another entry at the same index; this one does not know of that yet."""
@@ -126,7 +126,9 @@ def test_only_a_disk_that_still_follows_this_leader_tells_it_that_its_own_entry_
 
 
 @pytest.mark.parametrize(("disk_id", "heir"), [(MEMBERS["node2"], "node2"), (NEW, "node3")])
-def test_leadership_is_handed_to_a_disk_that_counts(harness: ReplicaHarness, disk_id: str, heir: str) -> None:
+def test_leadership_is_transferred_only_to_a_disk_with_voting_rights(
+    harness: ReplicaHarness, disk_id: str, heir: str
+) -> None:
     term = lead(harness)
     harness.link("node2", "s2", disk_id)
     harness.link("node3")
@@ -138,7 +140,7 @@ def test_leadership_is_handed_to_a_disk_that_counts(harness: ReplicaHarness, dis
     assert [name for name, link in harness.links.items() if link.sent(TimeoutNow)] == [heir]
 
 
-def test_the_state_of_a_disk_that_is_not_in_force_is_no_one_to_differ_from(harness: ReplicaHarness) -> None:
+def test_digests_from_an_unaccepted_disk_are_ignored(harness: ReplicaHarness) -> None:
     other = Digests(((harness.checkpoint.applied_index, b"x" * 32),))
     harness.link("node2", disk_id=NEW)
     harness.wait(1.1)
@@ -152,7 +154,7 @@ def test_the_state_of_a_disk_that_is_not_in_force_is_no_one_to_differ_from(harne
 # ---- being asked to have a disk accepted
 
 
-def test_the_entry_commits_by_the_others_alone_and_then_the_new_disk_counts(harness: ReplicaHarness) -> None:
+def test_a_replacement_commits_without_the_new_disk_which_then_counts(harness: ReplicaHarness) -> None:
     term = lead(harness)
     harness.receive("node2", term, Matched(harness.log.last_index))
     harness.link("node3", "s3", NEW)
@@ -181,13 +183,13 @@ def test_the_entry_commits_by_the_others_alone_and_then_the_new_disk_counts(harn
     assert answers
 
 
-def test_who_does_not_lead_refuses(harness: ReplicaHarness) -> None:
+def test_a_non_leader_rejects_a_replacement(harness: ReplicaHarness) -> None:
     with pytest.raises(NotApplied) as caught:
         harness.replica.replace("node3", NEW, lambda _: None)
     assert caught.value.why is NotAppliedReason.NOT_LEADER
 
 
-def test_two_wishes_between_two_ticks_are_one_too_many(harness: ReplicaHarness) -> None:
+def test_a_second_replacement_is_rejected_while_one_is_queued(harness: ReplicaHarness) -> None:
     term = lead(harness)
     harness.receive("node2", term, Matched(harness.log.last_index))
     harness.link("node3", "s3", NEW)
@@ -209,7 +211,7 @@ def replaced(harness: ReplicaHarness, name: str) -> None:
     assert harness.checkpoint.applied_index == last + 1
 
 
-def test_a_link_ends_with_words_soon_after_its_disk_was_replaced(harness: ReplicaHarness) -> None:
+def test_a_replaced_disks_link_is_closed_with_a_reason(harness: ReplicaHarness) -> None:
     link = harness.link("node2")
     replaced(harness, "node2")
     harness.wait(1.1)
@@ -233,7 +235,7 @@ def hello(name: str, disk_id: str) -> Hello:
     return Hello(PROTOCOL_VERSION, CLUSTER, 1, name, disk_id, 0, 1, bytes(16))
 
 
-def test_a_disk_that_is_not_accepted_never_takes_the_link_of_the_one_that_is(harness: ReplicaHarness) -> None:
+def test_an_unaccepted_disk_cannot_take_over_the_accepted_disks_link(harness: ReplicaHarness) -> None:
     assert harness.replica.hello_rejection(hello("node2", NEW)) is None, "it may follow"
     harness.link("node2")
     harness.replica.tick()
@@ -244,7 +246,7 @@ def test_a_disk_that_is_not_accepted_never_takes_the_link_of_the_one_that_is(har
     assert harness.replica.hello_rejection(hello("node2", MEMBERS["node2"])) is None, "the other way round it does"
 
 
-def test_a_voter_that_learns_that_its_own_disk_was_replaced_votes_no_more(harness: ReplicaHarness) -> None:
+def test_a_voter_stops_voting_once_its_own_disk_is_replaced(harness: ReplicaHarness) -> None:
     replaced(harness, "node1")
     harness.wait(1.0)
     link = harness.link("node2")

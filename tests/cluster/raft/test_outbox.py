@@ -10,7 +10,7 @@ def kinds(link: FakeLink) -> list[str]:
     return [type(frame.message).__name__ for frame in link.frames]
 
 
-def test_batches_leave_early_unless_something_older_waits_for_the_same_peer() -> None:
+def test_batches_are_sent_early_unless_an_older_message_is_queued_for_the_peer() -> None:
     two, three = FakeLink("node2"), FakeLink("node3", "s2")
     outbox = Outbox({"node2": two, "node3": three}, ManualClock())
     outbox.post("node2", 4, Vote())

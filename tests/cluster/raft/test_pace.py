@@ -1,7 +1,7 @@
 from fencepost.cluster.raft.voter import CommitNotifier
 
 
-def test_entries_are_sent_at_once_and_a_commit_index_alone_waits_for_company() -> None:
+def test_entries_are_sent_at_once_but_a_bare_commit_index_is_delayed() -> None:
     notifier = CommitNotifier(max_delay_s=0.01)
     assert notifier.should_send(1, 1, 5.0), "nothing was ever told"
     notifier.record_sent(1, 1)

@@ -14,7 +14,7 @@ def say(peers: Peers, peer: str, message: Message) -> None:
     peers.record_frame(peer, Frame("s1", 4, 5, 1, message), 100.0)
 
 
-def test_able_are_the_linked_peers_whose_last_answer_was_not_for_want_of_space() -> None:
+def test_with_disk_space_excludes_peers_that_last_reported_full() -> None:
     peers = linked()
     assert peers.with_disk_space() == ("node2", "node3")
     say(peers, "node2", Full())
@@ -27,7 +27,7 @@ def test_able_are_the_linked_peers_whose_last_answer_was_not_for_want_of_space()
     assert peers.with_disk_space() == ("node2", "node3"), "it answers batches again"
 
 
-def test_what_a_peer_said_over_an_ended_link_does_not_make_it_full_for_ever() -> None:
+def test_a_peers_full_flag_is_cleared_on_reconnect() -> None:
     peers = linked()
     say(peers, "node2", Full())
     peers.link_down(peers.links["node2"])

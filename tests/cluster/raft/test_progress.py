@@ -16,11 +16,11 @@ def acknowledged(progress: Progress, *indices: int) -> list[tuple[int, int]]:
     return seen
 
 
-def test_an_acknowledgement_that_comes_late_takes_nothing_back() -> None:
+def test_a_late_acknowledgement_does_not_lower_the_match_index() -> None:
     assert acknowledged(Progress(), 5, 9, 7) == [(5, 5), (9, 9), (9, 9)]
 
 
-def test_on_a_new_link_nothing_counts_until_all_that_is_remembered_has_been_matched() -> None:
+def test_a_reconnected_peer_counts_only_after_reaching_its_previous_match_index() -> None:
     progress = Progress()
     progress.on_connect(20)
     assert progress.next_index == 21, "nothing is remembered: where the own log ends"
@@ -38,7 +38,7 @@ def test_on_a_new_link_nothing_counts_until_all_that_is_remembered_has_been_matc
     assert acknowledged(progress, 8, 9, 12) == [(8, 0), (9, 9), (12, 12)]
 
 
-def test_another_disk_or_leadership_remembers_nothing() -> None:
+def test_reset_clears_the_remembered_match_index() -> None:
     progress = Progress()
     acknowledged(progress, 9)
     progress.on_disconnect()
@@ -55,7 +55,7 @@ def test_another_disk_or_leadership_remembers_nothing() -> None:
         (9, 0, 1, 2),  # never before the first entry
     ],
 )
-def test_a_contradiction_goes_back_and_never_forward_nor_below_what_is_matched(
+def test_a_conflict_only_lowers_next_index_and_not_below_the_match_index(
     next_index: int, matched: int, hint: int, then: int
 ) -> None:
     progress = Progress()

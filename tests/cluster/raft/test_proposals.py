@@ -23,7 +23,7 @@ def append_all(desk: Proposals, first: int, term: int) -> list[Entry]:
     return entries
 
 
-def test_an_applied_proposal_is_answered_once_and_only_when_settled() -> None:
+def test_an_applied_proposal_is_answered_once_on_outcome_delivery() -> None:
     desk, heard = Proposals(), Heard()
     desk.enqueue(b"work", heard)
     (entry,) = append_all(desk, 7, 3)
@@ -39,7 +39,7 @@ def _note(order: list[str], name: str, _: Outcome) -> None:
     order.append(name)
 
 
-def test_answers_come_in_the_order_of_the_log() -> None:
+def test_outcomes_are_delivered_in_log_order() -> None:
     desk = Proposals()
     order: list[str] = []
     for name in "abc":
@@ -63,7 +63,7 @@ def test_barriers_share_a_no_op_until_it_is_appended() -> None:
     assert (len(early), len(late)) == (2, 0)
 
 
-def test_the_end_of_leadership_leaves_the_appended_unknown_and_the_queued_refused() -> None:
+def test_losing_leadership_leaves_appended_proposals_unknown_and_rejects_queued_ones() -> None:
     desk, appended, queued = Proposals(), Heard(), Heard()
     desk.enqueue(b"a", appended)
     append_all(desk, 7, 3)
@@ -76,7 +76,7 @@ def test_the_end_of_leadership_leaves_the_appended_unknown_and_the_queued_refuse
     assert queued[0].why is NotAppliedReason.NOT_LEADER
 
 
-def test_an_entry_of_another_term_in_a_pending_place_stops_the_voter() -> None:
+def test_an_entry_of_another_term_at_a_pending_index_stops_the_voter() -> None:
     desk = Proposals()
     desk.enqueue(b"a", Heard())
     append_all(desk, 7, 3)
@@ -84,7 +84,7 @@ def test_an_entry_of_another_term_in_a_pending_place_stops_the_voter() -> None:
         desk.mark_applied(Entry(b"\x00b", 7, 4), None)
 
 
-def test_a_tick_cut_short_acknowledges_nothing() -> None:
+def test_an_interrupted_tick_acknowledges_nothing() -> None:
     desk, heard = Proposals(), Heard()
     desk.enqueue(b"a", heard)
     (entry,) = append_all(desk, 7, 3)
@@ -94,7 +94,7 @@ def test_a_tick_cut_short_acknowledges_nothing() -> None:
     assert [type(outcome) for outcome in heard] == [OutcomeUnknown]
 
 
-def test_too_large_and_too_many_are_refused_before_anything_is_appended(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_size_and_count_limits_reject_proposals_before_append(monkeypatch: pytest.MonkeyPatch) -> None:
     desk, heard = Proposals(), Heard()
     with pytest.raises(NotApplied) as large:
         desk.enqueue(bytes(MAX_COMMAND_BYTES + 1), heard)
@@ -110,7 +110,7 @@ def test_too_large_and_too_many_are_refused_before_anything_is_appended(monkeypa
     assert not heard
 
 
-def test_the_room_for_bytes_is_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_byte_budget_is_released_after_apply(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposals, "MAX_PROPOSAL_BYTES", 10)
     desk = Proposals()
     for index in range(7, 20):
@@ -122,7 +122,7 @@ def test_the_room_for_bytes_is_given_back(monkeypatch: pytest.MonkeyPatch) -> No
         desk.deliver_outcomes()
 
 
-def test_a_deadline_that_passes_in_the_queue_is_a_definite_no() -> None:
+def test_a_proposal_that_expires_in_the_queue_is_not_applied() -> None:
     desk, late, other = Proposals(), Heard(), Heard()
     desk.enqueue(b"a", late, 10.0)
     desk.enqueue(b"b", other)
@@ -138,7 +138,7 @@ def test_a_deadline_that_passes_in_the_queue_is_a_definite_no() -> None:
     assert not other
 
 
-def test_a_deadline_that_passes_in_the_log_leaves_the_outcome_unknown_and_is_the_only_answer() -> None:
+def test_a_proposal_that_expires_in_the_log_is_answered_unknown_once() -> None:
     desk, late, patient = Proposals(), Heard(), Heard()
     desk.enqueue(b"a", late, 10.0)
     desk.enqueue(b"b", patient, 20.0)
@@ -156,7 +156,7 @@ def test_a_deadline_that_passes_in_the_log_leaves_the_outcome_unknown_and_is_the
     assert patient == [Applied(8, 3, None)]
 
 
-def test_an_expired_entry_still_guards_its_place_and_its_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expired_proposal_keeps_its_index_check_and_its_capacity(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposals, "MAX_PROPOSALS", 1)
     desk = Proposals()
     desk.enqueue(b"a", Heard(), 10.0)
@@ -173,7 +173,7 @@ def test_an_expired_entry_still_guards_its_place_and_its_room(monkeypatch: pytes
     desk.enqueue(b"b", Heard())
 
 
-def test_a_nearer_deadline_behind_a_farther_one_is_not_missed() -> None:
+def test_an_earlier_deadline_queued_behind_a_later_one_is_not_missed() -> None:
     desk, far, near = Proposals(), Heard(), Heard()
     desk.enqueue(b"a", far, 20.0)
     desk.enqueue(b"b", near, 5.0)
@@ -183,7 +183,7 @@ def test_a_nearer_deadline_behind_a_farther_one_is_not_missed() -> None:
         assert (len(far), len(near)) == expired
 
 
-def test_what_one_tick_appends_travels_in_one_message_and_a_larger_command_alone() -> None:
+def test_one_ticks_entries_share_a_message_and_a_large_command_is_sent_alone() -> None:
     """A batch of which only a part is committed would be applied twice."""
     desk = Proposals()
     sizes = [60_000] * 30 + [MAX_COMMAND_BYTES] + [1] * 900

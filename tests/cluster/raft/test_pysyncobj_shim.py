@@ -11,7 +11,7 @@ from fencepost.cluster.storage.raft_db_schema import create
 from tests.rigs.raft import ManualClock, identity
 
 
-def test_clock_and_dice_are_lent_and_taken_back_whatever_happens() -> None:
+def test_the_injected_clock_and_random_source_are_always_restored() -> None:
     before = (syncobj.monotonicTime, syncobj.random, syncobj.createJournal, syncobj.createPoller)
     outer, inner, dice = ManualClock(), ManualClock(), Random(1)
     inner.mono = 7.0
@@ -30,7 +30,7 @@ def test_clock_and_dice_are_lent_and_taken_back_whatever_happens() -> None:
     assert (syncobj.monotonicTime, syncobj.random, syncobj.createJournal, syncobj.createPoller) == before
 
 
-def test_the_library_sends_nothing_but_requests_for_votes() -> None:
+def test_the_library_sends_only_vote_requests() -> None:
     posted: list[object] = []
     wire = TransportAdapter(lambda *message: posted.append(message))
     wire.send(PeerNode("node2", 1), {"type": "request_vote", "term": 3, "last_log_index": 5, "last_log_term": 2})

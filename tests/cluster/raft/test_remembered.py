@@ -27,7 +27,7 @@ def leading(home: Path) -> tuple[ReplicaHarness, int, int]:
     return harness, term, 6
 
 
-def test_what_a_peer_acknowledged_over_an_earlier_link_commits_nothing_over_the_next(tmp_path: Path) -> None:
+def test_acknowledgements_from_an_earlier_link_do_not_count_toward_commit(tmp_path: Path) -> None:
     harness, term, last = leading(tmp_path)
     harness.link("node2", "s-again")
     harness.receive("node3", term, Matched(last))
@@ -36,7 +36,7 @@ def test_what_a_peer_acknowledged_over_an_earlier_link_commits_nothing_over_the_
     assert harness.log.commit_index == last
 
 
-def test_a_peer_that_went_back_is_sent_all_again_and_counts_once_it_has_what_it_had(tmp_path: Path) -> None:
+def test_a_rolled_back_peer_is_resent_the_log_and_counts_once_recovered(tmp_path: Path) -> None:
     harness, term, last = leading(tmp_path)
     harness.link("node2", "s-again")
     harness.replica.tick()
@@ -52,7 +52,7 @@ def test_a_peer_that_went_back_is_sent_all_again_and_counts_once_it_has_what_it_
     assert harness.log.commit_index == last
 
 
-def test_such_a_peer_is_heard_so_that_who_holds_what_it_lost_stays_leader(tmp_path: Path) -> None:
+def test_a_rolled_back_peer_still_counts_as_contact_for_the_leader(tmp_path: Path) -> None:
     harness, term, last = leading(tmp_path)
     harness.link("node2", "s-again")
     for _ in range(40):
@@ -63,7 +63,7 @@ def test_such_a_peer_is_heard_so_that_who_holds_what_it_lost_stays_leader(tmp_pa
     assert (harness.log.last_index, harness.log.commit_index) == (last, 3)
 
 
-def test_a_new_leadership_remembers_nothing_of_an_earlier_one(tmp_path: Path) -> None:
+def test_a_new_leadership_forgets_earlier_match_indices(tmp_path: Path) -> None:
     harness, _, last = leading(tmp_path)
     harness.replica.resign()
     harness.replica.tick()

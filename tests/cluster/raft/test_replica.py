@@ -59,7 +59,7 @@ def test_the_first_election_needs_all_voters_present_and_empty(harness: ReplicaH
 
 
 @pytest.mark.parametrize(("term", "last_index"), [(3, 9), (3, 1), (0, 3)])
-def test_a_disk_without_history_never_stands_beside_one_that_has_some(
+def test_an_empty_disk_never_campaigns_when_a_peer_has_history(
     harness: ReplicaHarness, term: int, last_index: int
 ) -> None:
     harness.receive("node2", 0, VoterStatus(1))
@@ -70,7 +70,7 @@ def test_a_disk_without_history_never_stands_beside_one_that_has_some(
     assert harness.replica.leadership.term == 0
 
 
-def test_what_a_peer_said_over_an_ended_link_does_not_count_for_genesis(harness: ReplicaHarness) -> None:
+def test_status_from_a_closed_link_does_not_count_for_the_first_election(harness: ReplicaHarness) -> None:
     announce_peers(harness)
     harness.replica.disconnected(harness.links["node3"])
     harness.wait(3.0)
@@ -78,7 +78,7 @@ def test_what_a_peer_said_over_an_ended_link_does_not_count_for_genesis(harness:
     assert harness.replica.leadership.term == 0
 
 
-def test_a_disk_without_history_votes_and_follows(harness: ReplicaHarness) -> None:
+def test_an_empty_disk_votes_and_follows(harness: ReplicaHarness) -> None:
     harness.receive("node2", 1, RequestVote(1, 0))
     assert [frame.term for frame in harness.links["node2"].sent(Vote)] == [1]
     become_follower(harness)
@@ -101,7 +101,7 @@ def test_a_lone_voter_elects_itself_and_commits(tmp_path: Path) -> None:
 # ---- links and frames
 
 
-def test_noise_other_sessions_and_old_links_change_nothing(harness: ReplicaHarness) -> None:
+def test_malformed_frames_other_sessions_and_old_links_are_ignored(harness: ReplicaHarness) -> None:
     become_follower(harness)
     link, before = harness.links["node2"], harness.replica.status()
     old = FakeLink("node2", "older")
@@ -118,7 +118,7 @@ def test_noise_other_sessions_and_old_links_change_nothing(harness: ReplicaHarne
     assert harness.replica.refused_frames == 3
 
 
-def test_a_stranger_is_rejected_by(harness: ReplicaHarness) -> None:
+def test_a_non_member_link_is_rejected(harness: ReplicaHarness) -> None:
     stranger = FakeLink("node9", "s9")
     harness.replica.connected(stranger)
     harness.replica.received(stranger, stranger.peer_frame(9, RequestVote(50, 9)))
@@ -128,7 +128,7 @@ def test_a_stranger_is_rejected_by(harness: ReplicaHarness) -> None:
     assert harness.replica.leadership.term == 0
 
 
-def test_a_new_link_replaces_the_old_one_whose_end_is_then_no_news(harness: ReplicaHarness) -> None:
+def test_a_new_link_replaces_the_old_one_whose_disconnect_is_ignored(harness: ReplicaHarness) -> None:
     old, new = harness.links["node2"], harness.link("node2", "newer")
     harness.replica.disconnected(old)
     harness.replica.tick()
@@ -139,14 +139,14 @@ def test_a_new_link_replaces_the_old_one_whose_end_is_then_no_news(harness: Repl
     assert harness.replica.leadership.term == 0
 
 
-def test_clocks_of_peers_are_known_from_their_newest_frames(harness: ReplicaHarness) -> None:
+def test_peer_clocks_are_taken_from_their_latest_frames(harness: ReplicaHarness) -> None:
     assert harness.replica.clocks() == ()
     harness.receive("node3", 0, VoterStatus(1))
     (clock,) = harness.replica.clocks()
     assert (clock.name, clock.wall_ms, clock.seen_mono_s) == ("node3", 5, harness.clock.mono)
 
 
-def test_a_hello_says_what_is_on_disk(harness: ReplicaHarness) -> None:
+def test_a_hello_reports_the_durable_state(harness: ReplicaHarness) -> None:
     become_follower(harness, term=4)
     hello = decode_hello(harness.replica.hello(bytes(16)))
     assert (hello.name, hello.term, hello.last_index) == ("node1", 4, 2)
@@ -171,7 +171,7 @@ class Watched(FakeLink):
         )
 
 
-def test_only_batches_leave_before_the_commit_and_never_before_the_term(tmp_path: Path) -> None:
+def test_only_appends_are_sent_before_the_log_is_synced(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path)
     for peer in ("node2", "node3"):
         harness.links[peer] = Watched(peer, f"s-{peer}", harness)
@@ -190,7 +190,7 @@ def test_only_batches_leave_before_the_commit_and_never_before_the_term(tmp_path
     assert any(kind is Vote for kind, _, _ in claims)
 
 
-def test_a_leader_counts_itself_only_for_what_is_on_its_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_counts_itself_only_for_synced_entries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     harness = ReplicaHarness(tmp_path, voters=1)
     counted: list[tuple[int, int]] = []
     set_commit = harness.log.set_commit
@@ -221,7 +221,7 @@ def test_no_batch_is_sent_before_a_changed_term_is_on_disk(harness: ReplicaHarne
     assert len(link.sent(Append)) == 1
 
 
-def test_while_a_tick_waits_for_its_disk_callers_queue_and_nothing_is_claimed(harness: ReplicaHarness) -> None:
+def test_proposals_queue_and_nothing_is_acknowledged_during_a_flush(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     heard: list[Outcome] = []
     harness.replica.propose(b"work", heard.append)
@@ -244,7 +244,7 @@ def test_while_a_tick_waits_for_its_disk_callers_queue_and_nothing_is_claimed(ha
     assert [outcome.result for outcome in heard if isinstance(outcome, Applied)] == [[1, "work"]]
 
 
-def test_a_tick_that_ends_in_the_middle_of_its_flush_has_claimed_nothing(harness: ReplicaHarness) -> None:
+def test_a_tick_aborted_during_its_flush_acknowledges_nothing(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     heard: list[Outcome] = []
     harness.replica.propose(b"work", heard.append)
@@ -258,7 +258,7 @@ def test_a_tick_that_ends_in_the_middle_of_its_flush_has_claimed_nothing(harness
     assert [type(outcome) for outcome in heard] == [OutcomeUnknown]
 
 
-def test_a_tick_that_could_not_write_says_nothing_and_none_follows(harness: ReplicaHarness) -> None:
+def test_a_failed_write_sends_nothing_and_stops_further_ticks(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     heard: list[Outcome] = []
     harness.replica.propose(b"work", heard.append)
@@ -316,7 +316,7 @@ def test_only_entries_on_this_disk_are_applied(harness: ReplicaHarness) -> None:
 # ---- following
 
 
-def test_an_acknowledgement_names_what_is_matched_and_commits_no_further(harness: ReplicaHarness) -> None:
+def test_a_follower_acknowledges_and_commits_only_matched_entries(harness: ReplicaHarness) -> None:
     entries = tuple((1, b"\x00%d" % n) for n in range(4))
     harness.receive("node2", 1, Append(1, 1, 0, entries))
     harness.receive("node3", 2, Append(5, 2, 1, ()))
@@ -331,12 +331,12 @@ def test_a_stale_leader_learns_the_term(harness: ReplicaHarness) -> None:
     assert harness.replica.status().leader == "node2"
 
 
-def test_a_conflict_tells_where_to_try_next(harness: ReplicaHarness) -> None:
+def test_a_conflict_includes_the_next_index_to_try(harness: ReplicaHarness) -> None:
     harness.receive("node2", 3, Append(1, 9, 2, ()))
     assert harness.links["node2"].sent(Conflict)[-1].message == Conflict(2)
 
 
-def test_one_vote_a_term_whatever_happens(harness: ReplicaHarness) -> None:
+def test_a_voter_votes_at_most_once_per_term(harness: ReplicaHarness) -> None:
     harness.receive("node2", 7, RequestVote(1, 0))
     harness.receive("node3", 7, RequestVote(1, 0))
     assert (len(harness.links["node2"].sent(Vote)), len(harness.links["node3"].sent(Vote))) == (1, 0)
@@ -349,7 +349,7 @@ def test_one_vote_a_term_whatever_happens(harness: ReplicaHarness) -> None:
     assert (len(harness.links["node2"].sent(Vote)), len(harness.links["node3"].sent(Vote))) == (1, 0)
 
 
-def test_no_vote_for_a_log_that_lacks_something(harness: ReplicaHarness) -> None:
+def test_no_vote_for_an_outdated_log(harness: ReplicaHarness) -> None:
     become_follower(harness, term=3)
     harness.wait(2.0)
     for term, request in ((50, RequestVote(1, 0)), (51, RequestVote(9, 2))):
@@ -359,7 +359,7 @@ def test_no_vote_for_a_log_that_lacks_something(harness: ReplicaHarness) -> None
     assert len(harness.links["node3"].sent(Vote)) == 1
 
 
-def test_a_returning_voter_does_not_depose_a_leader_that_is_heard(harness: ReplicaHarness) -> None:
+def test_a_returning_voter_does_not_depose_a_reachable_leader(harness: ReplicaHarness) -> None:
     become_follower(harness, term=3)
     harness.receive("node3", 9, RequestVote(9, 9))
     assert harness.replica.leadership.term == 3
@@ -368,7 +368,7 @@ def test_a_returning_voter_does_not_depose_a_leader_that_is_heard(harness: Repli
     assert harness.replica.leadership.term == 9
 
 
-def test_a_leader_that_is_gone_is_followed_at_once_but_not_while_it_is_linked(harness: ReplicaHarness) -> None:
+def test_a_refused_connection_starts_an_election_only_if_the_leader_is_unlinked(harness: ReplicaHarness) -> None:
     become_follower(harness)
     harness.replica.on_connection_refused("node2")
     harness.replica.tick()
@@ -384,7 +384,7 @@ def test_a_leader_that_is_gone_is_followed_at_once_but_not_while_it_is_linked(ha
     assert harness.replica.leadership.role == "candidate"
 
 
-def test_a_stalled_voter_first_reads_what_came_in(harness: ReplicaHarness) -> None:
+def test_a_stalled_voter_processes_messages_before_campaigning(harness: ReplicaHarness) -> None:
     become_follower(harness)
     harness.clock.mono += 60.0
     harness.replica.tick()
@@ -397,7 +397,7 @@ def test_a_stalled_voter_first_reads_what_came_in(harness: ReplicaHarness) -> No
 # ---- leading
 
 
-def test_a_follower_refuses_and_forwards_nothing(harness: ReplicaHarness) -> None:
+def test_a_follower_rejects_proposals_without_forwarding(harness: ReplicaHarness) -> None:
     become_follower(harness)
     frames = len(harness.links["node2"].frames)
     with pytest.raises(NotApplied) as refused:
@@ -423,7 +423,7 @@ def test_votes_are_counted_by_voter(tmp_path: Path) -> None:
     assert harness.replica.leadership.role == "leader"
 
 
-def test_a_majority_commits_and_the_proposer_hears_it_once(harness: ReplicaHarness) -> None:
+def test_a_majority_commits_and_the_proposer_is_notified_once(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     heard: list[Outcome] = []
     harness.replica.propose(b"work", heard.append)
@@ -447,7 +447,7 @@ def test_acknowledgements_of_an_earlier_leadership_count_for_nothing(harness: Re
     assert harness.log.commit_index == 1
 
 
-def test_a_later_smaller_acknowledgement_takes_nothing_back(harness: ReplicaHarness) -> None:
+def test_a_late_acknowledgement_does_not_lower_the_match_index(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     harness.replica.propose(b"work", lambda _: None)
     harness.replica.tick()
@@ -456,7 +456,7 @@ def test_a_later_smaller_acknowledgement_takes_nothing_back(harness: ReplicaHarn
     assert harness.log.commit_index == 3
 
 
-def test_an_acknowledgement_never_rewinds_what_is_sent(harness: ReplicaHarness) -> None:
+def test_an_acknowledgement_never_rewinds_the_next_index(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     for _ in range(3):
         harness.replica.propose(b"work", lambda _: None)
@@ -467,7 +467,7 @@ def test_an_acknowledgement_never_rewinds_what_is_sent(harness: ReplicaHarness) 
     assert all(isinstance(message, Append) and not message.entries for message in again)
 
 
-def test_a_conflict_sends_what_is_missing_at_once(harness: ReplicaHarness) -> None:
+def test_a_conflict_resends_missing_entries_at_once(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     harness.receive("node3", term, Conflict(1))
     batch = harness.links["node3"].sent(Append)[-1].message
@@ -475,7 +475,7 @@ def test_a_conflict_sends_what_is_missing_at_once(harness: ReplicaHarness) -> No
     assert (batch.prev_index, batch.entries) == (1, ((term, NO_OP),))
 
 
-def test_a_new_link_is_told_everything_that_is_not_acknowledged(harness: ReplicaHarness) -> None:
+def test_a_new_link_is_sent_all_unacknowledged_entries(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     harness.replica.propose(b"work", lambda _: None)
     harness.replica.tick()
@@ -486,9 +486,7 @@ def test_a_new_link_is_told_everything_that_is_not_acknowledged(harness: Replica
     assert (batch.prev_index, batch.entries) == (2, ((term, b"\x00work"),))
 
 
-def test_what_an_ended_link_carried_does_not_fill_the_next_one(
-    harness: ReplicaHarness, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_new_link_starts_with_an_empty_send_window(harness: ReplicaHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.cluster.raft.progress.MAX_WINDOW_BYTES", 20)
     monkeypatch.setattr("fencepost.cluster.raft.progress.MAX_BATCH_BYTES", 30)
     become_leader(harness)
@@ -506,7 +504,7 @@ def test_what_an_ended_link_carried_does_not_fill_the_next_one(
     assert (batch.prev_index, len(batch.entries)) == (2, 1)
 
 
-def test_the_end_of_leadership_answers_unknown_and_what_is_applied_later_answers_nobody(
+def test_losing_leadership_answers_unknown_once_even_if_the_entry_commits(
     harness: ReplicaHarness,
 ) -> None:
     term = become_leader(harness)
@@ -521,7 +519,7 @@ def test_the_end_of_leadership_answers_unknown_and_what_is_applied_later_answers
     assert len(heard) == 1
 
 
-def test_a_leader_that_no_majority_answers_steps_down(harness: ReplicaHarness) -> None:
+def test_a_leader_without_majority_contact_steps_down(harness: ReplicaHarness) -> None:
     become_leader(harness)
     heard: list[Outcome] = []
     harness.replica.propose(b"work", heard.append)
@@ -530,7 +528,7 @@ def test_a_leader_that_no_majority_answers_steps_down(harness: ReplicaHarness) -
     assert [type(outcome) for outcome in heard] == [OutcomeUnknown]
 
 
-def test_who_resigns_lets_another_one_win(harness: ReplicaHarness) -> None:
+def test_a_resigned_leader_lets_another_voter_win(harness: ReplicaHarness) -> None:
     term = elect(harness)
     for _ in range(20):  # long enough for the deadline of its own candidacy to be over
         harness.wait(0.1)
@@ -554,7 +552,7 @@ def test_a_barrier_is_answered_after_a_no_op_of_this_term(harness: ReplicaHarnes
     assert heard == [Applied(3, term, None)]
 
 
-def test_an_answer_may_propose_again(harness: ReplicaHarness) -> None:
+def test_an_outcome_callback_may_propose_again(harness: ReplicaHarness) -> None:
     term = become_leader(harness)
     heard: list[Outcome] = []
     harness.replica.propose(b"first", lambda _: harness.replica.propose(b"second", heard.append))
@@ -574,7 +572,7 @@ def test_two_leaders_in_one_term_stop_the_voter(harness: ReplicaHarness) -> None
 # ---- starting again
 
 
-def test_a_checkpoint_that_lags_or_is_gone_is_made_again_from_the_log(harness: ReplicaHarness) -> None:
+def test_a_lagging_or_missing_checkpoint_is_rebuilt_from_the_log(harness: ReplicaHarness) -> None:
     harness.receive("node2", 1, Append(4, 1, 0, ((1, NO_OP), (1, b"\x00a"), (1, b"\x00b"))))
     harness.catch_up()
     harness.receive("node2", 1, Append(4, 4, 1, ((1, b"\x00c"),)))
@@ -601,7 +599,7 @@ def test_a_checkpoint_of_another_log_is_unfit(
     assert isinstance(other.checkpoint, CheckpointStore)
 
 
-def test_a_closed_voter_answers_everybody_and_refuses_the_rest(harness: ReplicaHarness) -> None:
+def test_closing_answers_pending_proposals_and_rejects_new_ones(harness: ReplicaHarness) -> None:
     become_leader(harness)
     appended_one: list[Outcome] = []
     queued: list[Outcome] = []

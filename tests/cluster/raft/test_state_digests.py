@@ -36,11 +36,11 @@ def odd_ones(claimed: str, voters: int, leader: str | None) -> set[str]:
         ("abcd.", "node1", {"node2", "node3", "node4"}),
     ],
 )
-def test_who_is_the_odd_one_out(claimed: str, leader: str | None, stop: set[str]) -> None:
+def test_the_minority_digest_decides_which_voters_stop(claimed: str, leader: str | None, stop: set[str]) -> None:
     assert odd_ones(claimed, len(claimed), leader) == stop
 
 
-def test_no_majority_is_ever_stopped() -> None:
+def test_a_possible_majority_is_never_stopped() -> None:
     for code in range(4**5):
         claimed = "".join(".abc"[code // 4**place % 4] for place in range(5))
         for leader in (None, *NAMES):
@@ -52,7 +52,7 @@ def test_no_majority_is_ever_stopped() -> None:
                     assert not agreed & stopped, f"{claimed}, leader {leader}: {agreed} may be the majority"
 
 
-def test_only_equal_indices_are_compared_and_the_odd_one_hears_which() -> None:
+def test_digests_are_compared_at_equal_indices_and_the_error_names_the_index() -> None:
     digests = DigestComparison("node1", NAMES[:3])
     digests.compare("node1", [(256, A), (300, B)], "node1")
     digests.compare("node2", [(256, A), (299, C)], "node1")
@@ -62,7 +62,7 @@ def test_only_equal_indices_are_compared_and_the_odd_one_hears_which() -> None:
         digests.compare("node2", [(300, C)], "node1")
 
 
-def test_a_dispute_ends_when_the_majority_is_on_this_side() -> None:
+def test_a_dispute_ends_when_the_majority_agrees_with_this_voter() -> None:
     digests = DigestComparison("node1", NAMES[:3])
     digests.compare("node1", [(300, A)], None)
     digests.compare("node2", [(300, B)], None)
@@ -71,7 +71,7 @@ def test_a_dispute_ends_when_the_majority_is_on_this_side() -> None:
     assert digests.dispute is None
 
 
-def test_what_was_said_over_an_ended_link_no_longer_counts() -> None:
+def test_digests_from_a_closed_link_are_discarded() -> None:
     digests = DigestComparison("node1", NAMES[:3])
     digests.compare("node2", [(300, B)], None)
     digests.compare("node3", [(300, B)], None)
@@ -80,7 +80,7 @@ def test_what_was_said_over_an_ended_link_no_longer_counts() -> None:
     assert "node3" in str(digests.dispute)
 
 
-def test_what_is_remembered_is_bounded() -> None:
+def test_stored_digests_are_bounded() -> None:
     digests = DigestComparison("node1", NAMES[:3])
     for index in range(1, 3 * MAX_INDICES):
         digests.compare("node2", [(index, A)], None)

@@ -21,7 +21,7 @@ NEVER = float("inf")
         ((100.0, 100.1), 0.001),  # a timer may have come a hair early, and the tick found nothing due
     ],
 )
-def test_a_rest_ends_with_the_first_instant_to_come(instants: tuple[float, ...], length_s: float) -> None:
+def test_the_timer_sleeps_until_the_earliest_deadline(instants: tuple[float, ...], length_s: float) -> None:
     rest = TickTimer(TIMING, 0.0)
     rest.schedule(100.0, instants)
     assert (rest.until_mono_s, rest.interval_s) == pytest.approx((100.0 + length_s, length_s))
@@ -52,7 +52,7 @@ def leader(tmp_path: Path) -> ReplicaHarness:
         (1, VoterStatus(2), True),
     ],
 )
-def test_a_leader_need_not_tick_for_an_answer_that_tells_it_nothing_new(
+def test_a_redundant_acknowledgement_does_not_wake_the_leader(
     leader: ReplicaHarness, term: int, message: Message, *, presses: bool
 ) -> None:
     assert leader.log.last_index == 2
@@ -61,14 +61,14 @@ def test_a_leader_need_not_tick_for_an_answer_that_tells_it_nothing_new(
     assert (leader.replica.due_mono_s < leader.clock.mono) is presses
 
 
-def test_an_answer_to_a_new_link_is_news(leader: ReplicaHarness) -> None:
+def test_the_first_acknowledgement_on_a_new_link_wakes_the_leader(leader: ReplicaHarness) -> None:
     leader.link("node2", "s2")
     leader.replica.tick()
     leader.receive("node2", 1, Matched(2), tick=False)
     assert leader.replica.due_mono_s < leader.clock.mono
 
 
-def test_an_answer_that_waited_counts_as_heard_in_time(leader: ReplicaHarness) -> None:
+def test_deferred_acknowledgements_keep_an_idle_leader_in_office(leader: ReplicaHarness) -> None:
     """Nothing else keeps a leader in office that has nothing to do."""
     while leader.clock.mono < 110.0:
         leader.clock.mono = max(leader.clock.mono, leader.replica.due_mono_s)
@@ -89,7 +89,7 @@ def test_an_answer_that_waited_counts_as_heard_in_time(leader: ReplicaHarness) -
         lambda harness: harness.link("node3", "s2"),
     ],
 )
-def test_whatever_else_comes_from_outside_is_due_at_once(
+def test_other_external_events_wake_the_leader_at_once(
     leader: ReplicaHarness, ask: Callable[[ReplicaHarness], object]
 ) -> None:
     ask(leader)

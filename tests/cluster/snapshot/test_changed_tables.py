@@ -52,9 +52,7 @@ def change(harness: ReplicaHarness, old: bytes = b"op7", new: bytes = b"op9") ->
 
 
 @pytest.mark.parametrize("compacted", [True, False])
-def test_a_voter_decides_nothing_until_it_has_a_leaders_copy_and_keeps_the_file_that_long(
-    tmp_path: Path, *, compacted: bool
-) -> None:
+def test_a_corrupt_checkpoint_is_quarantined_until_a_snapshot_arrives(tmp_path: Path, *, compacted: bool) -> None:
     harness = stopped(tmp_path, compacted=compacted)
     change(harness)
     for _ in range(2):  # a restart changes nothing about it
@@ -69,7 +67,7 @@ def test_a_voter_decides_nothing_until_it_has_a_leaders_copy_and_keeps_the_file_
         harness.replica.close()
 
 
-def test_a_start_that_was_cut_short_while_the_file_gave_way_goes_on_from_there(tmp_path: Path) -> None:
+def test_a_start_interrupted_during_quarantine_resumes(tmp_path: Path) -> None:
     harness = stopped(tmp_path)
     quarantine_file(tmp_path / "checkpoint.db", is_needed=True)
     for leftover in (None, b""):
@@ -80,7 +78,7 @@ def test_a_start_that_was_cut_short_while_the_file_gave_way_goes_on_from_there(t
         harness.replica.close()
 
 
-def test_a_lone_voter_makes_its_tables_again_from_a_whole_log(tmp_path: Path) -> None:
+def test_a_lone_voter_rebuilds_its_tables_from_a_complete_log(tmp_path: Path) -> None:
     harness = stopped(tmp_path, voters=1, compacted=False)
     change(harness)
     harness.open()
@@ -90,7 +88,7 @@ def test_a_lone_voter_makes_its_tables_again_from_a_whole_log(tmp_path: Path) ->
     harness.replica.close()
 
 
-def test_a_lone_voter_without_a_whole_log_does_not_start_until_somebody_says_that_the_file_is_right(
+def test_a_lone_voter_with_a_compacted_log_needs_an_override_to_start(
     tmp_path: Path,
 ) -> None:
     harness = stopped(tmp_path, voters=1)
@@ -108,7 +106,7 @@ def test_a_lone_voter_without_a_whole_log_does_not_start_until_somebody_says_tha
     harness.replica.close()
 
 
-def test_a_start_beside_another_reader_believes_the_file_and_goes_on_with_its_sums(tmp_path: Path) -> None:
+def test_a_start_with_a_concurrent_reader_trusts_the_file_and_keeps_checksums(tmp_path: Path) -> None:
     """The reader keeps the newest pages from being copied into the file, so it is as after no commit."""
     harness = ReplicaHarness(tmp_path / "voter")
     harness.link("node2")
@@ -132,7 +130,7 @@ def test_a_start_beside_another_reader_believes_the_file_and_goes_on_with_its_su
     harness.replica.close()
 
 
-def test_a_doubt_that_comes_up_when_a_copy_is_there_already_ends_with_it(tmp_path: Path) -> None:
+def test_a_pending_snapshot_clears_newly_detected_corruption(tmp_path: Path) -> None:
     """A tick looks at what a thread has read of the tables after its commits, and the next one begins with the copy."""
     ahead, harness = ReplicaHarness(tmp_path / "ahead"), ReplicaHarness(tmp_path / "voter")
     ahead.link("node2")

@@ -32,7 +32,7 @@ def log_of(first: int, last: int, size: int = 10) -> list[Entry]:
         (1, 30, 10_000, 11),  # nothing is durable yet
     ],
 )
-def test_the_start_moves_up_to_what_is_durable_less_a_bounded_tail(
+def test_compaction_keeps_a_bounded_tail_below_the_durable_index(
     limit: int, keep_entries: int, keep_bytes: int, start: int
 ) -> None:
     bounds = Bounds(keep_entries=keep_entries, keep_bytes=keep_bytes)
@@ -60,7 +60,7 @@ def feed(harness: ReplicaHarness, count: int, size: int = 1) -> None:
     harness.wait(0.2)
 
 
-def test_the_log_is_compacted_only_when_the_checkpoint_is_on_disk_for_certain(harness: ReplicaHarness) -> None:
+def test_the_log_is_compacted_only_after_the_checkpoint_is_durable(harness: ReplicaHarness) -> None:
     feed(harness, 50)
     assert harness.checkpoint.applied_index == 51
     assert (harness.executor.waiting, harness.log.first_index) == (1, 1), "applied and committed is not yet on disk"
@@ -70,7 +70,7 @@ def test_the_log_is_compacted_only_when_the_checkpoint_is_on_disk_for_certain(ha
     assert wal.size(harness.home / "checkpoint.db") == 0
 
 
-def test_a_restart_goes_on_from_the_start_of_the_log(harness: ReplicaHarness) -> None:
+def test_a_restart_resumes_from_the_compacted_log(harness: ReplicaHarness) -> None:
     feed(harness, 50)
     harness.executor.run_all()
     feed(harness, 10)
@@ -96,7 +96,7 @@ def test_wals_of_a_busy_voter_stay_bounded(tmp_path: Path) -> None:
     harness.replica.close()
 
 
-def test_a_leader_that_always_has_a_batch_under_way_is_compacted_too(tmp_path: Path) -> None:
+def test_a_continuously_busy_leader_is_compacted_too(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path, bounds=SMALL)
     for peer in ("node2", "node3"):
         harness.link(peer, f"s-{peer}")
@@ -133,7 +133,7 @@ def test_c78_a_long_reader_keeps_the_log_until_it_ends(harness: ReplicaHarness) 
 
 
 @pytest.mark.host
-def test_c78_fifty_thousand_commands_behind_a_long_reader_survive_and_take_no_room_once_it_ends(tmp_path: Path) -> None:
+def test_c78_50000_commands_behind_a_long_reader_survive_and_are_then_compacted(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path / "voter")
     harness.link("node2", "s2")
     harness.replica.tick()
@@ -181,7 +181,7 @@ def test_a_disk_that_fails_while_a_wal_is_copied_stops_the_voter(
         harness.replica.tick()
 
 
-def test_a_checkpoint_that_the_log_cannot_make_again_is_unfit_and_nothing_is_made(harness: ReplicaHarness) -> None:
+def test_a_checkpoint_the_log_cannot_rebuild_is_unfit_and_nothing_is_created(harness: ReplicaHarness) -> None:
     feed(harness, 10)
     assert harness.checkpoint.finish_wal()
     older = (harness.home / "checkpoint.db").read_bytes()
@@ -200,7 +200,7 @@ def test_a_checkpoint_that_the_log_cannot_make_again_is_unfit_and_nothing_is_mad
         assert path.exists() == (content is not None)
 
 
-def test_only_what_is_committed_and_synced_is_compacted(harness: ReplicaHarness) -> None:
+def test_only_committed_and_synced_entries_are_compacted(harness: ReplicaHarness) -> None:
     feed(harness, 10)
     harness.log.append(b"\x00tail", 12, 1)
     for index in (12, 13):
@@ -214,7 +214,7 @@ def test_only_what_is_committed_and_synced_is_compacted(harness: ReplicaHarness)
     harness.replica.close()
 
 
-def test_a_batch_that_reaches_back_before_the_start_of_the_log_is_committed_there(harness: ReplicaHarness) -> None:
+def test_a_batch_overlapping_the_compacted_prefix_is_accepted(harness: ReplicaHarness) -> None:
     feed(harness, 50)
     harness.executor.run_all()
     harness.replica.tick()
@@ -230,7 +230,7 @@ def test_a_batch_that_reaches_back_before_the_start_of_the_log_is_committed_ther
         harness.receive("node2", 2, Append(51, first - 2, 1, ((1, b"\x00"), (2, NO_OP), (2, NO_OP))))
 
 
-def test_reading_goes_on(harness: ReplicaHarness) -> None:
+def test_reads_work_after_compaction(harness: ReplicaHarness) -> None:
     feed(harness, 50)
     harness.executor.run_all()
     harness.replica.tick()
@@ -239,6 +239,6 @@ def test_reading_goes_on(harness: ReplicaHarness) -> None:
     harness.replica.close()
 
 
-def test_wals_that_are_due_can_be_moved_however_full_the_disk_is() -> None:
+def test_due_wals_can_be_checkpointed_on_a_full_disk() -> None:
     """Else a voter that runs out of space could never give back what its WALs take."""
     assert 2 * DEFAULT_BOUNDS.wal_bytes <= MOVABLE_BYTES

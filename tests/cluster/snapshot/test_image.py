@@ -91,7 +91,7 @@ def test_the_published_library_reads_it(source: sqlite3.Connection) -> None:
     assert records[-1]["rows"] == {"bare": 0, "counted": 1, "deep": 1000}
 
 
-def test_it_is_of_one_moment_while_the_writer_goes_on(source: sqlite3.Connection, tmp_path: Path) -> None:
+def test_an_image_is_consistent_under_concurrent_writes(source: sqlite3.Connection, tmp_path: Path) -> None:
     source.execute("PRAGMA journal_mode = WAL")
     before = written(source)
 
@@ -117,7 +117,7 @@ def test_a_changed_byte_anywhere_is_noticed(source: sqlite3.Connection) -> None:
             assert fault(bytes(changed))
 
 
-def test_what_is_cut_off_longer_or_put_together_anew_is_no_image(source: sqlite3.Connection) -> None:
+def test_a_truncated_extended_or_spliced_image_is_rejected(source: sqlite3.Connection) -> None:
     source.execute("DELETE FROM deep WHERE size > ?", (3 - (1 << 62),))
     content = written(source)
     assert all(fault(content[:length]) == "the file is truncated" for length in range(len(content)))
@@ -132,18 +132,18 @@ def test_what_is_cut_off_longer_or_put_together_anew_is_no_image(source: sqlite3
     assert "header is missing" in fault(b"".join(parts[1:]))
 
 
-def test_a_later_format_is_named(source: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_newer_format_is_reported(source: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch) -> None:
     content = written(source)
     monkeypatch.setattr(image, "FORMAT", 0)
     assert fault(content) == "format 1, but this release supports 0; use the version that wrote it"
 
 
-def test_records_tell_their_kind(source: sqlite3.Connection) -> None:
+def test_records_decode_to_their_types(source: sqlite3.Connection) -> None:
     kinds = [type(record) for record in image.read(io.BytesIO(written(source)))]
     assert (kinds[0], kinds[-1], kinds.count(Table)) == (Origin, End, 3)
 
 
-def test_a_text_that_rotted_is_told_without_its_content(source: sqlite3.Connection) -> None:
+def test_invalid_utf8_is_reported_without_its_content(source: sqlite3.Connection) -> None:
     source.execute("INSERT INTO bare VALUES (1, CAST(x'7333637265742d' || x'ff' AS TEXT))")
     with pytest.raises(InvalidCopy, match="invalid UTF-8") as refused:
         written(source)
@@ -158,16 +158,14 @@ def test_tables_of_another_version_are_refused(source: sqlite3.Connection) -> No
         written(source)
 
 
-def test_tables_that_are_not_there_make_no_image(source: sqlite3.Connection) -> None:
+def test_missing_tables_produce_no_image(source: sqlite3.Connection) -> None:
     checkpoint_db_schema.mark_placeholder(source, 77, 3)
     with pytest.raises(InvalidCopy, match="back up another voter"):
         written(source)
 
 
 @pytest.mark.parametrize("first", [True, False])
-def test_a_strangers_image_cannot_have_a_statement_run_that_reaches_beyond_its_tables(
-    tmp_path: Path, *, first: bool
-) -> None:
+def test_an_untrusted_image_cannot_run_sql_beyond_its_tables(tmp_path: Path, *, first: bool) -> None:
     beyond = tmp_path / "beyond"
     sql = ["CREATE TABLE a (x)", "COMMIT", f"ATTACH '{beyond}' AS b", "CREATE TABLE b.c AS SELECT 'evil'", "BEGIN"]
     records = [Origin("c", 1, 1, 1, 1, "node1", 1), Table("a", ("x",), tuple(sql[1:] if first else sql))]

@@ -144,7 +144,7 @@ def test_c72_each_step_is_on_disk_before_the_next_begins(
     close((log, checkpoint))
 
 
-def test_readers_and_the_machine_survive(tmp_path: Path, copy: Copy) -> None:
+def test_readers_and_the_state_machine_survive_an_installation(tmp_path: Path, copy: Copy) -> None:
     log, checkpoint = voter(tmp_path / "late", 5, 8)
     installing(tmp_path / "late", copy, (log, checkpoint))
     assert checkpoint.read(appended) == ops(2, 30)
@@ -156,7 +156,7 @@ def test_readers_and_the_machine_survive(tmp_path: Path, copy: Copy) -> None:
 
 
 @pytest.mark.parametrize(("term", "kept"), [(1, [30, 31, 32, 33]), (2, [30])])
-def test_what_follows_stays_if_the_log_matches_the_copy_and_only_then(
+def test_the_log_suffix_is_kept_only_if_it_matches_the_snapshot(
     tmp_path: Path, copy: Copy, term: int, kept: list[int]
 ) -> None:
     stores = voter(tmp_path / "late", 5, 33, term)
@@ -168,7 +168,7 @@ def test_what_follows_stays_if_the_log_matches_the_copy_and_only_then(
     stores[1].close()
 
 
-def test_commits_between_the_steps_of_a_copy_do_not_enter_it(tmp_path: Path, monkeypatch) -> None:
+def test_commits_during_a_copy_are_not_in_the_snapshot(tmp_path: Path, monkeypatch) -> None:
     log, checkpoint = voter(tmp_path / "leader", 5, 30)
 
     def commit_next(_: Path) -> None:
@@ -184,7 +184,7 @@ def test_commits_between_the_steps_of_a_copy_do_not_enter_it(tmp_path: Path, mon
     check_copy(made, identity(), 1)
 
 
-def test_the_log_refuses_to_go_back_or_to_contradict_itself(tmp_path: Path) -> None:
+def test_the_log_rejects_an_older_or_contradictory_start(tmp_path: Path) -> None:
     log, checkpoint = voter(tmp_path / "late", 20, 25)
     log.compact_to(10)
     for index, term in ((9, 1), (15, 2), (30, 4)):
@@ -193,7 +193,7 @@ def test_the_log_refuses_to_go_back_or_to_contradict_itself(tmp_path: Path) -> N
     close((log, checkpoint))
 
 
-def test_a_checkpoint_ahead_of_its_log_without_a_note_is_anothers(tmp_path: Path, copy: Copy) -> None:
+def test_a_checkpoint_ahead_of_its_log_without_an_install_intent_is_unfit(tmp_path: Path, copy: Copy) -> None:
     log, checkpoint = voter(tmp_path / "late", 5, 8)
     checkpoint.close()
     shutil.copyfile(copy.path, tmp_path / "late" / "checkpoint.db")
@@ -203,7 +203,7 @@ def test_a_checkpoint_ahead_of_its_log_without_a_note_is_anothers(tmp_path: Path
     close((log, checkpoint))
 
 
-def test_a_copy_is_of_committed_state_and_whole_in_one_file(tmp_path: Path) -> None:
+def test_a_snapshot_is_one_self_contained_file_of_committed_state(tmp_path: Path) -> None:
     log, checkpoint = voter(tmp_path / "leader", 30, 35)
     checkpoint.apply(log.entry(31))  # not committed
     made = make_copy(tmp_path / "leader" / "checkpoint.db", tmp_path / "copy")
@@ -213,7 +213,7 @@ def test_a_copy_is_of_committed_state_and_whole_in_one_file(tmp_path: Path) -> N
     close((log, checkpoint))
 
 
-def test_a_copy_that_is_not_what_was_announced_is_refused(tmp_path: Path, copy: Copy) -> None:
+def test_a_snapshot_that_differs_from_its_announcement_is_rejected(tmp_path: Path, copy: Copy) -> None:
     def announced(**changes: object) -> Copy:
         fields = {"path": copy.path, "index": 30, "term": 1, "total": copy.total, "digest": copy.digest}
         return Copy(**{**fields, **changes})
@@ -237,7 +237,7 @@ def test_a_copy_that_is_not_what_was_announced_is_refused(tmp_path: Path, copy: 
         check_copy(announced(path=noise, total=5000, digest=snapshot_copy._sha256(noise)), identity(), 1)
 
 
-def test_an_installed_copy_brings_digest_term_and_cluster_version_with_it(tmp_path: Path) -> None:
+def test_an_installed_snapshot_sets_digest_term_and_cluster_version(tmp_path: Path) -> None:
     log, checkpoint = voter(tmp_path / "leader", 30, 35)
     log.append(encode_version_raise(2), 36, 3)
     machine = checkpoint._machine = AppendMachine()
@@ -288,7 +288,7 @@ def went_back(home: Path, term: int = 1) -> Stores:
 
 
 @pytest.mark.parametrize("term", [1, 3])
-def test_a_log_that_went_back_starts_at_what_its_checkpoint_holds(tmp_path: Path, term: int) -> None:
+def test_a_rolled_back_log_restarts_at_the_checkpoint_index(tmp_path: Path, term: int) -> None:
     for _ in range(2):  # once more = after a clean end
         log, checkpoint = went_back(tmp_path, term) if not tmp_path.joinpath("raft.db").exists() else opened(tmp_path)
         recover_stores(log, checkpoint)
@@ -298,7 +298,7 @@ def test_a_log_that_went_back_starts_at_what_its_checkpoint_holds(tmp_path: Path
         close((log, checkpoint))
 
 
-def test_a_start_that_dies_before_the_log_starts_there_does_so_next_time(tmp_path: Path) -> None:
+def test_interrupted_rollback_recovery_completes_on_the_next_start(tmp_path: Path) -> None:
     log, checkpoint = went_back(tmp_path)
     log.persist_startup_state()
     close((log, checkpoint))
@@ -308,7 +308,7 @@ def test_a_start_that_dies_before_the_log_starts_there_does_so_next_time(tmp_pat
     close((log, checkpoint))
 
 
-def test_what_the_checkpoint_holds_is_on_disk_before_the_log_starts_there(tmp_path: Path) -> None:
+def test_rollback_recovery_syncs_the_checkpoint_before_moving_the_log_start(tmp_path: Path) -> None:
     log, checkpoint = went_back(tmp_path)
     checkpoint.apply(Entry(b"\x00more", 21, 3))  # in the WAL only
     checkpoint.commit()
@@ -328,7 +328,7 @@ def test_what_the_checkpoint_holds_is_on_disk_before_the_log_starts_there(tmp_pa
     close((log, checkpoint))
 
 
-def test_a_checkpoint_that_contradicts_what_is_committed_in_the_log_is_anothers(tmp_path: Path) -> None:
+def test_a_checkpoint_that_contradicts_the_committed_log_is_unfit(tmp_path: Path) -> None:
     log, checkpoint = went_back(tmp_path)
     log.commit_index = 8
     checkpoint.applied_index, checkpoint.applied_term = 8, 3  # the log has term 1 there
@@ -354,9 +354,7 @@ def altered(home: Path, index: int) -> Stores:
 
 @pytest.mark.parametrize("index", [2, 5])
 @pytest.mark.parametrize("alone", [True, False])
-def test_an_altered_entry_that_is_applied_is_left_behind_and_nothing_is_lost(
-    tmp_path: Path, index: int, alone: bool
-) -> None:
+def test_a_corrupt_applied_entry_is_compacted_away_without_loss(tmp_path: Path, index: int, alone: bool) -> None:
     log, checkpoint = altered(tmp_path, index)
     recover_stores(log, checkpoint, alone=alone)
     for _ in range(2):
@@ -369,7 +367,7 @@ def test_an_altered_entry_that_is_applied_is_left_behind_and_nothing_is_lost(
     close((log, checkpoint))
 
 
-def test_an_altered_entry_that_is_not_applied_ends_the_log_and_the_say_of_its_voter(tmp_path: Path) -> None:
+def test_a_corrupt_unapplied_entry_truncates_the_log_and_suspends_voting(tmp_path: Path) -> None:
     log, checkpoint = altered(tmp_path, 7)
     term = log.term
     recover_stores(log, checkpoint)
@@ -381,7 +379,7 @@ def test_an_altered_entry_that_is_not_applied_ends_the_log_and_the_say_of_its_vo
     close((log, checkpoint))
 
 
-def test_a_lone_voter_that_lost_an_entry_for_good_does_not_start_and_says_which(tmp_path: Path) -> None:
+def test_a_lone_voter_with_a_corrupt_unapplied_entry_refuses_to_start(tmp_path: Path) -> None:
     log, checkpoint = altered(tmp_path, 7)
     with pytest.raises(Unfit, match=r"entry 7 of raft\.db is corrupt"):
         recover_stores(log, checkpoint, alone=True)

@@ -37,7 +37,7 @@ def handed_on(folder: Path) -> list[str]:
         return appended(db)
 
 
-async def test_what_its_log_alone_holds_is_in_the_tables_and_it_can_still_start(tmp_path: Path) -> None:
+async def test_exported_tables_include_entries_only_in_the_log(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     with closing(sqlite3.connect(left / "checkpoint.db")) as db:
         assert appended(db) != WORK, "the voter must not have written everything by itself"
@@ -51,11 +51,11 @@ async def test_what_its_log_alone_holds_is_in_the_tables_and_it_can_still_start(
         await node.close()
 
 
-def test_a_voter_that_never_ran_hands_on_empty_tables(tmp_path: Path) -> None:
+def test_a_voter_that_never_ran_exports_empty_tables(tmp_path: Path) -> None:
     assert handed_on(create_data_dir(tmp_path)) == []
 
 
-async def test_one_whose_log_lost_its_end_says_that_a_backup_helps(tmp_path: Path) -> None:
+async def test_a_rolled_back_log_suggests_backup_and_restore(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     for name in ("raft.db", "raft.db-wal", "raft.db-shm"):
         (left / name).unlink()
@@ -70,7 +70,7 @@ async def test_one_whose_log_lost_its_end_says_that_a_backup_helps(tmp_path: Pat
     await node.close()
 
 
-async def test_one_that_does_not_start_any_more_says_the_same(tmp_path: Path) -> None:
+async def test_an_unfit_voter_suggests_restoring_a_backup(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     with closing(sqlite3.connect(left / "raft.db")) as db:
         db.execute("DELETE FROM log WHERE idx <= 1")
@@ -80,7 +80,7 @@ async def test_one_that_does_not_start_any_more_says_the_same(tmp_path: Path) ->
             start(left)
 
 
-async def test_bytes_that_have_changed_are_not_handed_on(tmp_path: Path) -> None:
+async def test_corrupt_tables_are_not_exported(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     handed_on(left)
     with closing(sqlite3.connect(left / "checkpoint.db", isolation_level=None)) as db:

@@ -41,7 +41,7 @@ def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Desk:
     return Desk(tmp_path, monkeypatch)
 
 
-def test_pieces_in_order_become_the_copy_once_it_was_checked(desk: Desk) -> None:
+def test_ordered_pieces_become_a_snapshot_after_verification(desk: Desk) -> None:
     assert not desk.path.exists()
     kept = [desk.receiving.store_chunk("node2", piece(offset)) for offset in (0, 40, 80)]
     assert kept == [PieceKept(DIGEST, 40), PieceKept(DIGEST, 80), PieceKept(DIGEST, 100)]
@@ -55,7 +55,7 @@ def test_pieces_in_order_become_the_copy_once_it_was_checked(desk: Desk) -> None
     assert not desk.path.exists()
 
 
-def test_what_does_not_fit_is_dropped_and_the_rest_goes_on(desk: Desk) -> None:
+def test_an_invalid_piece_is_dropped_and_the_transfer_continues(desk: Desk) -> None:
     desk.receiving.store_chunk("node2", piece(0))
     for sender, wrong in (
         ("node2", piece(80)),  # a gap
@@ -69,7 +69,7 @@ def test_what_does_not_fit_is_dropped_and_the_rest_goes_on(desk: Desk) -> None:
     assert desk.receiving.store_chunk("node2", piece(40)) is None  # the same again
 
 
-def test_another_copy_or_an_ended_link_begins_anew(desk: Desk) -> None:
+def test_another_snapshot_or_a_closed_link_restarts_the_transfer(desk: Desk) -> None:
     desk.receiving.store_chunk("node2", piece(0))
     other = WHOLE[::-1]
     assert desk.receiving.store_chunk("node3", piece(0, whole=other)) is not None
@@ -80,14 +80,14 @@ def test_another_copy_or_an_ended_link_begins_anew(desk: Desk) -> None:
     assert desk.receiving.store_chunk("node3", piece(80, whole=other)) is None
 
 
-def test_nothing_touches_a_copy_that_is_being_checked(desk: Desk) -> None:
+def test_a_snapshot_is_not_modified_during_verification(desk: Desk) -> None:
     desk.receiving.store_chunk("node2", piece(0, size=100))
     desk.receiving.abandon_partial("node2")
     assert desk.receiving.store_chunk("node3", piece(0, whole=WHOLE[::-1])) is None
     assert desk.path.read_bytes() == WHOLE
 
 
-def test_an_unsound_copy_is_thrown_away_and_the_next_one_is_taken(desk: Desk) -> None:
+def test_an_invalid_snapshot_is_discarded_and_the_next_is_accepted(desk: Desk) -> None:
     desk.sound = False
     desk.receiving.store_chunk("node2", piece(0, size=100))
     desk.executor.run_all()
@@ -109,7 +109,9 @@ def test_a_failed_sync_during_the_transfer_rejects_the_copy(desk: Desk, monkeypa
     assert not desk.path.exists()
 
 
-def test_a_full_disk_costs_the_copy_and_not_the_voter(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_aborts_the_transfer_without_stopping_the_voter(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 

@@ -62,7 +62,7 @@ def test_pieces_follow_acknowledgements_within_a_window(office: Office) -> None:
     assert len(office.sent[-1][1].content) == 5
 
 
-def test_one_copy_serves_all_and_goes_when_nobody_needs_it(office: Office, tmp_path: Path) -> None:
+def test_one_snapshot_is_shared_by_all_peers_and_deleted_when_unused(office: Office, tmp_path: Path) -> None:
     assert office.copied("node2") != []
     assert office.lead("node2", "node3") == [("node3", 0), ("node3", 10)]
     assert office.copies == 1
@@ -125,7 +125,7 @@ def test_a_large_snapshot_is_freed_off_the_event_loop(office: Office, tmp_path: 
     assert not is_held()
 
 
-def test_a_voter_that_keeps_nothing_for_long_is_tried_anew(office: Office) -> None:
+def test_a_stalled_transfer_is_retried_with_a_new_snapshot(office: Office) -> None:
     office.copied("node2")
     office.clock.mono += 4.0
     office.sending.record_ack("node2", PieceKept(DIGEST, 10))
@@ -145,7 +145,7 @@ def test_a_voter_that_keeps_nothing_for_long_is_tried_anew(office: Office) -> No
     assert office.copies == 2
 
 
-def test_a_voter_whose_log_grows_while_its_copy_does_not_arrive_is_tried_anew(office: Office) -> None:
+def test_a_stalled_transfer_is_retried_even_while_the_peers_log_grows(office: Office) -> None:
     """A voter in doubt follows: it takes every entry, and may still have refused a piece or the whole copy."""
     assert office.copied("node2") == [("node2", 0), ("node2", 10)]
     for matched in range(31, 37):
@@ -171,7 +171,7 @@ def pauses(office: Office, count: int) -> list[float]:
     return found
 
 
-def test_pauses_grow_up_to_a_bound_and_a_new_link_or_leadership_starts_at_once(office: Office) -> None:
+def test_retry_backoff_is_capped_and_resets_on_a_new_link_or_leadership(office: Office) -> None:
     assert office.copied("node2") != []
     assert pauses(office, 8) == [5.0, 10.0, 20.0, 40.0, 80.0, 150.0, 150.0, 150.0]
     office.clock.mono += 6.0
@@ -184,14 +184,14 @@ def test_pauses_grow_up_to_a_bound_and_a_new_link_or_leadership_starts_at_once(o
     assert office.copied("node2") != []
 
 
-def test_a_voter_that_rests_keeps_nobody_else_waiting(office: Office) -> None:
+def test_a_peer_in_backoff_does_not_delay_other_peers(office: Office) -> None:
     office.copied("node2")
     office.clock.mono += 6.0
     assert office.lead("node2") == []
     assert {name for name, _ in office.copied("node2", "node3")} == {"node3"}
 
 
-def test_a_copy_that_cannot_be_written_is_tried_later(office: Office, tmp_path: Path) -> None:
+def test_a_failed_snapshot_write_is_retried_later(office: Office, tmp_path: Path) -> None:
     office.fails = True
     assert office.copied("node2") == []
     assert list(tmp_path.iterdir()) == []
@@ -201,7 +201,7 @@ def test_a_copy_that_cannot_be_written_is_tried_later(office: Office, tmp_path: 
     assert office.copied("node2") == [("node2", 0), ("node2", 10)]
 
 
-def test_a_copy_that_cannot_be_read_any_more_stops_nobody(office: Office, tmp_path: Path) -> None:
+def test_an_unreadable_snapshot_does_not_stop_the_voter(office: Office, tmp_path: Path) -> None:
     office.copied("node2")
     for file in tmp_path.iterdir():
         file.write_bytes(b"short")
@@ -210,7 +210,7 @@ def test_a_copy_that_cannot_be_read_any_more_stops_nobody(office: Office, tmp_pa
     assert office.sending.pinned_index is None
 
 
-def test_a_leader_whose_bytes_have_changed_sends_nothing_and_says_why(tmp_path: Path) -> None:
+def test_a_corrupt_leader_sends_no_snapshot_and_reports_why(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path)
     harness.replica.close()
     executor = ManualExecutor()

@@ -48,7 +48,7 @@ def test_a_commit_needs_no_fsync(path: Path) -> None:
     store.close()
 
 
-def test_readers_see_what_is_applied_before_the_file_has_it(path: Path) -> None:
+def test_readers_see_applied_entries_before_they_reach_the_file(path: Path) -> None:
     store = opened(path)
     store.apply(entry(2, "a"))
     store.write()
@@ -58,7 +58,7 @@ def test_readers_see_what_is_applied_before_the_file_has_it(path: Path) -> None:
 
 
 @pytest.mark.parametrize("begun", [False, True])
-def test_a_query_that_writes_is_found_out_and_changes_no_file(path: Path, *, begun: bool) -> None:
+def test_a_query_that_writes_stops_the_voter_and_changes_no_file(path: Path, *, begun: bool) -> None:
     store = opened(path)
     store.apply(entry(2, "a"))
     store.commit()
@@ -70,7 +70,7 @@ def test_a_query_that_writes_is_found_out_and_changes_no_file(path: Path, *, beg
     assert opened(path).read(appended) == ["a"]
 
 
-def test_the_digest_tells_any_difference(tmp_path: Path) -> None:
+def test_the_digest_detects_any_difference(tmp_path: Path) -> None:
     def digest(name: str, *entries: Entry) -> bytes:
         store = opened(tmp_path / name)
         for each in entries:
@@ -92,7 +92,7 @@ def test_only_the_next_entry_is_applied(path: Path) -> None:
     store.close()
 
 
-def test_a_machine_that_raises_or_answers_nonsense_stops_the_voter(path: Path) -> None:
+def test_a_state_machine_exception_or_invalid_result_stops_the_voter(path: Path) -> None:
     class Broken(AppendMachine):
         def apply(self, db: sqlite3.Connection, command: bytes) -> object:
             super().apply(db, command)
@@ -121,7 +121,7 @@ def test_a_full_disk_stops_the_voter(path: Path) -> None:
     store.close()
 
 
-def test_a_file_whose_making_was_cut_short_is_made_again(path: Path) -> None:
+def test_a_partially_created_file_is_recreated(path: Path) -> None:
     sqlite3.connect(path).close()
     path.touch()
     store = opened(path)
@@ -129,7 +129,7 @@ def test_a_file_whose_making_was_cut_short_is_made_again(path: Path) -> None:
     store.close()
 
 
-def test_files_of_others_are_unfit(path: Path) -> None:
+def test_foreign_files_are_unfit(path: Path) -> None:
     opened(path).close()
     with pytest.raises(Unfit, match=r"another cluster.*mixes two voters' files: delete it"):
         opened(path, cluster_id="other")
@@ -148,7 +148,7 @@ class Later(AppendMachine):
     version = 3
 
 
-def test_the_cluster_version_is_kept_never_falls_and_keeps_older_programs_out(path: Path) -> None:
+def test_the_cluster_version_persists_never_falls_and_blocks_older_programs(path: Path) -> None:
     store = opened(path, Later())
     assert (store.cluster_version, store.supported_version) == (1, 3)
     results = [store.apply(Entry(encode_version_raise(version), index, 1)) for index, version in ((2, 3), (3, 2))]
@@ -164,7 +164,7 @@ def test_the_cluster_version_is_kept_never_falls_and_keeps_older_programs_out(pa
         opened(path)
 
 
-def test_only_pages_whose_sums_are_on_disk_are_copied_off_the_loop(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_background_wal_copy_includes_only_checksummed_pages(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = opened(path)
     store.apply(entry(2, "a"))
     store.commit()

@@ -43,7 +43,7 @@ def test_equal_rows_have_equal_digests_in_whatever_order_they_were_written(tmp_p
 
 @pytest.mark.parametrize("n", [0, ROWS_PER_BATCH - 1, ROWS_PER_BATCH, COUNT - 1])
 @pytest.mark.parametrize("change", ["a = 'Name'", "b = 99", "c = x'00'", "d = 'E'", "a = CAST(x'ff' AS TEXT)"])
-def test_any_changed_row_changes_it(tmp_path: Path, whole: bytes, n: int, change: str) -> None:
+def test_any_changed_row_changes_the_digest(tmp_path: Path, whole: bytes, n: int, change: str) -> None:
     path = made(tmp_path / "changed", ROWS)
     db = sqlite3.connect(path, isolation_level=None)
     key = sorted((row[1], row[0]) for row in ROWS)[n]
@@ -52,7 +52,7 @@ def test_any_changed_row_changes_it(tmp_path: Path, whole: bytes, n: int, change
     assert digest(path) != whole
 
 
-def test_a_reading_sees_the_state_in_which_it_began_and_may_be_stopped(tmp_path: Path, whole: bytes) -> None:
+def test_a_scan_sees_a_consistent_state_and_can_be_aborted(tmp_path: Path, whole: bytes) -> None:
     path = made(tmp_path / "busy", ROWS)
     reading = ContentsScan(path, 2)
     db = sqlite3.connect(path, isolation_level=None, timeout=0)
@@ -67,7 +67,7 @@ def test_a_reading_sees_the_state_in_which_it_began_and_may_be_stopped(tmp_path:
     db.close()
 
 
-def test_what_a_later_program_has_added_and_not_filled_leaves_no_trace(tmp_path: Path, whole: bytes) -> None:
+def test_new_empty_tables_and_null_columns_do_not_change_the_digest(tmp_path: Path, whole: bytes) -> None:
     path = made(tmp_path / "upgraded", ROWS)
     db = sqlite3.connect(path, isolation_level=None)
     db.execute("ALTER TABLE wide ADD COLUMN e INTEGER")

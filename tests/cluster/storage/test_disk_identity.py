@@ -24,13 +24,13 @@ def contents(folder: Path) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in folder.iterdir()}
 
 
-def test_a_disk_remembers_who_it_is(tmp_path: Path) -> None:
+def test_a_disk_identity_round_trips(tmp_path: Path) -> None:
     create_disk(tmp_path / "new" / "node1", identity())
     assert read_identity(tmp_path / "new" / "node1") == identity()
     assert sorted(contents(tmp_path / "new" / "node1")) == ["lock", "raft.db", "raft.mark"]
 
 
-def test_looking_changes_nothing(tmp_path: Path) -> None:
+def test_reading_the_identity_changes_no_file(tmp_path: Path) -> None:
     create_disk(tmp_path, identity())
     before = contents(tmp_path)
     read_identity(tmp_path)
@@ -49,14 +49,14 @@ def crashed(tmp_path: Path, *statements: str) -> Path:
     return tmp_path / "left"
 
 
-def test_looking_after_a_crash_changes_nothing_either(tmp_path: Path) -> None:
+def test_reading_the_identity_after_a_crash_changes_no_file(tmp_path: Path) -> None:
     left = crashed(tmp_path, "UPDATE raft_state SET term = 7")
     before = contents(left)
     assert read_identity(left) == identity()
     assert contents(left) == before
 
 
-def test_what_only_the_wal_completes_is_read_with_it(tmp_path: Path) -> None:
+def test_the_identity_is_read_through_the_wal(tmp_path: Path) -> None:
     left = crashed(tmp_path, "VACUUM")  # every page is in the WAL
     raft = left / "raft.db"
     raft.write_bytes(raft.read_bytes()[:4096] + bytes(raft.stat().st_size - 4096))
@@ -65,7 +65,7 @@ def test_what_only_the_wal_completes_is_read_with_it(tmp_path: Path) -> None:
     assert contents(left) == before
 
 
-def test_looking_after_a_crash_copies_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reading_the_identity_after_a_crash_copies_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     left = crashed(tmp_path, "UPDATE raft_state SET term = 7")
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "full"))
     for folder in (left, tmp_path):
@@ -84,13 +84,13 @@ def test_genesis_never_overwrites(tmp_path: Path) -> None:
     assert contents(tmp_path) == {"keep": b"me"}
 
 
-def test_genesis_of_a_contradiction_is_refused(tmp_path: Path) -> None:
+def test_a_contradictory_genesis_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(Unfit):
         create_disk(tmp_path / "disk", replace(identity(), disk_id="f" * 32))
     assert not (tmp_path / "disk").exists()
 
 
-def test_a_folder_without_a_disk_is_unfit_and_stays_as_it_was(tmp_path: Path) -> None:
+def test_a_folder_without_a_disk_is_unfit_and_left_unchanged(tmp_path: Path) -> None:
     for folder in (tmp_path, tmp_path / "missing"):
         with pytest.raises(
             Unfit, match=r"no raft\.db.*if a majority has, restore a backup \(docs/how-to/disaster-recovery\.md\)"
@@ -111,7 +111,7 @@ def test_a_newer_format_is_unfit(tmp_path: Path) -> None:
         read_identity(tmp_path)
 
 
-def test_noise_is_unfit(tmp_path: Path) -> None:
+def test_a_garbage_file_is_unfit(tmp_path: Path) -> None:
     (tmp_path / "raft.db").write_bytes(b"noise" * 1000)
     with pytest.raises(Unfit):
         read_identity(tmp_path)
@@ -135,7 +135,7 @@ def test_the_configuration_must_agree(name: str, cluster_id: str, members: list[
         check_identity(identity(), Path("d"), name=name, cluster_id=cluster_id, members=members)
 
 
-def test_a_voter_that_has_grown_never_starts_again(tmp_path: Path) -> None:
+def test_a_voter_replaced_by_grow_cannot_start_again(tmp_path: Path) -> None:
     create_disk(tmp_path / "node1", identity(voters=1))
     require_disk(tmp_path / "node1")
     (tmp_path / "node1" / GROWN).mkdir()
@@ -145,7 +145,7 @@ def test_a_voter_that_has_grown_never_starts_again(tmp_path: Path) -> None:
         require_disk(tmp_path / "node1")
 
 
-def test_a_folder_has_one_user_at_a_time(tmp_path: Path) -> None:
+def test_a_folder_is_locked_exclusively(tmp_path: Path) -> None:
     lock = FolderLock.take(tmp_path)
     with pytest.raises(Unfit, match="another process"):
         FolderLock.take(tmp_path)
@@ -161,7 +161,7 @@ def test_a_folder_that_cannot_be_locked_is_unfit(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("of", ["identity SET name", "member SET disk_id"])
-def test_an_identity_that_came_back_as_something_else_than_text_is_refused(tmp_path: Path, of: str) -> None:
+def test_an_identity_that_is_not_text_is_rejected(tmp_path: Path, of: str) -> None:
     """A byte that says of what type a value is may change like any other."""
     create_disk(tmp_path, identity())
     with closing(sqlite3.connect(tmp_path / "raft.db", isolation_level=None)) as db:
@@ -170,7 +170,7 @@ def test_an_identity_that_came_back_as_something_else_than_text_is_refused(tmp_p
         read_identity(tmp_path)
 
 
-def test_a_log_that_its_own_header_says_nobody_may_write_is_refused_at_the_start(tmp_path: Path) -> None:
+def test_a_log_with_a_read_only_header_is_rejected_at_start(tmp_path: Path) -> None:
     create_disk(tmp_path, identity())
     content = bytearray((tmp_path / "raft.db").read_bytes())
     content[18] ^= 32  # the version that a program needs to write the file

@@ -25,7 +25,7 @@ def test_below_the_reserve_the_disk_counts_as_full(free: int, full: bool) -> Non
     assert DiskSpace(Free(free)).full is full
 
 
-def test_it_stays_full_until_there_is_clearly_space() -> None:
+def test_the_full_state_has_hysteresis() -> None:
     free = Free(0)
     room = DiskSpace(free)
     for now, full in ((RESERVE_BYTES + RECOVERY_BYTES - 1, True), (RESERVE_BYTES + RECOVERY_BYTES, False)):
@@ -37,7 +37,7 @@ def test_it_stays_full_until_there_is_clearly_space() -> None:
     assert not room.full
 
 
-def test_it_is_low_before_it_is_full_and_until_there_is_clearly_space() -> None:
+def test_the_low_state_precedes_full_and_has_hysteresis() -> None:
     free = Free(LOW_BYTES)
     room = DiskSpace(free)
     assert not room.low
@@ -52,19 +52,19 @@ def test_it_is_low_before_it_is_full_and_until_there_is_clearly_space() -> None:
         assert (room.low, room.full) == (low, full)
 
 
-def test_what_the_tables_have_free_within_their_file_is_space_for_more_of_them() -> None:
+def test_free_database_pages_count_as_space_for_tables() -> None:
     assert not DiskSpace(Free(LOW_BYTES - 1), Free(8 << 20)).low
     assert DiskSpace(Free(RESERVE_BYTES - 1), Free(1 << 30)).low, "a full disk takes no log either"
 
 
-def test_the_trouble_says_how_much_is_free_and_how_much_is_needed() -> None:
+def test_the_disk_problem_reports_free_and_required_space() -> None:
     assert DiskSpace(unlimited_space).problem is None
     words = str(DiskSpace(Free(3 << 20)).problem)
     assert "3 MiB free" in words
     assert "40 MiB required" in words
 
 
-def test_production_asks_the_file_system(tmp_path: Path) -> None:
+def test_free_space_comes_from_the_file_system_by_default(tmp_path: Path) -> None:
     assert free_space_probe(tmp_path)() > 0
     with pytest.raises(OSError, match="gone"):
         free_space_probe(tmp_path / "gone")()

@@ -61,7 +61,7 @@ def test_a_new_disk_has_the_mark_of_a_log_without_history(path: Path) -> None:
         create(path, DISK)
 
 
-def test_the_newest_mark_is_read_back_whichever_slot_it_is_in(path: Path) -> None:
+def test_the_newest_mark_is_read_from_either_slot(path: Path) -> None:
     size = path.stat().st_size
     for count in range(1, len(MARKS) + 1):
         put(path, MARKS[count - 1])
@@ -69,7 +69,7 @@ def test_the_newest_mark_is_read_back_whichever_slot_it_is_in(path: Path) -> Non
     assert path.stat().st_size == size == 2 * SLOT_BYTES, "in place: a full disk does not matter"
 
 
-def test_only_a_durable_mark_is_synced_and_each_goes_into_the_other_slot(path: Path) -> None:
+def test_only_durable_marks_are_synced_and_slots_alternate(path: Path) -> None:
     files: list[Recording] = []
 
     def recorded(path: Path) -> Recording:
@@ -85,7 +85,7 @@ def test_only_a_durable_mark_is_synced_and_each_goes_into_the_other_slot(path: P
 
 
 @pytest.mark.parametrize("writes", [2, 3])
-def test_a_write_cut_short_at_any_byte_leaves_it_or_the_one_before(path: Path, writes: int) -> None:
+def test_a_torn_write_leaves_the_new_or_the_previous_mark(path: Path, writes: int) -> None:
     put(path, *MARKS[: writes - 1])
     before = path.read_bytes()
     put(path, MARKS[writes - 1])
@@ -101,7 +101,7 @@ def test_a_write_cut_short_at_any_byte_leaves_it_or_the_one_before(path: Path, w
     assert found == {MARKS[writes - 2], MARKS[writes - 1]}
 
 
-def test_a_flipped_bit_leaves_the_one_before(path: Path) -> None:
+def test_a_flipped_bit_falls_back_to_the_previous_mark(path: Path) -> None:
     put(path, *MARKS[:2])
     whole = path.read_bytes()
     length = len(whole[:SLOT_BYTES].rstrip(b"\0"))
@@ -114,7 +114,7 @@ def test_a_flipped_bit_leaves_the_one_before(path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["missing", "empty", "short", "zeros", "both rotten", "of another disk", "a folder"])
-def test_a_mark_that_tells_nothing_is_unfit_with_what_to_do(path: Path, damage: str) -> None:
+def test_an_unreadable_mark_is_unfit_with_advice(path: Path, damage: str) -> None:
     put(path, *MARKS)
     whole = path.read_bytes()
     path.unlink()

@@ -115,7 +115,7 @@ def test_a_mark_that_cannot_be_written_stops_the_voter(path: Path) -> None:
     log.close()
 
 
-def test_a_start_makes_durable_what_it_found_before_it_is_built_on(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_syncs_recovered_state_before_using_it(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = LogStore(path)
     grow(log, 1)
     crashed = kept(path)  # the page cache has the WAL; whether the disk has it, nobody knows
@@ -133,7 +133,7 @@ def test_a_start_makes_durable_what_it_found_before_it_is_built_on(path: Path, m
 # ---- a file that went back
 
 
-def test_a_file_that_went_back_keeps_the_term_gives_no_vote_in_it_and_has_no_say(path: Path) -> None:
+def test_a_rolled_back_log_keeps_its_term_and_loses_voting_rights(path: Path) -> None:
     gone_back(path)
     log = LogStore(path)
     assert (log.term, log.voted_for, log.last_index, log.floor) == (3, "node1", 2, Floor(3, 4))
@@ -144,7 +144,7 @@ def test_a_file_that_went_back_keeps_the_term_gives_no_vote_in_it_and_has_no_say
     log.close()
 
 
-def test_one_that_only_lost_its_last_vote_does_not_vote_again_in_that_term(path: Path) -> None:
+def test_a_log_that_lost_its_last_vote_does_not_vote_again_in_that_term(path: Path) -> None:
     log = LogStore(path)
     grow(log, 3, vote=None)
     copy = kept(path)
@@ -158,7 +158,7 @@ def test_one_that_only_lost_its_last_vote_does_not_vote_again_in_that_term(path:
 
 
 @pytest.mark.parametrize("lost", [1, 2, 3])
-def test_transactions_cut_off_the_wal_are_missed(path: Path, lost: int) -> None:
+def test_transactions_lost_from_the_wal_are_detected(path: Path, lost: int) -> None:
     log = LogStore(path)
     for _ in range(4):
         grow(log, 1)
@@ -179,7 +179,7 @@ def test_transactions_cut_off_the_wal_are_missed(path: Path, lost: int) -> None:
 
 
 @pytest.mark.parametrize("acts", range(5))
-def test_a_start_that_dies_at_any_act_leaves_the_loss_to_be_found_again(path: Path, acts: int) -> None:
+def test_a_rollback_is_still_detected_after_a_crash_during_startup(path: Path, acts: int) -> None:
     gone_back(path)
     done: list[tuple[str, int]] = []
     log = LogStore(path, lambda path: Watched(path, done, acts))
@@ -201,7 +201,7 @@ def settled(path: Path) -> LogStore:
     return log
 
 
-def test_what_was_lost_is_remembered_over_starts_until_a_leader_has_made_it_good(path: Path) -> None:
+def test_a_rollback_persists_across_restarts_until_the_log_has_recovered(path: Path) -> None:
     gone_back(path)
     settled(path).close()
     log = settled(path)
@@ -223,7 +223,7 @@ def test_what_was_lost_is_remembered_over_starts_until_a_leader_has_made_it_good
     log.close()
 
 
-def test_the_end_of_a_loss_is_durable_with_the_tick_that_found_it(path: Path) -> None:
+def test_recovery_from_a_rollback_is_made_durable_in_the_same_sync(path: Path) -> None:
     gone_back(path)
     done: list[tuple[str, int]] = []
     log = LogStore(path, lambda path: Watched(path, done))
@@ -236,7 +236,7 @@ def test_the_end_of_a_loss_is_durable_with_the_tick_that_found_it(path: Path) ->
     log.close()
 
 
-def test_what_is_compacted_away_makes_nothing_good(path: Path) -> None:
+def test_compacted_entries_do_not_prove_recovery(path: Path) -> None:
     gone_back(path)
     log = settled(path)
     log.start_at(9, 3)
@@ -247,7 +247,7 @@ def test_what_is_compacted_away_makes_nothing_good(path: Path) -> None:
     log.close()
 
 
-def test_it_may_go_back_again_before_that(path: Path) -> None:
+def test_a_second_rollback_before_recovery_raises_the_floor(path: Path) -> None:
     gone_back(path)
     log = settled(path)
     copy = kept(path, "again")
@@ -259,7 +259,7 @@ def test_it_may_go_back_again_before_that(path: Path) -> None:
     log.close()
 
 
-def test_a_mark_that_is_older_than_its_file_is_no_alarm_and_is_brought_up(path: Path) -> None:
+def test_a_stale_mark_is_updated_without_reporting_a_rollback(path: Path) -> None:
     log = LogStore(path)
     grow(log, 1)
     older = path.with_name("raft.mark").read_bytes()
@@ -272,7 +272,7 @@ def test_a_mark_that_is_older_than_its_file_is_no_alarm_and_is_brought_up(path: 
 
 
 @pytest.mark.parametrize("ruin", [lambda mark: mark.unlink(), lambda mark: mark.write_bytes(bytes(8192))])
-def test_without_its_mark_a_file_is_unfit_and_nothing_is_changed(path: Path, ruin: Callable[[Path], None]) -> None:
+def test_a_log_without_its_mark_is_unfit_and_left_unchanged(path: Path, ruin: Callable[[Path], None]) -> None:
     log = LogStore(path)
     grow(log, 1)
     log.close()

@@ -57,7 +57,7 @@ def flip(path: Path, offset: int) -> None:
     path.write_bytes(content)
 
 
-def test_whatever_was_copied_when_a_process_died_is_believed(file: File) -> None:
+def test_a_wal_copy_interrupted_by_a_crash_passes_verification(file: File) -> None:
     for n in range(6):
         file.commit(7 * n)
         if n % 2:
@@ -110,7 +110,7 @@ def test_a_file_that_is_longer_or_shorter_is_found(file: File) -> None:
     assert not PageChecksums(shorter).matches_file()
 
 
-def test_sums_that_have_changed_themselves_accuse_nobody(file: File) -> None:
+def test_corrupt_checksums_cause_no_false_alarm(file: File) -> None:
     file.commit(0)
     file.db.close()
     for offset in range(file.sums.path.stat().st_size):
@@ -119,7 +119,7 @@ def test_sums_that_have_changed_themselves_accuse_nobody(file: File) -> None:
         assert PageChecksums(path).matches_file()
 
 
-def test_what_a_power_loss_leaves_of_the_sums_accuses_nobody(file: File) -> None:
+def test_checksums_torn_by_power_loss_cause_no_false_alarm(file: File) -> None:
     file.commit(0)
     file.db.close()
     whole = file.sums.path.read_bytes()
@@ -129,7 +129,7 @@ def test_what_a_power_loss_leaves_of_the_sums_accuses_nobody(file: File) -> None
         assert started(path)
 
 
-def test_what_is_left_of_a_wal_accuses_nobody_and_stops_no_start(file: File) -> None:
+def test_a_torn_wal_causes_no_false_alarm_and_does_not_block_startup(file: File) -> None:
     """A power loss may leave zeros for any sector, and a disk may turn any bit; SQLite reads up to there."""
     file.commit(0)
     file.sums.sync()
@@ -151,7 +151,7 @@ def test_what_is_left_of_a_wal_accuses_nobody_and_stops_no_start(file: File) -> 
         assert started(path), n
 
 
-def test_what_a_killed_process_noted_is_on_disk_before_the_next_one_copies_its_wal(
+def test_checksums_left_by_a_killed_process_are_synced_before_the_wal_is_copied(
     file: File, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced: list[Path] = []
@@ -164,7 +164,7 @@ def test_what_a_killed_process_noted_is_on_disk_before_the_next_one_copies_its_w
     assert synced == [sums.path]
 
 
-def test_the_sums_of_a_busy_file_stay_as_short_as_those_of_its_pages(file: File) -> None:
+def test_the_checksum_file_stays_bounded_under_writes(file: File) -> None:
     file.commit(0)
     for n in range(60):
         file.commit(0, b"%d" % n)
@@ -176,7 +176,7 @@ def test_the_sums_of_a_busy_file_stay_as_short_as_those_of_its_pages(file: File)
     assert started(file.killed("killed"))
 
 
-def test_the_page_that_sqlite_never_writes_has_no_sum(file: File, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_page_that_sqlite_never_writes_has_no_checksum(file: File, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(page_checksums, "_LOCK_PAGE", 2)
     file.commit(0)
     file.db.close()

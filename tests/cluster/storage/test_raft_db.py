@@ -40,9 +40,7 @@ def test_genesis_holds_the_initial_entry_and_no_term(path: Path) -> None:
     log.close()
 
 
-def test_a_sync_returns_only_when_the_disk_has_all_that_was_written(
-    path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_sync_makes_all_writes_durable(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     flushed: list[tuple[str, int]] = []
 
     def fdatasync(descriptor: int) -> None:
@@ -66,7 +64,7 @@ def test_a_sync_returns_only_when_the_disk_has_all_that_was_written(
     log.close()
 
 
-def test_what_is_written_and_not_flushed_counts_for_nothing(path: Path) -> None:
+def test_unflushed_writes_do_not_count_as_synced(path: Path) -> None:
     log = LogStore(path)
     log.set_term(1, "node1")
     log.append(b"\x00command", 2, 1)
@@ -93,7 +91,7 @@ def test_a_flush_that_fails_stops_the_process(path: Path, monkeypatch: pytest.Mo
     log.close()
 
 
-def test_what_was_synced_is_there_after_a_crash_and_nothing_else_is(path: Path) -> None:
+def test_exactly_the_synced_entries_survive_a_crash(path: Path) -> None:
     log = filled(path, 1, 1, 2)
     log.set_commit(3)
     log.set_term(3, "node2")
@@ -107,7 +105,7 @@ def test_what_was_synced_is_there_after_a_crash_and_nothing_else_is(path: Path) 
     log.close()
 
 
-def test_a_truncation_reaches_the_disk_with_what_replaces_it(path: Path) -> None:
+def test_a_truncation_and_its_replacement_entries_are_synced_together(path: Path) -> None:
     log = filled(path, 1, 1, 1)
     log.set_term(2, None)
     log.append(b"\x00unsynced", 5, 2)
@@ -140,7 +138,7 @@ def test_a_truncation_reaches_the_disk_with_what_replaces_it(path: Path) -> None
         lambda log: log.set_commit(4),
     ],
 )
-def test_what_raft_never_does_stops_the_voter(path: Path, step: object) -> None:
+def test_a_raft_invariant_violation_stops_the_voter(path: Path, step: object) -> None:
     log = filled(path, 1, 2)
     log.set_term(2, "node2")
     log.set_commit(2)
@@ -189,7 +187,7 @@ def test_a_damaged_file_is_unfit_with_one_line(path: Path, damage: str) -> None:
 
 
 @pytest.mark.parametrize("damage", ["command = x'0078'", "term = 9", "term = 0", "sum = sum + 1"])
-def test_an_entry_that_is_not_as_it_was_written_is_known_by_its_sum(path: Path, damage: str) -> None:
+def test_a_corrupt_entry_is_detected_by_its_checksum(path: Path, damage: str) -> None:
     filled(path, 1, 1, 2).close()
     db = sqlite3.connect(path)
     db.execute(f"UPDATE log SET {damage} WHERE idx = 3")
@@ -200,7 +198,7 @@ def test_an_entry_that_is_not_as_it_was_written_is_known_by_its_sum(path: Path, 
     log.close()
 
 
-def test_a_disk_whose_identity_has_changed_has_no_mark(path: Path) -> None:
+def test_a_changed_identity_invalidates_the_mark(path: Path) -> None:
     filled(path, 1).close()
     db = sqlite3.connect(path)
     db.execute("UPDATE member SET disk_id = 'another' WHERE name = 'node2'")
@@ -210,7 +208,7 @@ def test_a_disk_whose_identity_has_changed_has_no_mark(path: Path) -> None:
         LogStore(path)
 
 
-def test_what_is_no_database_is_unfit(tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_database_is_unfit(tmp_path: Path) -> None:
     (tmp_path / "raft.db").write_bytes(b"not a database at all, but long enough to look at" * 50)
     with pytest.raises(Unfit):
         LogStore(tmp_path / "raft.db")

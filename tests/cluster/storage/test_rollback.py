@@ -26,7 +26,7 @@ ME = "node1"
         (Mark(9, 3, 20, Floor(3, 40)), (8, 3, None), StartState(3, ME, Floor(3, 40))),
     ],
 )
-def test_what_a_voter_may_go_on_from(mark: Mark, store: tuple[int, int, str | None], state: StartState) -> None:
+def test_state_at_start(mark: Mark, store: tuple[int, int, str | None], state: StartState) -> None:
     syncs, term, voted_for = store
     assert state_at_start(mark, syncs=syncs, term=term, voted_for=voted_for, name=ME) == state
     assert was_rolled_back(mark, syncs) == (syncs < mark.syncs)
@@ -47,9 +47,7 @@ def test_what_a_voter_may_go_on_from(mark: Mark, store: tuple[int, int, str | No
         (5, 50, 5, 50, True),
     ],
 )
-def test_when_a_loss_is_made_good(
-    leader_term: int, matched: int, matched_term: int, committed: int, good: bool
-) -> None:
+def test_has_recovered(leader_term: int, matched: int, matched_term: int, committed: int, good: bool) -> None:
     found = has_recovered(
         Floor(3, 40), leader_term=leader_term, matched=matched, matched_term=matched_term, committed=committed
     )

@@ -38,14 +38,14 @@ async def test_a_slow_disk_is_flushed_in_a_thread_and_one_that_recovers_in_the_l
     await flusher.close()
 
 
-async def test_one_slow_flush_is_no_slow_disk() -> None:
+async def test_one_slow_flush_does_not_mark_the_disk_slow() -> None:
     flusher = Flusher(clock := ManualClock())
     await threads_of(flusher, clock, SLOW_S * 5, 1)
     assert await threads_of(flusher, clock, SLOW_S / 10, 10) == {True}
     await flusher.close()
 
 
-async def test_the_loop_turns_while_a_thread_flushes_and_close_waits_for_it() -> None:
+async def test_the_loop_runs_during_a_threaded_flush_and_close_waits_for_it() -> None:
     flusher, began, may_end = Flusher(ManualClock()), threading.Event(), threading.Event()
     ended = []
     flusher.off_loop = True
@@ -82,7 +82,7 @@ async def test_a_flush_that_fails_reaches_the_loop(off_loop: bool) -> None:
     await flusher.close()
 
 
-def test_a_wal_is_flushed_by_name_only_once_it_is_needed(tmp_path: Path) -> None:
+def test_the_wal_is_opened_lazily_on_the_first_flush(tmp_path: Path) -> None:
     flush = WalFlush(tmp_path / "raft.db")
     with pytest.raises(FileNotFoundError):
         flush()

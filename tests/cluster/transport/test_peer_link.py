@@ -28,7 +28,7 @@ FAULTS = [
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: type(fault).__name__)
-async def test_a_socket_that_fails_while_it_is_read_ends_its_link_only(fault: Exception) -> None:
+async def test_a_socket_read_error_closes_only_its_link(fault: Exception) -> None:
     link = PeerLink(breaking_socket(fault), hello=hello_of("node2"), session="s", queue_bytes=1000)
     async with asyncio.timeout(20):
         assert await link.run(lambda _link, _frame: None) == "the connection broke"

@@ -14,16 +14,16 @@ def free_port() -> int:
     return free_base_port(1) + 1
 
 
-async def test_an_address_where_nobody_listens_refuses() -> None:
+async def test_a_closed_port_counts_as_refusing() -> None:
     assert await websocket.refuses_connections(f"http://127.0.0.1:{free_port()}/any/path", 5.0)
 
 
-async def test_who_accepts_is_there_even_if_it_says_nothing() -> None:
+async def test_a_silent_listener_does_not_count_as_refusing() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         assert not await websocket.refuses_connections(f"http://127.0.0.1:{silent.getsockname()[1]}", 5.0)
 
 
-async def test_a_name_refuses_only_if_each_of_its_addresses_does(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_host_name_refuses_only_if_all_its_addresses_do(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", free_port()))]
 
@@ -34,7 +34,7 @@ async def test_a_name_refuses_only_if_each_of_its_addresses_does(monkeypatch: py
         assert not await websocket.refuses_connections("http://voter.example:9", 5.0)
 
 
-async def test_silence_is_no_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_timeout_does_not_count_as_refusing(monkeypatch: pytest.MonkeyPatch) -> None:
     async def hangs(*_: object) -> None:
         await asyncio.Event().wait()
 
@@ -54,7 +54,7 @@ async def test_either_side_of_a_pair_learns_that_the_other_is_gone() -> None:
                 assert await survivor.refusals.get() == gone
 
 
-async def test_a_link_that_broke_between_two_that_live_refuses_nobody() -> None:
+async def test_a_broken_link_between_live_voters_reports_no_refusal() -> None:
     ports = {name: free_port() for name in ("node1", "node2")}
     urls = {name: f"http://127.0.0.1:{port}" for name, port in ports.items()}
     one, two = FakeVoter("node1"), FakeVoter("node2")

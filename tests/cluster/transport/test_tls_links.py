@@ -12,7 +12,7 @@ def issuer() -> ClusterCA:
     return ClusterCA()
 
 
-async def test_two_voters_link_and_a_new_certificate_ends_no_link(issuer: ClusterCA) -> None:
+async def test_two_voters_link_and_a_new_certificate_keeps_the_link(issuer: ClusterCA) -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     first, second = issuer.contexts("node1"), issuer.contexts("node2")
     async with serving(one, tls=first) as url, serving(two, urls={"node1": url}, tls=second):
@@ -27,7 +27,7 @@ async def test_two_voters_link_and_a_new_certificate_ends_no_link(issuer: Cluste
         await two.expect_event("connected")
 
 
-async def test_the_address_of_another_voter_gets_neither_bearer_nor_hello(issuer: ClusterCA) -> None:
+async def test_the_wrong_voter_at_an_address_gets_neither_token_nor_hello(issuer: ClusterCA) -> None:
     one, two = FakeVoter("node1"), FakeVoter("node3")
     with structlog.testing.capture_logs() as lines:
         async with (
@@ -40,7 +40,7 @@ async def test_the_address_of_another_voter_gets_neither_bearer_nor_hello(issuer
     assert "certificate is not valid for 'node2'" in said["why"]
 
 
-async def test_a_voter_speaks_for_itself_alone(issuer: ClusterCA) -> None:
+async def test_a_voter_cannot_use_another_voters_certificate(issuer: ClusterCA) -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     with structlog.testing.capture_logs() as lines:
         async with (
@@ -60,7 +60,7 @@ async def test_a_voter_speaks_for_itself_alone(issuer: ClusterCA) -> None:
         ("plain", "it does not use TLS: configure [tls]"),
     ],
 )
-async def test_why_a_peer_is_not_spoken_with_is_said_once(issuer: ClusterCA, listener: str, words: str) -> None:
+async def test_a_link_failure_reason_is_logged_once(issuer: ClusterCA, listener: str, words: str) -> None:
     there = {
         "ended": issuer.contexts("node1", later_ms=-2 * YEAR_MS),
         "foreign": issuer.contexts("node1", by=ClusterCA()),

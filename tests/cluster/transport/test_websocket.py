@@ -48,7 +48,7 @@ async def _farewell(socket: aiohttp.ClientWebSocketResponse) -> str:
     return message.why
 
 
-async def test_two_voters_link_once_and_speak_both_ways_in_order() -> None:
+async def test_two_voters_link_once_and_exchange_ordered_frames() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     async with serving(one) as url, serving(two, urls={"node1": url, "node2": "http://127.0.0.1:1"}):
         session = await one.expect_event("connected")
@@ -65,7 +65,7 @@ async def test_two_voters_link_once_and_speak_both_ways_in_order() -> None:
         assert two.notes.empty()
 
 
-async def test_an_ended_link_is_dialled_again_with_a_new_session() -> None:
+async def test_a_closed_link_is_redialled_with_a_new_session() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     async with serving(one) as url, serving(two, urls={"node1": url}):
         first = await one.expect_event("connected")
@@ -80,7 +80,7 @@ async def test_an_ended_link_is_dialled_again_with_a_new_session() -> None:
         assert second != first
 
 
-async def test_a_listener_that_comes_late_or_comes_back_is_found() -> None:
+async def test_a_late_or_restarted_listener_is_reached() -> None:
     two = FakeVoter("node2")
     async with serving(FakeVoter("node1")) as url:
         pass
@@ -128,7 +128,7 @@ async def test_a_wrong_hello_gets_a_goodbye_and_no_link(hello: bytes, why: str) 
     assert one.notes.empty()
 
 
-async def test_the_wrong_one_of_a_pair_must_not_dial() -> None:
+async def test_only_the_designated_voter_of_a_pair_may_dial() -> None:
     two = FakeVoter("node2")
     async with serving(two) as url, _dialled(url) as socket:
         await socket.send_bytes(messages.encode_hello(hello_of("node1")))
@@ -136,7 +136,7 @@ async def test_the_wrong_one_of_a_pair_must_not_dial() -> None:
     assert two.notes.empty()
 
 
-async def test_text_and_silence_are_no_hello() -> None:
+async def test_a_text_frame_or_silence_fails_the_handshake() -> None:
     one = FakeVoter("node1")
     with structlog.testing.capture_logs() as lines:
         async with serving(one, timing=quick_timing(handshake_s=0.05)) as url:
@@ -155,7 +155,7 @@ async def test_text_and_silence_are_no_hello() -> None:
     assert one.notes.empty()
 
 
-async def test_a_dialler_that_is_refused_keeps_asking_and_logs_the_reason_once() -> None:
+async def test_a_rejected_dialler_retries_and_logs_the_reason_once() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     two.hello_as = hello_of("node3")
     one.identity = replace(identity("node1"), members={"node1": "1" * 32, "node2": "2" * 32})
@@ -183,7 +183,7 @@ async def test_another_voter_at_the_address_is_refused_by_the_dialler() -> None:
     ]
 
 
-async def test_a_wrong_cluster_bearer_is_named_as_such_and_not_shown() -> None:
+async def test_a_wrong_cluster_token_is_reported_but_not_shown() -> None:
     two = FakeVoter("node2")
     with structlog.testing.capture_logs() as lines:
         async with serving(FakeVoter("node1")) as url, serving(two, urls={"node1": url}, token=b"other-SECRETSECRET"):
@@ -193,7 +193,7 @@ async def test_a_wrong_cluster_bearer_is_named_as_such_and_not_shown() -> None:
     assert two.notes.empty()
 
 
-async def test_a_newer_connection_of_a_peer_takes_the_place_of_the_older() -> None:
+async def test_a_newer_connection_replaces_the_older_one() -> None:
     one = FakeVoter("node1")
     async with serving(one) as url, _dialled(url) as older, _dialled(url) as newer:
         own = await _greet(older, "node2", b"a" * 16)
@@ -211,7 +211,7 @@ async def test_a_newer_connection_of_a_peer_takes_the_place_of_the_older() -> No
     assert one.notes.empty()
 
 
-async def test_a_copied_disk_beside_its_original_is_refused_and_takes_no_link() -> None:
+async def test_a_cloned_disk_is_rejected_while_the_original_is_linked() -> None:
     one = FakeVoter("node1")
     async with serving(one) as url, _dialled(url) as original, _dialled(url) as copy:
         await _greet(original, "node2", life="original")
@@ -222,7 +222,7 @@ async def test_a_copied_disk_beside_its_original_is_refused_and_takes_no_link() 
         assert await one.expect_event("received") == b"still here"
 
 
-async def test_a_link_that_fell_silent_gives_way_to_the_next_life_of_its_voter() -> None:
+async def test_a_restarted_voter_replaces_its_silent_link() -> None:
     one = FakeVoter("node1")
     async with serving(one, timing=quick_timing(twin_s=0.0)) as url, _dialled(url) as older, _dialled(url) as newer:
         await _greet(older, "node2", life="before a power loss")
@@ -232,7 +232,7 @@ async def test_a_link_that_fell_silent_gives_way_to_the_next_life_of_its_voter()
         await one.expect_event("connected")
 
 
-async def test_a_voter_is_told_who_refuses_it_and_why() -> None:
+async def test_a_voter_learns_which_peer_rejects_it_and_why() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     two.hello_as = messages.decode_hello(_altered(two.hello_as, disk_id=RETIRED))
     async with serving(one) as url, serving(two, urls={"node1": url}):
@@ -240,7 +240,7 @@ async def test_a_voter_is_told_who_refuses_it_and_why() -> None:
     assert two.rejections[0] == ("node1", "this disk was replaced")
 
 
-async def test_overflow_ends_the_link_with_a_goodbye_and_never_drops_a_frame_between_others() -> None:
+async def test_overflow_closes_the_link_instead_of_dropping_a_frame() -> None:
     one = FakeVoter("node1")
     async with serving(one, timing=quick_timing(queue_bytes=1000)) as url, _dialled(url) as socket:
         await _greet(socket, "node2")
@@ -258,7 +258,7 @@ async def test_overflow_ends_the_link_with_a_goodbye_and_never_drops_a_frame_bet
     assert one.notes.empty()
 
 
-async def test_a_peer_that_stops_reading_overflows_and_is_let_go() -> None:
+async def test_a_peer_that_stops_reading_overflows_and_is_disconnected() -> None:
     one = FakeVoter("node1")
     async with serving(one, timing=quick_timing(queue_bytes=1 << 20)) as url, _dialled(url) as socket:
         await _greet(socket, "node2")
@@ -270,7 +270,7 @@ async def test_a_peer_that_stops_reading_overflows_and_is_let_go() -> None:
         await one.expect_event("disconnected")
 
 
-async def test_a_connection_that_is_reset_under_a_full_pipe_is_let_go() -> None:
+async def test_a_connection_reset_with_a_full_send_buffer_is_closed() -> None:
     one = FakeVoter("node1")
     async with serving(one, timing=quick_timing(queue_bytes=64 << 20)) as url:
         async with _dialled(url) as socket:
@@ -284,7 +284,7 @@ async def test_a_connection_that_is_reset_under_a_full_pipe_is_let_go() -> None:
         await one.expect_event("disconnected")
 
 
-async def test_a_dialled_connection_that_is_reset_under_a_full_pipe_is_dialled_again() -> None:
+async def test_a_dialled_connection_reset_with_a_full_send_buffer_is_redialled() -> None:
     two = FakeVoter("node2")
     mute = await _mute_listener()
     async with serving(two, urls={"node1": mute.url}, timing=quick_timing(queue_bytes=64 << 20)):
@@ -377,7 +377,7 @@ async def _mute_listener() -> _Mute:
     return _Mute(f"http://127.0.0.1:{runner.addresses[0][1]}", runner, greeted, released)
 
 
-async def test_the_end_of_the_peers_ends_every_link_at_both_ends() -> None:
+async def test_stopping_the_transport_closes_every_link_at_both_ends() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     async with contextlib.AsyncExitStack() as dialled, asyncio.TaskGroup() as group:
         async with serving(one) as url:
@@ -393,7 +393,7 @@ async def test_the_end_of_the_peers_ends_every_link_at_both_ends() -> None:
         await two.expect_event("disconnected")
 
 
-async def test_nothing_is_delivered_after_the_voter_has_ended_a_link() -> None:
+async def test_nothing_is_delivered_after_a_link_is_closed() -> None:
     one = FakeVoter("node1")
     one.close_on_frame = b"bad"
     async with serving(one) as url, _dialled(url) as socket:
@@ -406,7 +406,7 @@ async def test_nothing_is_delivered_after_the_voter_has_ended_a_link() -> None:
     assert one.notes.empty()
 
 
-async def test_the_time_to_greet_does_not_limit_the_link() -> None:
+async def test_the_handshake_timeout_does_not_apply_to_an_established_link() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     clock = asyncio.get_running_loop().time
     async with serving(one) as url, serving(two, urls={"node1": url}, timing=quick_timing(handshake_s=0.2)):
@@ -419,7 +419,7 @@ async def test_the_time_to_greet_does_not_limit_the_link() -> None:
     assert len(two.links) == 1
 
 
-async def test_no_link_is_taken_while_the_peers_do_not_run() -> None:
+async def test_no_link_is_accepted_while_the_transport_is_stopped() -> None:
     one = FakeVoter("node1")
     async with serving(one, running=False) as url, _dialled(url) as socket:
         await socket.send_bytes(messages.encode_hello(hello_of("node2")))

@@ -80,17 +80,17 @@ BAD: dict[str, list[Operation]] = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_lets_pass(name: str) -> None:
+def test_linearizable_histories_pass(name: str) -> None:
     assert check(GOOD[name], Cell()) == []
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_finds(name: str) -> None:
+def test_non_linearizable_histories_fail(name: str) -> None:
     (violation,) = check(BAD[name], Cell())
     assert "no order explains" in str(violation)
 
 
-def test_names_the_first_answer_that_nothing_explains() -> None:
+def test_a_violation_names_the_first_unexplained_operation() -> None:
     culprit = did(Read(), 1, 4, 5)
     history = [did(Read(), 2, 6, 7), culprit, did(Write(2), None, 2, 3), did(Write(1), None, 0, 1)]
     (violation,) = check(history, Cell())
@@ -132,7 +132,7 @@ def drawn(dice: random.Random) -> list[Operation]:
     return history
 
 
-def test_agrees_with_a_judge_that_tries_every_order() -> None:
+def test_the_checker_agrees_with_brute_force() -> None:
     dice = random.Random(20261130)
     verdicts = []
     for _ in range(2000):
@@ -170,7 +170,7 @@ def lived(dice: random.Random, clients: int, operations: int, unknown_share: flo
 
 
 @pytest.mark.slow
-def test_thousands_of_operations_need_few_ways() -> None:
+def test_thousands_of_operations_need_few_states() -> None:
     history = lived(random.Random(1), clients=4, operations=5000, unknown_share=0.005)
     assert sum(isinstance(o.outcome, Unknown) for o in history) > 10
     assert check(history, Cell(), max_states=40_000) == []
@@ -188,7 +188,7 @@ def test_one_wrong_answer_among_thousands_is_found() -> None:
     assert violation.operation == history[late]
 
 
-def test_says_when_it_cannot_decide() -> None:
+def test_the_checker_reports_when_it_cannot_decide() -> None:
     history = [*[did(Write(n), None, 0, 100 + n) for n in range(12)], did(Read(), -1, 0, 200)]
     with pytest.raises(Undecided):
         check(history, Cell(), max_states=50)

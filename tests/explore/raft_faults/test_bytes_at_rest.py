@@ -50,7 +50,7 @@ def stored(world: World, leader: Process) -> list[str]:
     return ops
 
 
-def test_a_row_of_the_checkpoint_that_changed_at_rest_is_not_served(tmp_path: Path) -> None:
+def test_a_checkpoint_row_corrupted_at_rest_is_not_served(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     ops = stored(world, leader)
     odd = others(world, leader)[0]
@@ -67,7 +67,7 @@ def test_a_row_of_the_checkpoint_that_changed_at_rest_is_not_served(tmp_path: Pa
     assert world.violations == []
 
 
-def test_a_leader_whose_rows_changed_at_rest_gives_way_and_the_majority_mends_it(tmp_path: Path) -> None:
+def test_a_leader_corrupted_at_rest_steps_down_and_is_repaired(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     ops = stored(world, leader)
     odd = leader.name
@@ -87,7 +87,7 @@ def test_a_leader_whose_rows_changed_at_rest_gives_way_and_the_majority_mends_it
     assert world.violations == []
 
 
-def test_two_of_three_cannot_know_which_is_right_and_say_so_until_the_third_is_there(tmp_path: Path) -> None:
+def test_two_disagreeing_voters_report_a_dispute_until_the_third_returns(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     ops = stored(world, leader)
     odd, away = others(world, leader)
@@ -113,7 +113,7 @@ def test_two_of_three_cannot_know_which_is_right_and_say_so_until_the_third_is_t
     assert world.violations == []
 
 
-def test_an_entry_of_the_log_that_changed_at_rest_is_sent_to_nobody(tmp_path: Path) -> None:
+def test_a_log_entry_corrupted_at_rest_is_never_sent(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     odd, behind = others(world, leader)
     world.kill(behind)
@@ -134,7 +134,7 @@ def test_an_entry_of_the_log_that_changed_at_rest_is_sent_to_nobody(tmp_path: Pa
     assert serves_what_nobody_proposed(world) == []
 
 
-def test_a_voter_that_disbelieves_its_tables_steps_back_until_it_has_the_leaders(tmp_path: Path) -> None:
+def test_a_voter_with_corrupt_tables_does_not_lead_until_repaired(tmp_path: Path) -> None:
     world, first = cluster(tmp_path)
     ops = stored(world, first)
     odd = first.name
@@ -169,7 +169,7 @@ def test_a_voter_that_disbelieves_its_tables_steps_back_until_it_has_the_leaders
     assert world.violations == []
 
 
-def test_a_leader_that_disbelieves_its_tables_hands_over_and_is_mended_by_an_idle_cluster(tmp_path: Path) -> None:
+def test_a_corrupt_leader_transfers_leadership_and_is_repaired_while_idle(tmp_path: Path) -> None:
     world, first = cluster(tmp_path)
     stored(world, first)
     first.replica.mark_corrupt("a test found it")

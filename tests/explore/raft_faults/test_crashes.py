@@ -17,7 +17,7 @@ SEEDS = (1, 2)
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.slow
-def test_dying_anywhere_leaves_what_was_synced_and_nothing_that_was_not_written(seed: int) -> None:
+def test_a_crash_at_any_point_keeps_synced_data_and_invents_none(seed: int) -> None:
     took_place: set[type] = set()
     take = DurabilityChecker.take
 
@@ -42,20 +42,20 @@ def test_crashes_while_a_large_wal_shrinks_lose_no_synced_data():
 
 
 @pytest.mark.slow
-def test_a_log_that_is_not_flushed_is_found_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_log_flush_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LogStore, "flush", lambda log: log._write_high_water_mark(durably=False))
     assert found_wrong("its disk is in 0")  # whose term the high-water mark keeps
 
 
 @pytest.mark.slow
-def test_a_name_that_is_not_synced_is_found_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_directory_sync_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without it a power loss takes the installed snapshot away, whose log is compacted already."""
     monkeypatch.setattr("fencepost.cluster.snapshot.installer.fsync", Unsynced)
     assert found_wrong("cannot be rebuilt")
 
 
 @pytest.mark.host
-def test_bytes_of_a_copy_that_are_not_synced_are_found_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_snapshot_sync_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.cluster.snapshot.copy.fsync", Unsynced)
     assert found_wrong("does not start")
 

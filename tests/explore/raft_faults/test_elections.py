@@ -32,7 +32,7 @@ def undisturbed(world: World, leader: Process, term: int) -> bool:
 
 @pytest.mark.parametrize("voters", [3, 5])
 @pytest.mark.parametrize("seed", range(8))
-def test_a_leader_that_is_killed_is_followed_long_before_the_timeout(tmp_path: Path, seed: int, voters: int) -> None:
+def test_a_killed_leader_is_replaced_well_before_the_timeout(tmp_path: Path, seed: int, voters: int) -> None:
     world, leader = cluster(tmp_path, voters, seed)
     ops = [world.propose(leader.name) for _ in range(5)]
     assert world.run_until(lambda: world.acknowledged >= set(ops), 2.0)
@@ -44,14 +44,14 @@ def test_a_leader_that_is_killed_is_followed_long_before_the_timeout(tmp_path: P
     assert new.replica.read(appended) == ops
 
 
-def test_a_leader_whose_host_lost_power_is_followed_after_the_timeout(tmp_path: Path) -> None:
+def test_a_leader_that_lost_power_is_replaced_after_the_timeout(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     world.kill(leader.name, power=True)
     assert not world.run_until(lambda: world.leader() is not None, 0.25)
     successor(world, leader, BY_TIMEOUT_S)
 
 
-def test_a_broken_link_to_a_living_leader_elects_nobody(tmp_path: Path) -> None:
+def test_a_broken_link_to_a_live_leader_starts_no_election(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     term = leader.log.term
     for name in others(world, leader) * 3:
@@ -63,7 +63,7 @@ def test_a_broken_link_to_a_living_leader_elects_nobody(tmp_path: Path) -> None:
     assert undisturbed(world, leader, term)
 
 
-def test_one_voter_that_cannot_reach_the_leader_deposes_nobody(tmp_path: Path) -> None:
+def test_one_voter_that_cannot_reach_the_leader_does_not_depose_it(tmp_path: Path) -> None:
     """A firewall refuses its redials; the other follower still hears the leader and sticks to it."""
     world, leader = cluster(tmp_path)
     term = leader.log.term
@@ -90,7 +90,7 @@ def test_a_voter_that_was_cut_off_comes_back_without_an_election(tmp_path: Path,
     assert world.live[name].replica.read(appended) == ops
 
 
-def test_a_voter_that_hears_nobody_but_is_heard_deposes_nobody(tmp_path: Path) -> None:
+def test_a_voter_that_can_send_but_not_receive_does_not_depose_the_leader(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     term = leader.log.term
     name = others(world, leader)[0]
@@ -101,9 +101,7 @@ def test_a_voter_that_hears_nobody_but_is_heard_deposes_nobody(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("one_way", [False, True])
-def test_a_leader_that_hears_no_majority_steps_down_within_twice_the_longest_timeout(
-    tmp_path: Path, *, one_way: bool
-) -> None:
+def test_an_isolated_leader_steps_down_within_twice_the_longest_timeout(tmp_path: Path, *, one_way: bool) -> None:
     """One way: its followers still get its messages and stick to it, so no other voter can end its leadership."""
     world, leader = cluster(tmp_path)
     world.run(0.013)
@@ -115,7 +113,7 @@ def test_a_leader_that_hears_no_majority_steps_down_within_twice_the_longest_tim
     successor(world, leader, BY_TIMEOUT_S)
 
 
-def test_a_suspended_leader_is_followed_and_comes_back_as_a_follower(tmp_path: Path) -> None:
+def test_a_suspended_leader_is_replaced_and_returns_as_a_follower(tmp_path: Path) -> None:
     world, old = cluster(tmp_path)
     old.stalled_until_s = world.now_s + 5.0
     new = successor(world, old, BY_TIMEOUT_S)
@@ -125,7 +123,7 @@ def test_a_suspended_leader_is_followed_and_comes_back_as_a_follower(tmp_path: P
     assert old.replica.status().leader == new.name
 
 
-def test_a_handover_costs_no_timeout_loses_nothing_and_denies_only_what_comes_after_it(tmp_path: Path) -> None:
+def test_a_transfer_is_fast_lossless_and_rejects_only_later_commands(tmp_path: Path) -> None:
     world, old = cluster(tmp_path)
     term = old.log.term
     before = [world.propose(old.name) for _ in range(50)]
@@ -152,7 +150,7 @@ def test_the_most_caught_up_voter_takes_over(tmp_path: Path, lagging: int) -> No
     assert successor(world, old, AT_ONCE_S).name == ahead
 
 
-def test_an_heir_that_dies_is_replaced_by_another(tmp_path: Path) -> None:
+def test_another_transfer_target_is_chosen_if_the_first_dies(tmp_path: Path) -> None:
     world, old = cluster(tmp_path, voters=5)
     first = others(world, old)[0]
     world.live[first].stalled_until_s = world.now_s + 60.0
@@ -164,7 +162,7 @@ def test_an_heir_that_dies_is_replaced_by_another(tmp_path: Path) -> None:
     assert world.live[old.name] is old
 
 
-def test_a_handover_that_cannot_succeed_ends_in_resignation(tmp_path: Path) -> None:
+def test_an_impossible_transfer_ends_in_resignation(tmp_path: Path) -> None:
     world, old = cluster(tmp_path)
     cut_off(world, old.name)
     old.replica.transfer_leadership()
@@ -176,7 +174,7 @@ def test_a_handover_that_cannot_succeed_ends_in_resignation(tmp_path: Path) -> N
 # ---- beside full disks
 
 
-def test_a_handover_passes_a_full_voter_over(tmp_path: Path) -> None:
+def test_a_transfer_skips_a_full_voter(tmp_path: Path) -> None:
     world, old = cluster(tmp_path)
     full, able = others(world, old)
     world.free[full] = 0
@@ -187,7 +185,7 @@ def test_a_handover_passes_a_full_voter_over(tmp_path: Path) -> None:
     heal(world)
 
 
-def test_a_killed_leader_is_followed_at_once_though_the_next_in_line_is_full(tmp_path: Path) -> None:
+def test_failover_is_fast_even_if_the_next_candidate_is_full(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path, voters=5)
     ops = [world.propose(leader.name) for _ in range(5)]
     assert world.run_until(lambda: world.acknowledged >= set(ops), 2.0)
@@ -205,7 +203,7 @@ def test_a_killed_leader_is_followed_at_once_though_the_next_in_line_is_full(tmp
     assert world.live[full].replica.read(appended) == ops
 
 
-def test_who_is_full_helps_nobody_to_win(tmp_path: Path) -> None:
+def test_a_full_voter_does_not_count_toward_an_election(tmp_path: Path) -> None:
     """One dead and one full of three: a leader could commit nothing, so there is none, and the term stays."""
     world, leader = cluster(tmp_path)
     full = others(world, leader)[0]

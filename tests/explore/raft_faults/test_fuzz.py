@@ -9,7 +9,7 @@ SEEDS_PER_TEST = 10
 
 @pytest.mark.parametrize("first", range(0, 40, SEEDS_PER_TEST))
 @pytest.mark.slow
-def test_nothing_acknowledged_is_lost_and_nobody_diverges(first: int) -> None:
+def test_no_acknowledged_entry_is_lost_and_no_voter_diverges(first: int) -> None:
     acknowledged = 0
     for seed in range(first, first + SEEDS_PER_TEST):
         violations, world = run_seed(seed)

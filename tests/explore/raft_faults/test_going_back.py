@@ -31,9 +31,7 @@ def start(world: World, name: str) -> Process:
 
 @pytest.mark.parametrize("wal", [True, False])
 @pytest.mark.parametrize("state", [True, False])
-def test_a_voter_whose_store_went_back_has_no_say_until_its_leader_has_given_it_all_again(
-    tmp_path: Path, *, wal: bool, state: bool
-) -> None:
+def test_a_rolled_back_voter_cannot_vote_until_it_has_recovered(tmp_path: Path, *, wal: bool, state: bool) -> None:
     world, leader = cluster(tmp_path)
     back = others(world, leader)[0]
     ops = acknowledged(world, leader, 5)
@@ -60,7 +58,7 @@ def test_a_voter_whose_store_went_back_has_no_say_until_its_leader_has_given_it_
 
 @pytest.mark.parametrize("rotten", [True, False])
 @pytest.mark.parametrize("transactions", [1, 4])
-def test_transactions_lost_from_the_end_of_the_wal_are_missed(
+def test_transactions_lost_from_the_end_of_the_wal_are_detected(
     tmp_path: Path, transactions: int, *, rotten: bool
 ) -> None:
     world, leader = cluster(tmp_path)
@@ -76,7 +74,7 @@ def test_transactions_lost_from_the_end_of_the_wal_are_missed(
     assert process.replica.read(appended) == ops
 
 
-def test_what_only_the_lost_store_and_a_dead_leader_had_acknowledged_is_not_lost(tmp_path: Path) -> None:
+def test_an_entry_held_only_by_a_rolled_back_voter_and_a_dead_leader_survives(tmp_path: Path) -> None:
     """No voter leads until one of the two is back with it; without the mark the other two would elect, and drop it."""
     world, leader = cluster(tmp_path)
     back, third = others(world, leader)
@@ -96,7 +94,7 @@ def test_what_only_the_lost_store_and_a_dead_leader_had_acknowledged_is_not_lost
     assert [process.replica.read(appended) for process in world.live.values()] == [ops] * 3
 
 
-def test_what_a_voter_acknowledged_does_not_count_once_its_link_has_ended(tmp_path: Path) -> None:
+def test_acknowledgements_do_not_count_after_their_link_closes(tmp_path: Path) -> None:
     """Its store may go back before the leader, whose own disk is slow, comes to count."""
     world, leader = cluster(tmp_path)
     back, third = others(world, leader)
@@ -119,7 +117,7 @@ def test_what_a_voter_acknowledged_does_not_count_once_its_link_has_ended(tmp_pa
 
 
 @pytest.mark.parametrize("state", [True, False])
-def test_two_of_five_may_go_back_at_the_same_time(tmp_path: Path, *, state: bool) -> None:
+def test_two_of_five_voters_may_roll_back_at_once(tmp_path: Path, *, state: bool) -> None:
     world, leader = cluster(tmp_path, voters=5)
     one, two, three, _ = others(world, leader)
     earlier = {name: copy_disk(world.disks[name], "earlier") for name in (one, two)}
@@ -138,7 +136,7 @@ def test_two_of_five_may_go_back_at_the_same_time(tmp_path: Path, *, state: bool
     assert {tuple(process.replica.read(appended)) for process in world.live.values()} == {tuple(ops)}
 
 
-def test_it_never_votes_twice_in_one_term(tmp_path: Path) -> None:
+def test_a_rolled_back_voter_never_votes_twice_in_a_term(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     earlier = {name: copy_disk(world.disks[name], "earlier") for name in others(world, leader)}
     world.kill(leader.name)
@@ -161,7 +159,7 @@ def test_it_never_votes_twice_in_one_term(tmp_path: Path) -> None:
     assert process.log.voted_for == back
 
 
-def test_a_leader_whose_store_went_back_gives_way_to_one_with_a_shorter_log(tmp_path: Path) -> None:
+def test_a_rolled_back_leader_yields_to_a_voter_with_a_shorter_log(tmp_path: Path) -> None:
     """No other voter had its last entries: it must not wait for an index that never comes."""
     world, old = cluster(tmp_path)
     ops = acknowledged(world, old, 3)
@@ -184,7 +182,7 @@ def test_a_leader_whose_store_went_back_gives_way_to_one_with_a_shorter_log(tmp_
     assert process.replica.read(appended) == ops
 
 
-def test_the_loss_is_remembered_over_starts(tmp_path: Path) -> None:
+def test_a_rollback_is_remembered_across_restarts(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     back = others(world, leader)[0]
     earlier = copy_disk(world.disks[back], "earlier")
@@ -201,7 +199,7 @@ def test_the_loss_is_remembered_over_starts(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("place", range(1, 22, 2))
-def test_a_voter_that_went_back_may_die_at_any_place_on_its_way_up(tmp_path: Path, place: int) -> None:
+def test_a_rolled_back_voter_survives_a_crash_at_any_point_of_recovery(tmp_path: Path, place: int) -> None:
     world, leader = cluster(tmp_path)
     back, third = others(world, leader)
     earlier = copy_disk(world.disks[back], "earlier")
@@ -222,7 +220,7 @@ def test_a_voter_that_went_back_may_die_at_any_place_on_its_way_up(tmp_path: Pat
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_power_loss_that_takes_the_newest_marks_is_no_alarm(tmp_path: Path, seed: int) -> None:
+def test_losing_the_newest_marks_in_a_power_loss_is_not_a_rollback(tmp_path: Path, seed: int) -> None:
     world, leader = cluster(tmp_path, seed=seed)
     ops = acknowledged(world, leader, 10)
     for name in world.names:
@@ -233,7 +231,7 @@ def test_a_power_loss_that_takes_the_newest_marks_is_no_alarm(tmp_path: Path, se
     assert next(iter(world.live.values())).replica.read(appended) == ops
 
 
-def test_a_mark_that_missed_the_last_entries_still_keeps_its_voter_quiet_until_it_has_them(tmp_path: Path) -> None:
+def test_recovery_waits_for_the_commit_index_when_the_mark_is_behind(tmp_path: Path) -> None:
     """The leader of the same term says what is committed: up to there it is, not only up to the mark."""
     world, leader = cluster(tmp_path)
     back, third = others(world, leader)
@@ -257,7 +255,7 @@ def test_a_mark_that_missed_the_last_entries_still_keeps_its_voter_quiet_until_i
     assert process.replica.read(appended)[-30:] == ops
 
 
-def test_a_lone_voter_that_went_back_says_so_and_takes_nothing(tmp_path: Path) -> None:
+def test_a_rolled_back_lone_voter_reports_it_and_rejects_commands(tmp_path: Path) -> None:
     world, lone = cluster(tmp_path, voters=1)
     earlier = copy_disk(world.disks[lone.name], "earlier")
     acknowledged(world, lone, 3)

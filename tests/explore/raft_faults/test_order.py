@@ -53,7 +53,7 @@ def lives_a_while(home: Path) -> World:
     return world
 
 
-def test_a_life_in_order_is_found_in_order(tmp_path: Path) -> None:
+def test_a_correct_run_has_no_ordering_violations(tmp_path: Path) -> None:
     world = lives_a_while(tmp_path)
     assert world.violations == []
     assert world.installed == 1
@@ -79,7 +79,7 @@ def killed_at(world: World, name: str, kind: type, then: Callable[[], object]) -
     assert name not in world.live
 
 
-def test_what_was_written_and_not_synced_by_a_killed_voter_is_synced_before_its_next_life_speaks(
+def test_a_killed_voters_unsynced_writes_are_synced_before_it_sends_again(
     tmp_path: Path,
 ) -> None:
     """The next life reads it from the page cache, and would acknowledge what a power loss still takes."""
@@ -99,7 +99,7 @@ def test_what_was_written_and_not_synced_by_a_killed_voter_is_synced_before_its_
     assert world.violations == []
 
 
-def test_a_name_that_a_killed_voter_had_not_synced_is_synced_before_its_log_is_cut(tmp_path: Path) -> None:
+def test_a_killed_voters_unsynced_directory_is_synced_before_compaction(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     name = next(each for each in world.names if each != leader.name)
     world.kill(name)
@@ -127,28 +127,28 @@ def seen(world: World) -> str:
     return "\n".join(violation for violation in world.violations if violation.startswith("order: "))
 
 
-def test_it_sees_a_log_that_is_never_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_a_log_that_is_never_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LogStore, "write", lambda _: False)
     assert "its disk is in 0" in seen(lives_a_while(tmp_path))
 
 
-def test_it_sees_a_log_that_commits_without_a_flush(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_a_commit_without_a_flush(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LogStore, "flush", lambda log: log._write_high_water_mark(durably=False))
     assert "its disk is in 0" in seen(lives_a_while(tmp_path))
 
 
-def test_it_sees_what_is_released_early(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_messages_released_before_the_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Outbox, "send_appends_early", Outbox.send_all)
     assert "acknowledges" in seen(lives_a_while(tmp_path))
 
 
-def test_it_sees_a_batch_that_leaves_in_a_term_not_on_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_a_batch_sent_before_its_term_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LogStore, "term_or_vote_unsynced", False)
     monkeypatch.setattr(Outbox, "send_appends_early", Outbox.send_all)
     assert "speaks in term" in seen(lives_a_while(tmp_path))
 
 
-def test_it_sees_entries_applied_that_are_not_on_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_applying_unsynced_entries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def apply_all(voter: Voter) -> None:
         for entry in voter._log.entries_after(voter.applied_index, 100):
             if entry.index <= voter.commit_index:
@@ -168,7 +168,7 @@ def test_it_sees_entries_applied_that_are_not_on_disk(tmp_path: Path, monkeypatc
     assert "which its disk does not hold" in seen(world)
 
 
-def test_it_sees_a_leader_that_counts_itself_too_early(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_a_leader_that_counts_itself_too_early(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader that never writes counts what only the others hold."""
     world, leader = cluster(tmp_path)
     world.kill(next(name for name in world.names if name != leader.name))
@@ -178,7 +178,7 @@ def test_it_sees_a_leader_that_counts_itself_too_early(tmp_path: Path, monkeypat
     assert "is committed, on disk it is at" in seen(world)
 
 
-def test_it_sees_an_answer_before_readers_could_see_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_an_answer_before_the_result_is_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def answer_first(voter: Voter) -> None:
         for entry in voter.apply_scheduler.entries_to_apply(follows=voter._follows_leader):
             voter._proposals.mark_applied(entry, None)
@@ -190,7 +190,7 @@ def test_it_sees_an_answer_before_readers_could_see_it(tmp_path: Path, monkeypat
     assert "which no reader sees yet" in seen(lives_a_while(tmp_path))
 
 
-def test_it_sees_a_log_compacted_beyond_what_the_checkpoint_has_on_disk(tmp_path: Path) -> None:
+def test_detects_compaction_beyond_the_durable_checkpoint(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     for _ in range(5):
         world.propose(leader.name)
@@ -209,14 +209,14 @@ def test_it_sees_a_log_compacted_beyond_what_the_checkpoint_has_on_disk(tmp_path
         ("fencepost.cluster.storage.checkpoint_db", "before its removal is on disk"),
     ],
 )
-def test_it_sees_an_installation_without_each_sync(
+def test_detects_each_missing_sync_in_an_installation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, module: str, words: str
 ) -> None:
     monkeypatch.setattr(f"{module}.fsync", Unsynced)
     assert words in seen(lives_a_while(tmp_path))
 
 
-def test_it_sees_two_votes_in_a_term_and_a_term_that_goes_back(tmp_path: Path) -> None:
+def test_detects_a_double_vote_and_a_decreasing_term(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     name = next(each for each in world.names if each != leader.name)
     disk = leader.log._db

@@ -46,7 +46,7 @@ def connect_to_the_living(world: World, name: str) -> None:
 
 @pytest.mark.parametrize("order", [*permutations(NAMES)], ids="-".join)
 @pytest.mark.slow
-def test_c70_after_a_power_cut_of_all_any_order_of_starts_finds_everything(tmp_path: Path, order: list[str]) -> None:
+def test_c70_a_full_power_cut_loses_nothing_in_any_restart_order(tmp_path: Path, order: list[str]) -> None:
     world, leader = working(tmp_path)
     asked = committed(world, leader, 25)
     late = [world.propose(leader.name) for _ in range(5)]
@@ -156,7 +156,7 @@ SPOILT: dict[str, tuple[Callable[[Path], object], dict[str, object], str]] = {
 
 
 @pytest.mark.parametrize("what", SPOILT)
-def test_c76_a_start_that_must_fail_says_why_and_changes_not_one_byte(tmp_path: Path, what: str) -> None:
+def test_c76_a_failed_start_reports_why_and_changes_no_file(tmp_path: Path, what: str) -> None:
     """The folder is as a crash has left it: what was written last stands in the WALs only."""
     folder, _ = crashed(tmp_path)
     spoil, different, word = SPOILT[what]
@@ -170,7 +170,7 @@ def test_c76_a_start_that_must_fail_says_why_and_changes_not_one_byte(tmp_path: 
         held.release()
 
 
-def test_c76_without_such_a_fault_the_same_folder_opens(tmp_path: Path) -> None:
+def test_c76_an_undamaged_folder_opens(tmp_path: Path) -> None:
     folder, last_index = crashed(tmp_path)
     node = opened(folder)
     assert node.status().last_index == last_index

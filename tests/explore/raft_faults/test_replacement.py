@@ -81,7 +81,7 @@ def sound_at_end(world: World) -> None:
 # ---- before it is accepted
 
 
-def test_an_empty_disk_gets_the_tables_that_a_restored_cluster_began_with(tmp_path: Path) -> None:
+def test_an_empty_disk_receives_the_genesis_tables_of_a_restored_cluster(tmp_path: Path) -> None:
     world = World(tmp_path, 7, 3, restored=True)
     join(world, *world.names)
     assert world.run_until(lambda: world.leader() is not None and world.converged(), 5.0)
@@ -93,7 +93,7 @@ def test_an_empty_disk_gets_the_tables_that_a_restored_cluster_began_with(tmp_pa
     sound_at_end(world)
 
 
-def test_an_empty_disk_in_a_voters_place_is_sent_the_log_but_is_no_part_of_any_majority(tmp_path: Path) -> None:
+def test_an_unaccepted_empty_disk_is_sent_the_log_but_counts_in_no_majority(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
     before = work(world)
     world.swap_in_empty_disk(lost)
@@ -124,7 +124,7 @@ def sound_at_end_but(world: World, lost: str) -> None:
     sound_at_end(world)
 
 
-def test_an_entry_that_only_the_lost_disk_held_beside_a_dead_leader_is_never_outvoted(tmp_path: Path) -> None:
+def test_an_entry_held_only_by_the_lost_disk_and_a_dead_leader_is_never_outvoted(tmp_path: Path) -> None:
     """What replacement is for: acknowledged by two of three, one of them lost, the other one down."""
     world, leader, (lost, other) = cluster(tmp_path)
     world.network.disconnect(leader.name, other)
@@ -155,7 +155,7 @@ def test_an_empty_disk_takes_no_part_in_a_first_election(tmp_path: Path) -> None
 # ---- being accepted
 
 
-def test_a_disk_is_accepted_by_the_others_and_then_is_worth_a_voter(tmp_path: Path) -> None:
+def test_an_accepted_disk_becomes_a_full_voter(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
     work(world)
     world.swap_in_empty_disk(lost)
@@ -193,7 +193,7 @@ def test_the_next_disk_may_be_lost_as_soon_as_the_new_one_counts(tmp_path: Path,
     assert led(world).replica.read(appended)[: len(kept)] == kept
 
 
-def test_without_a_majority_beside_it_a_replacement_is_refused(tmp_path: Path) -> None:
+def test_a_replacement_is_rejected_without_a_majority_of_other_voters(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
     world.swap_in_empty_disk(lost)
     join(world, lost)
@@ -203,7 +203,7 @@ def test_without_a_majority_beside_it_a_replacement_is_refused(tmp_path: Path) -
     sound_at_end_but(world, lost)
 
 
-def test_a_replacement_whose_majority_dies_hangs_until_it_is_back_and_the_new_disk_does_not_help(
+def test_a_replacement_waits_for_its_majority_and_the_new_disk_does_not_count(
     tmp_path: Path,
 ) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
@@ -280,9 +280,7 @@ def test_a_new_disk_that_dies_before_it_has_caught_up_is_replaced_again(tmp_path
 
 
 @pytest.mark.parametrize("voters", [3, 5])
-def test_an_old_disk_that_turns_up_after_its_replacement_is_told_so_and_speaks_to_nobody(
-    tmp_path: Path, voters: int
-) -> None:
+def test_a_replaced_disk_that_returns_is_rejected_with_a_reason(tmp_path: Path, voters: int) -> None:
     world, _, (lost, *_) = cluster(tmp_path, voters)
     work(world)
     old = world.swap_in_empty_disk(lost)
@@ -303,7 +301,7 @@ def test_an_old_disk_that_turns_up_after_its_replacement_is_told_so_and_speaks_t
     sound_at_end(world)
 
 
-def test_an_old_disk_has_no_part_where_its_replacement_is_known_though_a_lagging_voter_still_listens_to_it(
+def test_a_replaced_disk_cannot_form_a_majority_with_a_lagging_voter(
     tmp_path: Path,
 ) -> None:
     """Of five voters, one missed the replacement; with the old disk and one more it must not make three."""
@@ -333,7 +331,7 @@ def test_an_old_disk_has_no_part_where_its_replacement_is_known_though_a_lagging
     sound_at_end(world)
 
 
-def test_acknowledgements_of_the_old_disk_count_no_more_once_its_replacement_is_in_the_log(tmp_path: Path) -> None:
+def test_the_old_disks_acks_stop_counting_once_its_replacement_is_appended(tmp_path: Path) -> None:
     world, leader, (old, silent, third, fourth) = cluster(tmp_path, voters=5)
     new = "e" * 32
     seen = dict(leader.replica._peers.links)
@@ -382,7 +380,7 @@ def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_
 
 
 @pytest.mark.parametrize("place", range(1, 40, 2))
-def test_a_leader_may_die_at_any_place_of_a_replacement(tmp_path: Path, place: int) -> None:
+def test_a_leader_may_crash_at_any_point_of_a_replacement(tmp_path: Path, place: int) -> None:
     world, leader, (lost, _) = cluster(tmp_path)
     kept = work(world)
     world.swap_in_empty_disk(lost)
@@ -427,7 +425,7 @@ def test_all_may_die_between_the_append_of_a_replacement_and_its_commit(tmp_path
     sound_at_end(world)
 
 
-def test_who_learns_from_the_disk_itself_that_it_is_accepted_counts_it_though_the_leader_that_did_is_gone(
+def test_a_new_disks_applied_index_proves_its_acceptance_after_leader_loss(
     tmp_path: Path,
 ) -> None:
     """The other voter holds the entry and does not know it committed; the new disk does, and says so."""

@@ -34,9 +34,7 @@ def _run_finely(world: World, seconds: float) -> None:
         world.step(0.001)
 
 
-def test_an_idle_cluster_ticks_for_its_heartbeats_and_for_little_else(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_idle_cluster_ticks_mostly_for_heartbeats(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     world, leader = cluster(tmp_path)
     world.run(1.0)
     ticks = _ticks(monkeypatch)
@@ -46,9 +44,7 @@ def test_an_idle_cluster_ticks_for_its_heartbeats_and_for_little_else(
     assert all(0.9 * heartbeats < ticks[name] < heartbeats + statuses for name in (leader.name, *others(world, leader)))
 
 
-def test_voters_that_name_no_instant_at_all_are_late_and_never_hang(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_voters_without_deadlines_still_make_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Replica, "_deadlines", lambda _: ())
     world, leader = cluster(tmp_path)
     ops = [world.propose(leader.name) for _ in range(5)]
@@ -59,7 +55,7 @@ def test_voters_that_name_no_instant_at_all_are_late_and_never_hang(
     assert next(iter(world.live.values())).replica.read(appended) == ops
 
 
-def test_a_voter_that_is_cut_off_from_everybody_soon_knows_of_no_leader(tmp_path: Path) -> None:
+def test_an_isolated_voter_soon_reports_no_leader(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     alone, _ = others(world, leader)
     for name in others(world, world.live[alone]):
@@ -82,7 +78,7 @@ def test_a_full_voter_is_not_kept_awake(tmp_path: Path, monkeypatch: pytest.Monk
     assert 0 < ticks[full.name] < 10 * IDLE_S
 
 
-def test_a_restless_world_sees_an_instant_that_nobody_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_extra_ticks_detect_a_missing_deadline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without this the simulator would take a voter that oversleeps for a slow one."""
     deadlines = Voter.deadlines
     monkeypatch.setattr(Voter, "deadlines", lambda voter: deadlines(voter)[1:])

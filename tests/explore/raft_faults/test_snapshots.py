@@ -124,9 +124,7 @@ def under_way(world: World, leader: Process, late: str) -> None:
     assert leader.replica._maintenance._sender.pinned_index is not None
 
 
-def test_a_voter_that_needs_a_snapshot_is_held_up_the_start_of_the_log_as_a_heartbeat_and_no_more(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_voter_awaiting_a_snapshot_is_sent_only_heartbeats(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its answer to that says nothing that other entries could help: answered at once, it would come back for ever."""
     world, leader, late = cluster(tmp_path)
     world.kill(late)
@@ -149,7 +147,7 @@ def test_a_voter_that_needs_a_snapshot_is_held_up_the_start_of_the_log_as_a_hear
     assert len(sent) <= (world.now_s - began_s) / world.timing.heartbeat_s + 2
 
 
-def test_a_handover_in_the_middle_of_a_snapshot_never_bids_the_voter_that_is_sent_it(
+def test_a_transfer_does_not_target_a_voter_that_is_receiving_a_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, leader, late = cluster(tmp_path)
@@ -173,7 +171,7 @@ def test_a_handover_in_the_middle_of_a_snapshot_never_bids_the_voter_that_is_sen
     assert world.installed <= 1, "the heir may have the whole log yet"
 
 
-def test_a_handover_to_nobody_but_a_voter_that_is_sent_a_snapshot_waits_for_it(tmp_path: Path) -> None:
+def test_a_transfer_waits_if_its_only_target_is_receiving_a_snapshot(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
     compacted_beyond(world, leader, late)
@@ -185,7 +183,7 @@ def test_a_handover_to_nobody_but_a_voter_that_is_sent_a_snapshot_waits_for_it(t
     assert world.live[late].replica.read(appended) == leader.replica.read(appended)
 
 
-def test_c74_a_receiver_whose_disk_fills_up_gives_the_copy_back_and_is_sent_another_once_there_is_room(
+def test_c74_a_full_receiver_discards_the_snapshot_and_gets_another_later(
     tmp_path: Path,
 ) -> None:
     world, leader, late = cluster(tmp_path)
@@ -215,7 +213,7 @@ def test_a_partial_snapshot_is_deleted_to_make_space_for_its_retry(tmp_path):
     assert world.run_until(lambda: not partial.exists(), 30.0)
 
 
-def test_a_receiver_takes_no_copy_that_would_eat_its_reserve(tmp_path: Path) -> None:
+def test_a_receiver_rejects_a_snapshot_that_would_use_its_disk_reserve(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
     compacted_beyond(world, leader, late)
@@ -229,7 +227,7 @@ def test_a_receiver_takes_no_copy_that_would_eat_its_reserve(tmp_path: Path) -> 
     assert world.installed == 1
 
 
-def test_a_leader_makes_no_copy_that_would_eat_its_reserve(tmp_path: Path) -> None:
+def test_a_leader_makes_no_snapshot_that_would_use_its_disk_reserve(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
     compacted_beyond(world, leader, late)
@@ -245,7 +243,9 @@ def test_a_leader_makes_no_copy_that_would_eat_its_reserve(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("whose", ["leader", "receiver"])
-def test_no_snapshot_decides_whose_state_is_right(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, whose: str) -> None:
+def test_no_snapshot_is_installed_during_a_digest_dispute(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, whose: str
+) -> None:
     """A copy of one side would make a majority of it, or do away with the only word against it."""
     world, leader, late = cluster(tmp_path)
     world.kill(late)
@@ -261,9 +261,7 @@ def test_no_snapshot_decides_whose_state_is_right(tmp_path: Path, monkeypatch: p
     assert world.installed == 1
 
 
-def test_a_voter_that_never_takes_its_snapshot_does_not_hold_up_the_log(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_stalled_snapshot_transfer_does_not_block_compaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     world, leader, late = cluster(tmp_path, replace(BOUNDS, stall_s=1.0))
     world.kill(late)
     compacted_beyond(world, leader, late)
@@ -282,7 +280,7 @@ def test_a_voter_that_never_takes_its_snapshot_does_not_hold_up_the_log(
     sound_at_end(world)
 
 
-def test_what_a_voter_said_of_its_state_does_not_outlive_an_installation(tmp_path: Path) -> None:
+def test_an_installation_discards_the_voters_old_digests(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.network.disconnect(leader.name, late)
     third = next(name for name in world.names if name not in {late, leader.name})
@@ -298,7 +296,7 @@ def test_what_a_voter_said_of_its_state_does_not_outlive_an_installation(tmp_pat
     sound_at_end(world)
 
 
-def test_a_cut_in_the_middle_begins_anew_over_the_next_link(tmp_path: Path) -> None:
+def test_an_interrupted_transfer_restarts_on_the_next_link(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
     compacted_beyond(world, leader, late)
@@ -311,7 +309,7 @@ def test_a_cut_in_the_middle_begins_anew_over_the_next_link(tmp_path: Path) -> N
     assert world.installed == 1
 
 
-def test_a_leader_that_loses_its_office_sends_no_more_and_its_successor_begins_anew(tmp_path: Path) -> None:
+def test_a_deposed_leader_stops_its_transfer_and_the_successor_restarts_it(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
     compacted_beyond(world, leader, late)
@@ -323,7 +321,7 @@ def test_a_leader_that_loses_its_office_sends_no_more_and_its_successor_begins_a
     assert world.installed == 1
 
 
-def test_the_log_behind_the_copy_stays_until_the_voter_has_caught_up(
+def test_entries_after_the_snapshot_are_kept_until_the_voter_catches_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, leader, late = cluster(tmp_path)
@@ -365,7 +363,7 @@ def test_pieces_move_neither_commit_index_nor_term_nor_log(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("place", range(1, 25, 4))
 @pytest.mark.parametrize("power", [False, True])
-def test_the_receiver_may_die_at_any_place_of_an_installation(tmp_path: Path, place: int, *, power: bool) -> None:
+def test_the_receiver_may_crash_at_any_point_of_an_installation(tmp_path: Path, place: int, *, power: bool) -> None:
     world, leader, late = cluster(tmp_path, Bounds(every_entries=20, keep_entries=5, piece_bytes=1 << 16))
     world.kill(late)
     compacted_beyond(world, leader, late)

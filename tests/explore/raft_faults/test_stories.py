@@ -43,7 +43,7 @@ def test_a_command_costs_each_voter_one_apply_and_much_less_than_a_transaction(t
     assert all(number <= len(ops) / 10 for number in transactions.values()), transactions
 
 
-def test_a_leader_cut_off_acknowledges_nothing_and_its_tail_gives_way(tmp_path: Path) -> None:
+def test_a_partitioned_leader_acknowledges_nothing_and_its_tail_is_overwritten(tmp_path: Path) -> None:
     world, old = cluster(tmp_path)
     for name in others(world, old):
         world.network.disconnect(old.name, name)
@@ -70,7 +70,7 @@ def test_a_leader_that_dies_after_its_followers_stored_an_entry_has_not_lost_it(
     assert [process.replica.read(appended) for process in world.live.values()] == [[op]] * 3
 
 
-def test_all_die_at_once_and_everything_acknowledged_is_there(tmp_path: Path) -> None:
+def test_acknowledged_entries_survive_a_crash_of_all_voters(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     ops = [world.propose(leader.name) for _ in range(30)]
     assert world.run_until(lambda: world.acknowledged >= set(ops), 3.0)
@@ -81,7 +81,7 @@ def test_all_die_at_once_and_everything_acknowledged_is_there(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("place", range(1, 30))
-def test_a_leader_may_die_at_any_place_of_its_tick(tmp_path: Path, place: int) -> None:
+def test_a_leader_may_crash_at_any_point_of_its_tick(tmp_path: Path, place: int) -> None:
     world, leader = cluster(tmp_path)
     first = world.propose(leader.name)
     leader.crash_countdown = place
@@ -176,7 +176,7 @@ def test_a_stalled_follower_does_not_depose_the_leader(tmp_path: Path) -> None:
 # ---- full disks
 
 
-def test_c74_a_leader_whose_disk_is_full_refuses_steps_down_and_does_not_stand_again(tmp_path: Path) -> None:
+def test_c74_a_leader_with_a_full_disk_rejects_steps_down_and_does_not_campaign(tmp_path: Path) -> None:
     world, full = cluster(tmp_path)
     kept = world.propose(full.name)
     assert world.run_until(lambda: kept in world.acknowledged, 2.0)
@@ -203,7 +203,7 @@ def test_c74_a_leader_whose_disk_is_full_refuses_steps_down_and_does_not_stand_a
     assert full.replica.read(appended) == [kept, *ops]
 
 
-def test_a_full_follower_acknowledges_nothing_and_does_not_count_as_heard(tmp_path: Path) -> None:
+def test_a_full_follower_acknowledges_nothing_and_does_not_count_as_contact(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     for name in others(world, leader):
         world.free[name] = 0
@@ -257,7 +257,7 @@ def test_a_lone_voter_takes_commands_again_once_there_is_space(tmp_path: Path) -
 # ---- the leader's trial
 
 
-def test_no_command_stops_the_voters_and_the_others_of_its_batch_go_on(tmp_path: Path) -> None:
+def test_a_failing_command_stops_neither_the_voters_nor_its_batch(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     first, poison, last = (world.propose(leader.name, kind=kind) for kind in ("", "poison", ""))
     assert world.run_until(lambda: world.acknowledged >= {first, last}, 2.0)
@@ -271,7 +271,7 @@ def test_no_command_stops_the_voters_and_the_others_of_its_batch_go_on(tmp_path:
 
 
 @pytest.mark.parametrize("ticks_between", [0, 1, 2, 50])
-def test_a_command_is_tried_in_the_state_that_it_will_meet(tmp_path: Path, ticks_between: int) -> None:
+def test_a_command_is_tried_against_the_state_it_will_be_applied_to(tmp_path: Path, ticks_between: int) -> None:
     """It fails only behind another one: in the same batch, behind it in the log, or applied already."""
     world, leader = cluster(tmp_path)
     first = world.propose(leader.name, kind="rival")
@@ -304,7 +304,7 @@ def expect_stopped(world: World, name: str) -> None:
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
 @pytest.mark.parametrize("commands", [1, 600])
-def test_a_voter_whose_state_differs_stops_and_the_majority_goes_on(tmp_path: Path, who: str, commands: int) -> None:
+def test_a_divergent_voter_stops_and_the_majority_continues(tmp_path: Path, who: str, commands: int) -> None:
     world, leader = cluster(tmp_path)
     odd = leader if who == "leader" else world.live[others(world, leader)[0]]
     rot(odd)
@@ -320,7 +320,7 @@ def test_a_voter_whose_state_differs_stops_and_the_majority_goes_on(tmp_path: Pa
     assert [process.replica.read(appended) for process in world.live.values()] == [ops] * 3
 
 
-def test_while_a_missing_voter_could_decide_nobody_stops_but_both_are_in_trouble(tmp_path: Path) -> None:
+def test_an_undecided_digest_dispute_is_reported_but_stops_no_voter(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     odd, missing = others(world, leader)
     world.kill(missing)
@@ -360,7 +360,7 @@ def test_a_corrupted_row_is_served_until_the_next_table_comparison_repairs_it(tm
 # ---- deadlines
 
 
-def test_a_leader_cut_off_answers_in_time_and_a_late_commit_is_no_second_answer(tmp_path: Path) -> None:
+def test_a_partitioned_leader_answers_by_the_deadline_and_only_once(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     for name in others(world, leader):
         world.network.silence(name, leader.name)
@@ -377,7 +377,7 @@ def test_a_leader_cut_off_answers_in_time_and_a_late_commit_is_no_second_answer(
     assert len(world.answers[op]) == 1
 
 
-def test_what_expires_before_it_is_appended_never_is(tmp_path: Path) -> None:
+def test_an_expired_proposal_is_never_appended(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     leader.stalled_until_s = world.now_s + 0.1
     op = world.propose(leader.name, within_s=0.05)
@@ -400,7 +400,7 @@ def restart(world: World, name: str, version: int) -> None:
     assert world.run_until(world.converged, 5.0)
 
 
-def test_the_version_rises_only_once_every_voter_can_and_then_gates_nothing_more(tmp_path: Path) -> None:
+def test_the_cluster_version_rises_only_once_every_voter_supports_it(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     first, second = others(world, leader)
     for name in (first, second):
@@ -421,7 +421,7 @@ def test_the_version_rises_only_once_every_voter_can_and_then_gates_nothing_more
     heal(world)
 
 
-def test_a_voter_that_is_not_there_holds_the_version_back(tmp_path: Path) -> None:
+def test_an_absent_voter_blocks_the_cluster_version_upgrade(tmp_path: Path) -> None:
     world, leader = cluster(tmp_path)
     first, second = others(world, leader)
     restart(world, first, 2)

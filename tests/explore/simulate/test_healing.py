@@ -17,7 +17,7 @@ from tests.explore.simulate.world import World
 
 
 @pytest.mark.slow
-def test_work_that_never_ends_and_begins_after_the_last_run_ended_is_stopped_too(
+def test_healing_also_stops_endless_jobs_that_start_late(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     begun: list[Any] = []
@@ -40,7 +40,7 @@ def test_work_that_never_ends_and_begins_after_the_last_run_ended_is_stopped_too
 
 
 @pytest.mark.slow
-def test_a_voter_that_never_gets_its_tables_back_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_voter_that_never_recovers_its_tables_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SnapshotSender, "send_chunks", lambda *_: None)
     monkeypatch.setattr(healing, "STOPS", 0)
     monkeypatch.setattr(healing, "SETTLE_S", 3.0)

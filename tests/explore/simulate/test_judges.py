@@ -49,11 +49,11 @@ def instants() -> OccurrenceChecker:
     return found
 
 
-def test_every_instant_is_a_run_or_lies_in_a_range() -> None:
+def test_occurrences_covered_by_runs_and_skip_ranges_pass() -> None:
     assert instants().check(checkpoint([3_000, 11_000], [(5_000, 9_000, 3)])) == []
 
 
-def test_an_instant_is_missing_or_there_too_often() -> None:
+def test_detects_a_missing_or_duplicate_occurrence() -> None:
     for runs, skips in (
         ([3_000], [(5_000, 9_000, 3)]),
         ([3_000, 5_000, 11_000], [(5_000, 9_000, 3)]),
@@ -65,20 +65,20 @@ def test_an_instant_is_missing_or_there_too_often() -> None:
         assert instants().check(checkpoint(runs, skips)), (runs, skips)
 
 
-def test_two_runs_of_one_instant_are_seen_though_one_row_took_the_place_of_the_other() -> None:
+def test_detects_a_duplicate_run_whose_row_replaced_the_first() -> None:
     found = instants()
     for _ in range(2):
         found.materialised({"schedule_id": "s", "scheduled_for_ms": 3_000}, 0)
     assert found.check(checkpoint([3_000, 11_000], [(5_000, 9_000, 3)]))
 
 
-def test_nothing_that_may_have_been_forgotten_is_made_again() -> None:
+def test_detects_rematerialising_a_possibly_pruned_occurrence() -> None:
     found = instants()
     found.materialised({"schedule_id": "s", "scheduled_for_ms": 3_000}, 3_000)
     assert found.check(checkpoint([3_000, 11_000], [(5_000, 9_000, 3)]))
 
 
-def test_a_rule_plans_nothing_and_its_row_changes_as_any_other() -> None:
+def test_a_notification_rule_has_no_occurrences() -> None:
     found, rule = OccurrenceChecker(), {"spec": {"trigger": {"type": "news"}}}
     found.on_watermark_moved(schedule(1_000, **rule), schedule(1_000, **rule, troubled_by="failed"))
     assert found.check(checkpoint([], [])) == []
@@ -102,7 +102,7 @@ def test_a_permit_is_granted_to_one_reservation_or_fenced() -> None:
     assert check([asked(Fence(), "fenced", 1, 2), asked(RequestPermit("x"), "granted", 3, 4)], PermitModel())
 
 
-def test_what_is_told_of_a_run_was_so_between_question_and_answer() -> None:
+def test_run_reads_must_be_linearizable() -> None:
     pending, active = (
         RunSnapshot("Pending", cancelled=False, revision=0),
         RunSnapshot("Active", cancelled=False, revision=7),
@@ -150,7 +150,7 @@ class Open:
         self.found += [] if holds else [what]
 
 
-def test_more_than_a_policy_lets_wait_or_run_is_seen() -> None:
+def test_detects_exceeding_the_overlap_policy() -> None:
     rows = Open(overlap="queue_one")
     assert rows.command("a", "b") == [], "a batch that found the slot free"
     assert rows.command("c"), "one waits already"
@@ -166,7 +166,7 @@ def test_more_than_a_policy_lets_wait_or_run_is_seen() -> None:
     assert Open(overlap="skip").command("a", beside=1), "nobody goes beside under skip"
 
 
-def test_a_launch_beside_what_an_earlier_policy_let_run_is_seen() -> None:
+def test_detects_a_launch_that_overlaps_a_run_from_an_earlier_policy() -> None:
     rows = Open(overlap="allow", max_concurrent=2)
     rows.command("a", beside=1, launched=("a",))
     rows.define(2, overlap="queue_one")
@@ -178,7 +178,7 @@ def test_a_launch_beside_what_an_earlier_policy_let_run_is_seen() -> None:
     assert rows.command(), "a run beside holds the slot"
 
 
-def test_a_success_is_followed_by_what_was_there_before_the_edits_of_its_command() -> None:
+def test_dependants_are_checked_against_definitions_before_the_commands_edits() -> None:
     after = {"trigger": {"type": "after", "schedule": "load"}}
     row = {"schedule_id": "s", "namespace": "acme", "spec": after, "enabled": 1, "deleted_ms": None}
     run = {"schedule_id": "s", "scheduled_for_ms": 2_000}
@@ -191,7 +191,7 @@ def test_a_success_is_followed_by_what_was_there_before_the_edits_of_its_command
         assert (list(found.check_new_runs([run])) == []) is right
 
 
-def test_a_worker_has_no_more_at_work_than_there_are_places() -> None:
+def test_detects_a_worker_exceeding_its_slots() -> None:
     """Two for commands, one for webhooks, and of each kind one that the pool `small` has for itself."""
     plan = Plan(seed=0, slots=2, webhooks=1, small=1)
     command, sent, small = SlotDemand(False, "default"), SlotDemand(True, "default"), SlotDemand(False, "small")

@@ -8,7 +8,7 @@ from tests.explore.simulate.plain_disk import PlainDisk
 from tests.rigs.state_machine import AppendMachine
 
 
-def test_a_dead_process_holds_no_lock_whatever_it_was_reading(tmp_path: Path) -> None:
+def test_a_killed_process_releases_its_database_locks(tmp_path: Path) -> None:
     identity = Identity("c", 1, "node1", "d", {"node1": "d"})
     disk = PlainDisk(tmp_path, "node1")
     create_disk(disk.folder, identity)

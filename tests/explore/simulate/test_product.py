@@ -19,7 +19,7 @@ ROOT = Path(__file__).parents[3]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_nothing_happens_twice_and_nothing_is_forgotten(seed: int) -> None:
+def test_fixed_seeds_violate_nothing(seed: int) -> None:
     with logs_silenced():
         ended = run_plan(draw(seed))
     assert not ended.violations, ended.plan.to_json()
@@ -34,14 +34,14 @@ def saved_plans():
 
 @pytest.mark.parametrize("path", list(saved_plans()))
 @pytest.mark.slow
-def test_what_was_found_once_stays_repaired(path: Path) -> None:
+def test_saved_plans_violate_nothing(path: Path) -> None:
     with logs_silenced():
         ended = run_plan(Plan.from_json(path.read_text(encoding="utf-8")))
     assert not ended.violations, f"{path}: {ended.violations[:3]}"
 
 
 @pytest.mark.slow  # it tells three long stories
-def test_a_seed_replays_exactly_whatever_ran_before_it_in_the_process() -> None:
+def test_a_seed_replays_exactly_regardless_of_earlier_runs() -> None:
     program = """if True:
         import sys
         from tests.explore.simulate.plan import draw
@@ -62,7 +62,7 @@ def test_a_seed_replays_exactly_whatever_ran_before_it_in_the_process() -> None:
     assert one == two
 
 
-def test_a_failing_plan_shrinks_to_what_it_needs() -> None:
+def test_a_failing_plan_shrinks_to_the_necessary_actions() -> None:
     plan = draw(8)
     needed = {plan.actions[1], plan.actions[7]}
     tried: list[Plan] = []
@@ -75,14 +75,14 @@ def test_a_failing_plan_shrinks_to_what_it_needs() -> None:
     assert len(tried) < 3 * len(plan.actions)
 
 
-def test_a_plan_outlives_the_program_that_drew_it() -> None:
+def test_a_plan_round_trips_through_json() -> None:
     for seed in range(50):
         plan = draw(seed)
         assert Plan.from_json(plan.to_json()) == Plan.from_json(json.dumps(json.loads(plan.to_json())))
         assert str(Plan.from_json(plan.to_json()).actions) == str(plan.actions)
 
 
-def test_violations_of_one_kind_are_known_as_such() -> None:
+def test_violations_are_grouped_by_kind() -> None:
     one = kind_of("('018bcff4-b9e0-8dd1-8236-698e256e4f17', 1) was submitted twice: worker1, worker2b")
     two = kind_of("('018bcff4-ffff-8dd1-8236-698e256e4f17', 12) was submitted twice: worker3, worker1")
     assert one == two

@@ -20,16 +20,16 @@ async def survived(network: str) -> None:
     assert not report.violations, "\n".join(report.violations)
 
 
-async def test_a_storm_of_kills_and_stops_loses_and_doubles_nothing() -> None:
+async def test_kills_and_stops_lose_and_duplicate_nothing() -> None:
     await survived("loopback")
 
 
-async def test_a_storm_with_partitions_through_a_proxy_loses_and_doubles_nothing() -> None:
+async def test_proxy_partitions_lose_and_duplicate_nothing() -> None:
     await survived("proxy")
 
 
 @pytest.mark.host
-async def test_a_storm_with_partitions_of_real_networks_loses_and_doubles_nothing() -> None:
+async def test_real_network_partitions_lose_and_duplicate_nothing() -> None:
     try:
         await survived("namespaces")
     except Unavailable as missing:

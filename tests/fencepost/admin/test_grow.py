@@ -87,7 +87,7 @@ def refusal(config: Path) -> str:
 
 
 @pytest.mark.parametrize("hosts", [[], HOSTS], ids=["one machine", "three hosts"])
-def test_its_files_are_those_that_init_makes_for_three(tmp_path: Path, hosts: list[str]) -> None:
+def test_grow_writes_the_same_files_as_init_for_three_voters(tmp_path: Path, hosts: list[str]) -> None:
     base = free_base_port(3)
     for each in ("grown", "made"):
         (tmp_path / each).mkdir()
@@ -109,7 +109,7 @@ def test_its_files_are_those_that_init_makes_for_three(tmp_path: Path, hosts: li
     assert all(disk.members == {each.name: each.disk_id for each in disks} for disk in disks)
 
 
-def test_what_a_person_has_written_stays(tmp_path: Path) -> None:
+def test_manual_configuration_edits_are_kept(tmp_path: Path) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     node, worker = folder / "node1.toml", folder / "worker.toml"
     node.write_text(
@@ -128,7 +128,7 @@ def test_what_a_person_has_written_stays(tmp_path: Path) -> None:
     assert len(load_worker(worker).admission_urls) == 3
 
 
-def test_a_network_that_encrypts_by_itself_needs_no_tls_and_probes_go_along(tmp_path: Path) -> None:
+def test_an_encrypted_network_needs_no_tls_and_probe_listeners_are_kept(tmp_path: Path) -> None:
     folder = lone(tmp_path / "c")
     node = folder / "node1.toml"
     text = node.read_text().replace("[listen]\n", '[listen]\nprobes = "0.0.0.0:7401"\n')
@@ -155,7 +155,7 @@ def memory() -> Iterator[Path]:
         yield Path(name)
 
 
-def test_killed_at_any_step_it_can_be_repeated_and_never_do_old_and_new_run_both(memory: Path) -> None:
+def test_a_kill_at_any_step_is_repeatable_and_never_lets_old_and_new_both_run(memory: Path) -> None:
     (memory / "before").mkdir()
     lone(memory / "before" / "c")
     killed = kill_at_each_change(memory, "grow", "c", *HOSTS)
@@ -187,9 +187,7 @@ def small_files() -> Iterator[None]:
     signal.signal(signal.SIGXFSZ, handler)
 
 
-def test_where_the_disk_takes_no_more_the_old_voter_still_starts(
-    tmp_path: Path, request: pytest.FixtureRequest
-) -> None:
+def test_the_old_voter_still_starts_after_a_full_disk(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     before = names_in(folder)
     request.getfixturevalue("small_files")
@@ -199,7 +197,7 @@ def test_where_the_disk_takes_no_more_the_old_voter_still_starts(
     assert may_start(folder) == {"node1": 1}
 
 
-def test_a_fault_after_the_decision_says_to_repeat_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_failure_after_the_commit_point_advises_a_rerun(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     (folder / ".worker.toml.new").mkdir()  # in the way of what it writes there
     code, line = told(capsys, str(folder))
@@ -243,7 +241,7 @@ def test_each_refusal_is_one_line_and_changes_nothing(tmp_path: Path, capsys: py
     assert may_start(folder) == {"node1": 1}
 
 
-def test_the_old_voter_says_that_it_has_grown(tmp_path: Path) -> None:
+def test_the_old_voter_refuses_to_start_after_grow(tmp_path: Path) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     before = (folder / "node1.toml").read_text()
     assert main(["grow", str(folder)]) == 0
@@ -251,7 +249,7 @@ def test_the_old_voter_says_that_it_has_grown(tmp_path: Path) -> None:
     assert "has grown into a cluster of three and cannot start again" in refusal(folder / "old.toml")
 
 
-def test_what_a_restore_moved_aside_is_not_taken_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rerun_ignores_folders_that_a_restore_moved_aside(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     place = folder / "data" / "node1"
     shutil.copytree(place, tmp_path / "restored")

@@ -24,7 +24,7 @@ def everything_in(folder: Path) -> dict[str, bytes | None]:
     return {str(path.relative_to(folder)): path.read_bytes() if path.is_file() else None for path in folder.rglob("*")}
 
 
-def test_what_it_makes_is_what_the_processes_read(tmp_path: Path) -> None:
+def test_generated_files_load(tmp_path: Path) -> None:
     init.create(tmp_path / "c", layout(workers=2), secret_generator())
     nodes = [load_node(tmp_path / "c" / f"node{i}.toml") for i in (1, 2, 3)]
     workers = [load_worker(tmp_path / "c" / name) for name in ("worker.toml", "worker2.toml")]
@@ -65,7 +65,7 @@ def test_each_voter_has_a_disk_of_its_own_in_one_cluster(tmp_path: Path, voters:
     assert len({disk.disk_id for disk in disks}) == voters
 
 
-def test_credentials_and_data_are_for_their_owner_only(tmp_path: Path) -> None:
+def test_credentials_and_data_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         init.create(tmp_path / "c", layout(), secret_generator())
@@ -76,14 +76,14 @@ def test_credentials_and_data_are_for_their_owner_only(tmp_path: Path) -> None:
     assert [stat.S_IMODE((tmp_path / "c" / name).stat().st_mode) for name in ("credentials", "data")] == [0o700] * 2
 
 
-def test_no_credential_stands_in_a_configuration(tmp_path: Path) -> None:
+def test_configuration_files_contain_no_credentials(tmp_path: Path) -> None:
     init.create(tmp_path / "c", layout(), secret_generator())
     tokens = [path.read_text().strip() for path in (tmp_path / "c" / "credentials").iterdir()]
     texts = [path.read_text() for path in (tmp_path / "c").glob("*.toml")]
     assert not [token for token in tokens if any(token in text for text in texts)]
 
 
-def test_a_host_is_listened_on_and_called_but_management_stays_on_loopback(tmp_path: Path) -> None:
+def test_hosts_set_listen_and_peer_addresses_but_management_stays_on_loopback(tmp_path: Path) -> None:
     init.create(
         tmp_path / "c", layout(hosts={"node1": "10.0.0.5", "node2": "fd00::7"}, tls_from_ms=NOW_MS), secret_generator()
     )
@@ -96,7 +96,7 @@ def test_a_host_is_listened_on_and_called_but_management_stays_on_loopback(tmp_p
     assert first.admission_urls[0] == "https://10.0.0.5:7201"
 
 
-def test_hosts_get_an_authority_and_each_worker_a_certificate(tmp_path: Path) -> None:
+def test_hosts_get_a_ca_and_each_worker_a_certificate(tmp_path: Path) -> None:
     init.create(tmp_path / "c", layout(workers=2, hosts={"node1": "10.0.0.5"}, tls_from_ms=NOW_MS), secret_generator())
     nodes = [load_node(tmp_path / "c" / f"node{i}.toml").tls for i in (1, 2, 3)]
     assert nodes[0] is not None
@@ -114,7 +114,7 @@ def test_hosts_get_an_authority_and_each_worker_a_certificate(tmp_path: Path) ->
     assert {path.name for path in credentials if path.stat().st_mode & 0o077} == {"ca.pem"}
 
 
-def test_a_folder_that_holds_anything_is_left_as_it_is(tmp_path: Path) -> None:
+def test_a_non_empty_folder_is_left_unchanged(tmp_path: Path) -> None:
     init.create(tmp_path / "c", layout(), secret_generator())
     before = everything_in(tmp_path)
     with pytest.raises(Failure, match="overwrites nothing"):
@@ -122,7 +122,7 @@ def test_a_folder_that_holds_anything_is_left_as_it_is(tmp_path: Path) -> None:
     assert everything_in(tmp_path) == before
 
 
-def test_an_empty_folder_is_taken(tmp_path: Path) -> None:
+def test_an_empty_folder_is_accepted(tmp_path: Path) -> None:
     (tmp_path / "c").mkdir()
     init.create(tmp_path / "c", layout(), secret_generator())
     assert (tmp_path / "c" / "node1.toml").is_file()
@@ -148,7 +148,7 @@ def test_a_file_a_missing_parent_and_the_current_folder_are_refused(
 
 @pytest.mark.parametrize("steps", [1, 3, 5, 7])
 @pytest.mark.parametrize("fault", [OSError(28, "No space left on device"), KeyboardInterrupt()])
-def test_a_failure_on_the_way_leaves_nothing(tmp_path: Path, steps: int, fault: BaseException) -> None:
+def test_a_failure_leaves_no_files_behind(tmp_path: Path, steps: int, fault: BaseException) -> None:
     drawn, left = secret_generator(), itertools.count(steps, -1)
 
     def failing(length: int) -> str:
@@ -161,7 +161,7 @@ def test_a_failure_on_the_way_leaves_nothing(tmp_path: Path, steps: int, fault: 
     assert everything_in(tmp_path) == {}
 
 
-def test_a_disk_that_cannot_be_made_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_disk_creation_leaves_no_files_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def third_fails(data_dir: Path, identity: Identity) -> None:
         if identity.name == "node3":
             raise Unfit(f"{data_dir}: as told")
@@ -173,7 +173,7 @@ def test_a_disk_that_cannot_be_made_leaves_nothing(tmp_path: Path, monkeypatch: 
     assert everything_in(tmp_path) == {}
 
 
-def test_of_two_at_once_the_second_changes_nothing(tmp_path: Path) -> None:
+def test_the_second_of_two_concurrent_inits_changes_nothing(tmp_path: Path) -> None:
     """The other one finishes after this one looked, and before it renames."""
     drawn, before = secret_generator(), {}
 
@@ -191,7 +191,7 @@ def test_of_two_at_once_the_second_changes_nothing(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["c"]
 
 
-def test_every_file_is_toml_without_a_surprise(tmp_path: Path) -> None:
+def test_every_file_is_valid_toml(tmp_path: Path) -> None:
     init.create(tmp_path / "c", layout(1, 0), secret_generator())
     found = {path.name: sorted(tomllib.loads(path.read_text())) for path in (tmp_path / "c").glob("*.toml")}
     assert found == {

@@ -58,7 +58,7 @@ def presented(file: Path) -> str:
     return hashlib.sha256(load_worker(file).token).hexdigest()
 
 
-def test_a_worker_s_folder_is_ready_to_be_used(tmp_path: Path) -> None:
+def test_a_joined_worker_folder_is_ready_to_use(tmp_path: Path) -> None:
     record = Record()
     file = record.join(tmp_path / "f")
     config = load_worker(file)
@@ -69,7 +69,7 @@ def test_a_worker_s_folder_is_ready_to_be_used(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [tmp_path / "f"], "nothing else is left"
 
 
-def test_a_worker_of_a_cluster_that_speaks_tls_has_its_certificate(tmp_path: Path) -> None:
+def test_a_worker_joining_a_tls_cluster_gets_a_certificate(tmp_path: Path) -> None:
     trusting = msgspec.structs.replace(WORKER, ca="whom to trust", admission_urls=["https://10.0.0.1:7201"])
     config = load_worker(Record().join(tmp_path / "f", trusting, lambda _: "certificate and key"))
     assert config.tls is not None
@@ -78,13 +78,13 @@ def test_a_worker_of_a_cluster_that_speaks_tls_has_its_certificate(tmp_path: Pat
     assert stat.S_IMODE(config.tls.certificate.stat().st_mode) == 0o600
 
 
-def test_a_person_s_folder_holds_what_commands_need(tmp_path: Path) -> None:
+def test_a_joined_user_folder_has_a_working_client_configuration(tmp_path: Path) -> None:
     file = Record().join(tmp_path / "f", PERSON)
     assert file.name == "recovery.toml"
     assert load_client(file).management_urls == ("http://127.0.0.1:7301",)
 
 
-def test_a_refused_host_is_left_as_it_was(tmp_path: Path) -> None:
+def test_a_rejected_join_leaves_the_host_unchanged(tmp_path: Path) -> None:
     def refuse(_: str) -> None:
         raise Failure("no")
 
@@ -95,7 +95,7 @@ def test_a_refused_host_is_left_as_it_was(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("fault", [Uncertain("k", "lost"), KeyboardInterrupt()])
 @pytest.mark.parametrize("on_record", [True, False])
-def test_a_try_that_was_cut_off_is_completed_by_a_repeat(tmp_path: Path, fault: BaseException, on_record: bool) -> None:
+def test_a_repeat_completes_an_interrupted_join(tmp_path: Path, fault: BaseException, on_record: bool) -> None:
     record = Record()
 
     def cut_off(digest: str) -> None:
@@ -110,7 +110,7 @@ def test_a_try_that_was_cut_off_is_completed_by_a_repeat(tmp_path: Path, fault: 
     assert [presented(record.join(tmp_path / "f"))] == record.kept, "once more is the same"
 
 
-def test_a_crash_after_the_record_and_before_the_name_is_completed(
+def test_a_repeat_completes_a_join_that_crashed_before_the_rename(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     record = Record()
@@ -121,7 +121,7 @@ def test_a_crash_after_the_record_and_before_the_name_is_completed(
     assert [presented(record.join(tmp_path / "f"))] == record.kept
 
 
-def test_joining_again_renews_the_value_and_nothing_else(tmp_path: Path) -> None:
+def test_rejoining_rotates_only_the_token(tmp_path: Path) -> None:
     record = Record()
     file = record.join(tmp_path / "f")
     file.write_text(file.read_text().replace("slots = 8", "slots = 2"))
@@ -136,7 +136,7 @@ def test_joining_again_renews_the_value_and_nothing_else(tmp_path: Path) -> None
     assert presented(file) == record.kept[1], "the value in use stays until another one is on record"
 
 
-def test_joining_again_leads_a_worker_to_voters_that_have_come_since(tmp_path: Path) -> None:
+def test_rejoining_updates_a_workers_voter_addresses(tmp_path: Path) -> None:
     record = Record()
     file = record.join(tmp_path / "f")
     file.write_text(file.read_text().replace("slots = 8", "slots = 2  # small"))
@@ -151,7 +151,7 @@ def test_joining_again_leads_a_worker_to_voters_that_have_come_since(tmp_path: P
         assert "slots = 2  # small\n" in file.read_text()
 
 
-def test_a_folder_that_holds_something_else_is_left_alone(tmp_path: Path) -> None:
+def test_a_folder_with_other_content_is_left_unchanged(tmp_path: Path) -> None:
     (tmp_path / "f").mkdir()
     (tmp_path / "f" / "worker.toml").write_text("mine")
     record = Record()
@@ -160,14 +160,14 @@ def test_a_folder_that_holds_something_else_is_left_alone(tmp_path: Path) -> Non
     assert (record.kept, files(tmp_path)) == ([], {"f/worker.toml": b"mine"})
 
 
-def test_an_invitation_survives_a_mail_program_and_shows_no_secret() -> None:
+def test_an_invitation_survives_email_formatting_and_shows_no_secret() -> None:
     line = WORKER.encode()
     assert Invitation.decode(f"  {line[:70]}\r\n{line[70:]}\n") == WORKER
     assert WORKER.secret not in repr(WORKER)
 
 
 @pytest.mark.parametrize("text", ["", "ls -l", WORKER.encode()[:-9], WORKER.encode()[1:], WORKER.encode() + "é"])
-def test_what_is_no_invitation_is_refused_without_repeating_it(text: str) -> None:
+def test_an_invalid_invitation_is_rejected_without_being_echoed(text: str) -> None:
     with pytest.raises(InputError) as refusal:
         Invitation.decode(text)
     assert not text or text[30:] == "" or text[30:] not in str(refusal.value)

@@ -21,7 +21,7 @@ def lose(cluster: Path, name: str) -> Path:
     return data
 
 
-def test_a_prepared_folder_is_of_the_voter_but_knows_no_other_disk(
+def test_a_prepared_folder_has_the_voters_name_but_knows_no_other_disk(
     cluster: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     before = read_identity(cluster / "data" / "node3")
@@ -39,7 +39,7 @@ def test_a_prepared_folder_is_of_the_voter_but_knows_no_other_disk(
     assert sorted(each.name for each in (cluster / "data").iterdir()) == ["node1", "node2", "node3", "worker1"]
 
 
-def test_a_disk_for_a_restored_cluster_is_of_its_generation(cluster: Path) -> None:
+def test_a_disk_prepared_for_a_restored_cluster_has_its_generation(cluster: Path) -> None:
     data = lose(cluster, "node3")
     assert main(["voter", "prepare", "--config", str(cluster / "node3.toml"), "--generation", "2"]) == 0
     assert read_identity(data).generation == 2
@@ -52,7 +52,7 @@ def test_a_host_without_any_data_folder_gets_one(cluster: Path) -> None:
     assert (cluster / "data").stat().st_mode & 0o777 == 0o700
 
 
-def test_an_empty_folder_is_taken_and_one_that_holds_anything_is_left_as_it_is(
+def test_an_empty_folder_is_accepted_and_a_non_empty_one_is_left_unchanged(
     cluster: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lose(cluster, "node2").mkdir()
@@ -64,7 +64,7 @@ def test_an_empty_folder_is_taken_and_one_that_holds_anything_is_left_as_it_is(
     assert read_identity(cluster / "data" / "node2") == made
 
 
-def test_a_folder_that_cannot_be_filled_is_not_there(
+def test_a_folder_that_cannot_be_populated_is_removed(
     cluster: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data = lose(cluster, "node3")

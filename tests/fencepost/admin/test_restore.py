@@ -125,7 +125,7 @@ def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
         assert (frozen and frozen.by) == ("Rita Meyer" if freeze else None)
 
 
-def test_the_same_backup_restored_again_begins_a_later_generation_still(cluster: Path, backup: Path) -> None:
+def test_restoring_the_same_backup_again_increments_the_generation(cluster: Path, backup: Path) -> None:
     assert restore(backup, cluster) == 0
     assert restore(backup, cluster) == 0
     assert generations(cluster)["node1"] == 3
@@ -135,7 +135,7 @@ def test_the_same_backup_restored_again_begins_a_later_generation_still(cluster:
 
 
 @pytest.mark.parametrize("lost", ["removed", "spoilt"])
-def test_what_was_moved_aside_alone_never_begins_a_generation_that_was_there(
+def test_moved_aside_folders_alone_do_not_determine_the_generation(
     cluster: Path, backup: Path, lost: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert restore(backup, cluster) == 0
@@ -151,7 +151,7 @@ def test_what_was_moved_aside_alone_never_begins_a_generation_that_was_there(
 
 
 @pytest.mark.parametrize("begun", ["init", "init, and work", "voter prepare"])
-def test_a_voter_that_was_made_after_the_loss_tells_nothing_of_earlier_generations(
+def test_a_newly_created_voter_does_not_determine_the_generation(
     cluster: Path, backup: Path, tmp_path: Path, begun: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert restore(backup, cluster) == 0
@@ -169,7 +169,7 @@ def test_a_voter_that_was_made_after_the_loss_tells_nothing_of_earlier_generatio
     assert "higher than each generation since" in capsys.readouterr().err
 
 
-def test_a_backup_of_an_earlier_program_gets_what_its_tables_lack(cluster: Path, backup: Path) -> None:
+def test_a_backup_from_an_older_version_is_migrated_to_the_current_schema(cluster: Path, backup: Path) -> None:
     with closing(sqlite3.connect(cluster / "data/node1/checkpoint.db")) as db:
         db.execute("ALTER TABLE head DROP COLUMN restored_ms")
         with backup.open("wb") as file:
@@ -179,7 +179,7 @@ def test_a_backup_of_an_earlier_program_gets_what_its_tables_lack(cluster: Path,
         assert queries.head(db).restored_ms is not None
 
 
-def test_where_nothing_is_left_of_the_old_voters_somebody_has_to_say_the_generation(
+def test_generation_is_required_when_no_old_voter_data_remains(
     cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     shutil.rmtree(cluster / "data")
@@ -194,7 +194,7 @@ def test_where_nothing_is_left_of_the_old_voters_somebody_has_to_say_the_generat
 
 @pytest.mark.usefixtures("unchanged")
 @pytest.mark.parametrize("damage", ["a byte", "its end", "another file"])
-def test_a_backup_that_is_not_whole_changes_nothing(
+def test_an_incomplete_backup_changes_nothing(
     cluster: Path, backup: Path, damage: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     content = bytearray(backup.read_bytes())
@@ -206,7 +206,7 @@ def test_a_backup_that_is_not_whole_changes_nothing(
 
 
 @pytest.mark.usefixtures("unchanged")
-def test_a_voter_that_still_runs_is_named(cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_running_voter_is_reported(cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]) -> None:
     lock = FolderLock.take(cluster / "data" / "node2")
     assert restore(backup, cluster) == 1
     lock.release()
@@ -214,7 +214,7 @@ def test_a_voter_that_still_runs_is_named(cluster: Path, backup: Path, capsys: p
 
 
 @pytest.mark.usefixtures("unchanged")
-def test_a_disk_without_room_is_named_before_anything_is_written(
+def test_a_full_disk_is_reported_before_anything_is_written(
     cluster: Path, backup: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(restoring, "free_space_probe", lambda _: lambda: 256 << 10)
@@ -224,7 +224,7 @@ def test_a_disk_without_room_is_named_before_anything_is_written(
     assert "Nothing was changed" in said
 
 
-def test_while_a_voter_on_another_host_answers_nothing_is_restored(
+def test_restore_is_refused_while_a_remote_voter_responds(
     cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     own, before = cluster / "node1.toml", load_node(cluster / "node1.toml").voters["node2"]
@@ -244,13 +244,13 @@ def test_while_a_voter_on_another_host_answers_nothing_is_restored(
 
 
 @pytest.mark.usefixtures("unchanged")
-def test_a_clock_that_is_behind_the_backup_is_named(cluster: Path, backup: Path) -> None:
+def test_a_clock_behind_the_backup_is_reported(cluster: Path, backup: Path) -> None:
     wish = restoring.RestoreRequest(backup, cluster, "Rita", "gone")
     with pytest.raises(Failure, match="set the clock first"):
         restoring.restore_backup(wish, 1_000, lambda count: "a" * 2 * count, lambda _: False)
 
 
-def test_a_cluster_whose_files_are_lost_too_is_made_again_under_its_id(
+def test_a_cluster_without_configuration_files_is_recreated_with_its_id(
     cluster: Path, backup: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     cluster_id = load_node(cluster / "node1.toml").cluster_id
@@ -265,7 +265,7 @@ def test_a_cluster_whose_files_are_lost_too_is_made_again_under_its_id(
     assert generations(tmp_path / "new") == {"node1": 2, "node1.old-1": 1}
 
 
-def test_a_voter_whose_file_is_on_another_host_gets_its_folder_here(
+def test_a_remote_voter_gets_its_folder_on_this_host(
     cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (cluster / "node3.toml").unlink()
@@ -275,9 +275,7 @@ def test_a_voter_whose_file_is_on_another_host_gets_its_folder_here(
     assert f"move {cluster / 'data' / 'node3'} to the host of node3" in capsys.readouterr().out
 
 
-def test_a_restore_that_is_cut_off_is_repeated_as_a_whole(
-    cluster: Path, backup: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_interrupted_restore_can_be_repeated(cluster: Path, backup: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     put, done = restoring.rename_into_place, []
 
     def cut_off(draft: Path, place: Path, command: str) -> None:

@@ -44,7 +44,7 @@ def posted(voter: ScriptedVoter) -> list[tuple[str, Any]]:
     return [(each.line.split()[1], json.loads(each.body)) for each in voter.requests if each.line.startswith("POST")]
 
 
-def test_only_what_the_set_leaves_out_of_its_own_namespaces_ends(
+def test_prune_deletes_only_omitted_schedules_in_the_applied_namespaces(
     tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     has = there("ops/a", "ops/old", "media/b", "media/older", "billing/close")
@@ -60,7 +60,7 @@ def test_only_what_the_set_leaves_out_of_its_own_namespaces_ends(
     assert capsys.readouterr().out.endswith("deleted: media/older\ndeleted: ops/old\n")
 
 
-def test_a_rule_that_only_sends_through_another_namespace_ends_nothing_there(tmp_path: Path, words: list[str]) -> None:
+def test_prune_ignores_a_namespace_used_only_for_a_rules_endpoint(tmp_path: Path, words: list[str]) -> None:
     rule = '[[notify]]\nname = "trouble"\non = ["no_worker"]\nendpoint = "billing/pager"\n'
     (tmp_path / "b.toml").write_text(rule)
     with ScriptedVoter(*there("ops/old", "billing/close"), APPLIED, responds_json(200, {})) as voter:
@@ -68,7 +68,7 @@ def test_a_rule_that_only_sends_through_another_namespace_ends_nothing_there(tmp
     assert posted(voter)[1:] == [("/v1/delete", {"namespace": "ops", "name": "old"})]
 
 
-def test_nothing_is_changed_before_somebody_said_yes(
+def test_nothing_changes_before_confirmation(
     tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[str] = []
@@ -84,14 +84,16 @@ def test_nothing_is_changed_before_somebody_said_yes(
     assert [question.split("\n")[0] for question in asked] == ["would delete ops/old"]
 
 
-def test_a_dry_run_names_what_would_end(tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_dry_run_lists_what_would_be_deleted(
+    tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     nothing = {"creates": [], "changes": [], "unchanged": ["ops/a", "media/b"], "pools": []}
     with ScriptedVoter(*there("ops/old"), responds(PreviewForm, nothing)) as voter:
         assert main([*words, "--dry-run", "--config", write_operator_config(tmp_path, voter.url)]) == 10
     assert "would delete ops/old\n" in capsys.readouterr().out
 
 
-def test_one_that_another_one_needs_ends_after_it_and_what_stays_is_named(
+def test_dependants_are_deleted_first_and_failed_deletions_are_reported(
     tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     needed, ended = problem(409, "not_done", "it is needed"), responds_json(200, {})
@@ -103,7 +105,7 @@ def test_one_that_another_one_needs_ends_after_it_and_what_stays_is_named(
     assert "applied, but ops/z was not deleted: it is needed" in said.err
 
 
-def test_a_lost_answer_is_not_known_and_the_same_command_goes_on(
+def test_a_lost_response_is_reported_as_unconfirmed_with_the_key_to_repeat(
     tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(*there("ops/old"), APPLIED, hangs_up) as voter:
@@ -113,7 +115,7 @@ def test_a_lost_answer_is_not_known_and_the_same_command_goes_on(
     assert f"repeat with --key {voter.requests[2].headers['idempotency-key']}" in said, "the key of the apply"
 
 
-def test_a_set_may_come_from_standard_input(
+def test_definitions_can_be_read_from_standard_input(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "b.toml").write_text(ONE.format("media", "b"))

@@ -73,7 +73,7 @@ SHOWN = {
 ONE = ["attest", "r1", "1", *WORDS]
 
 
-def test_a_person_at_a_terminal_reads_the_row_before_they_attest_it(
+def test_an_interactive_attest_shows_the_row_first(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(
@@ -119,7 +119,7 @@ def test_a_script_needs_an_explicit_revision_to_override_evidence(
     assert all(request.line.startswith("GET") for request in voter.requests), "nothing was sent"
 
 
-def test_what_is_read_is_said_and_exactly_that_is_attested(
+def test_attest_prints_the_listed_attempts_and_attests_exactly_those(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     at_a_terminal("yes\n")
@@ -166,7 +166,7 @@ def test_a_lost_reply_is_repeated_as_the_same_request(
     assert (first.body, first.headers["idempotency-key"]) == (second.body, second.headers["idempotency-key"])
 
 
-def test_where_nothing_can_be_attested_nothing_is_sent(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_nothing_is_sent_when_nothing_can_be_attested(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(responds_json(200, []), responds_json(200, [{"x": 1}])) as voter:
         assert main([*WHOLE, "--config", write_operator_config(tmp_path, voter.url)]) == 1
         assert 'incarnation "a4" of worker "w1" has no attempts' in capsys.readouterr().err
@@ -192,7 +192,7 @@ def test_where_nothing_can_be_attested_nothing_is_sent(tmp_path: Path, capsys: p
         [*WHOLE, "--worker", "\udcff"],
     ],
 )
-def test_one_attempt_or_one_incarnation_is_named_and_not_both(
+def test_attest_requires_either_an_attempt_or_an_incarnation(
     words: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main([*words, "--config", write_operator_config(tmp_path, "http://127.0.0.1:9")]) == 2
@@ -201,7 +201,7 @@ def test_one_attempt_or_one_incarnation_is_named_and_not_both(
     assert err.count("\n") == 1
 
 
-def test_unknown_has_one_command_for_all_that_a_lost_process_life_left() -> None:
+def test_unknown_suggests_one_command_per_lost_incarnation() -> None:
     def commands(*rows: dict[str, Any]) -> list[str]:
         return [
             line.split(" --config")[0]
@@ -216,7 +216,7 @@ def test_unknown_has_one_command_for_all_that_a_lost_process_life_left() -> None
     assert commands(*lives) == [f"  fencepost attest r{n} 1 --row-revision {n}" for n in (1, 2)]
 
 
-def test_unknown_lists_whose_since_when_and_why(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_lists_the_worker_time_and_reason(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(responds_json(200, LISTED), responds_json(200, LISTED)) as voter:
         config = write_operator_config(tmp_path, voter.url)
         assert main(["unknown", "--worker", "w1", "--config", config]) == 0

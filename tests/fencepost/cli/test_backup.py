@@ -67,7 +67,7 @@ def taken(folder: Path) -> list[Path]:
     return sorted(folder.iterdir())
 
 
-def test_a_backup_is_written_checked_told_of_and_listed_without_a_secret(
+def test_a_backup_is_written_verified_recorded_and_listed_without_secrets(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     into = tmp_path / "new"
@@ -93,7 +93,7 @@ def test_a_backup_is_written_checked_told_of_and_listed_without_a_secret(
     assert "demo" in out
 
 
-def test_it_holds_everything_that_the_voter_had(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_backup_contains_all_of_the_voters_data(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
         told(
             "backup",
@@ -130,7 +130,7 @@ def test_it_holds_everything_that_the_voter_had(tmp_path: Path, capsys: pytest.C
     ],
     ids=["no copy", "forbidden", "silence", "cut off", "altered", "no database", "version", "rotten text", "nobody"],
 )
-def test_where_none_can_be_had_nothing_is_left_and_what_was_there_stays(
+def test_a_failed_backup_leaves_no_file_and_keeps_existing_ones(
     acts: list[Responder], why: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     into = tmp_path / "kept"
@@ -146,9 +146,7 @@ def test_where_none_can_be_had_nothing_is_left_and_what_was_there_stays(
     assert [each.read_bytes() for each in taken(into)] == [b"older"]
 
 
-def test_the_newest_of_this_cluster_are_kept_and_nothing_else_is_touched(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_keep_prunes_only_older_backups_of_this_cluster(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     own = identity().cluster_id[:8]
     stays = [
         f"fencepost-{own}-20250103T000000.000Z.backup",
@@ -181,7 +179,7 @@ def test_the_newest_of_this_cluster_are_kept_and_nothing_else_is_touched(
     assert link.is_symlink()
 
 
-def test_a_disk_without_room_for_it_is_left_alone(
+def test_a_disk_without_enough_space_is_left_unchanged(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(backup_file, "free_space_probe", lambda _: lambda: LOW_BYTES)
@@ -200,7 +198,7 @@ def test_a_disk_without_room_for_it_is_left_alone(
         (hangs_up, "may not show it"),
     ],
 )
-def test_a_backup_of_which_nobody_can_be_told_is_a_backup(
+def test_a_backup_succeeds_even_if_it_cannot_be_recorded(
     second: Responder, said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(gives(tables()), second) as voter:
@@ -217,9 +215,7 @@ def older_one(folder: Path) -> Path:
     return path
 
 
-def test_one_of_a_voter_without_a_leader_says_so_and_is_no_news_to_anybody(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_stale_backup_warns_and_is_not_recorded(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     better = older_one(tmp_path / "new")
     with ScriptedVoter(gives(tables(), Fencepost_Stale="40")) as voter:
         words = (
@@ -245,7 +241,7 @@ class Worked(Checkpoint):
         db.execute("UPDATE head SET now_ms = 1767225600000")
 
 
-def test_a_stopped_voters_backup_is_no_newer_than_its_newest_change(
+def test_a_stopped_voters_backup_is_dated_by_its_newest_change(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old, into, config = (
@@ -265,7 +261,7 @@ def test_a_stopped_voters_backup_is_no_newer_than_its_newest_change(
     assert taken(into) == [path]
 
 
-def test_a_stopped_voter_whose_rows_have_changed_on_its_disk_is_read_with_a_warning(
+def test_a_stopped_voter_with_corrupt_rows_is_backed_up_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data_dir, into = create_data_dir(tmp_path), tmp_path / "new"
@@ -282,7 +278,7 @@ def test_a_stopped_voter_whose_rows_have_changed_on_its_disk_is_read_with_a_warn
 
 
 @pytest.mark.parametrize("doubt", [None, "a majority of the voters has other rows"])
-def test_a_stopped_voters_folder_is_read_and_what_speaks_against_it_is_said(
+def test_an_offline_backup_leaves_the_folder_unchanged_and_reports_doubts(
     doubt: str | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data_dir, into = create_data_dir(tmp_path), tmp_path / "new"
@@ -301,9 +297,7 @@ def test_a_stopped_voters_folder_is_read_and_what_speaks_against_it_is_said(
     assert (code, "not a voter's data directory" in err) == (1, True)
 
 
-def test_what_is_no_whole_backup_is_named_and_the_others_are_listed(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_verify_reports_invalid_backups_and_lists_the_rest(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(gives(tables()), responds_json(200, {})) as voter:
         told(
             "backup",
@@ -325,7 +319,7 @@ def test_what_is_no_whole_backup_is_named_and_the_others_are_listed(
         assert any(str(path) in line and why in line for line in err.splitlines()), err
 
 
-def test_a_whole_backup_with_tables_of_another_version_is_told_in_a_line(
+def test_a_backup_of_another_schema_version_is_reported_in_one_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     changed = tables("ALTER TABLE head RENAME COLUMN now_ms TO now_us")

@@ -40,7 +40,7 @@ INSTANTS = {"from": "2026-01-01T00:00:00Z", "to": "2026-01-02T10:00:00Z"}
         (["clock", "accept"], "/v1/clock/accept", {}),
     ],
 )
-def test_a_change_is_sent_under_its_key_and_a_lost_reply_is_3(
+def test_a_change_sends_its_key_and_a_lost_response_exits_3(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str], path: str, body: dict[str, Any]
 ) -> None:
     with ScriptedVoter(responds_json(200, {"again": False}), hangs_up) as voter:
@@ -52,9 +52,7 @@ def test_a_change_is_sent_under_its_key_and_a_lost_reply_is_3(
     assert capsys.readouterr().err.endswith(f"outcome unknown; repeat with --key {KEY}\n")
 
 
-def test_what_a_backfill_did_and_would_do_is_one_line_an_instant(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_backfill_prints_one_line_per_occurrence(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     left = [
         {"scheduled_for": "2026-01-01T01:00:00Z", "why": "has_run"},
         {"scheduled_for": "2026-01-01T02:00:00Z", "why": "excluded"},
@@ -78,7 +76,7 @@ def test_what_a_backfill_did_and_would_do_is_one_line_an_instant(
     assert "idempotency-key" not in voter.requests[0].headers
 
 
-def test_next_of_a_schedule_asks_a_voter(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_next_with_a_schedule_queries_a_voter(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     row = {"at": "2026-01-01T01:00:00Z", "local": "2026-01-01T02:00:00+01:00", "rule": "jitter"}
     explained = row | {"skipped": None, "because": "jitter delays the start by 1 s", "starts": "2026-01-01T01:00:01Z"}
     skipped = row | {"rule": "excluded", "skipped": "excluded", "because": "excluded from …"}
@@ -111,7 +109,7 @@ def test_next_of_a_schedule_asks_a_voter(tmp_path: Path, capsys: pytest.CaptureF
     ]
 
 
-def test_why_asks_a_voter_about_a_span(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_why_queries_a_voter_for_a_time_range(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     row = {
         "at": "2026-01-01T01:00:00Z",
         "what": "overlap",
@@ -149,7 +147,7 @@ def test_why_asks_a_voter_about_a_span(tmp_path: Path, capsys: pytest.CaptureFix
         (["clock", "set"], 'invalid command "set"'),
     ],
 )
-def test_wrong_usage_is_one_line_and_asks_nobody(
+def test_a_usage_error_is_one_line_and_sends_no_request(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str], said: str
 ) -> None:
     with ScriptedVoter() as voter:
@@ -159,7 +157,7 @@ def test_wrong_usage_is_one_line_and_asks_nobody(
 
 
 @pytest.mark.parametrize("what", ["*/5 * * * *", "@daily", "0 9 1/2 * *", "* * * * 1/2", "60"])
-def test_a_cron_expression_is_no_schedule(what: str) -> None:
+def test_a_cron_expression_is_not_taken_for_a_schedule_name(what: str) -> None:
     assert not is_schedule(what)
 
 

@@ -33,14 +33,14 @@ def test_every_random_bit_counts() -> None:
     assert len({uuid7(1, Bits(1 << bit)) for bit in range(74)}) == 74
 
 
-def test_a_key_is_repeated_in_one_form() -> None:
+def test_a_key_is_normalized_to_lowercase() -> None:
     assert parse_key("01890A5D-AC96-774B-BCCE-B302099A8057") == "01890a5d-ac96-774b-bcce-b302099a8057"
 
 
 @pytest.mark.parametrize(
     "text", ["", "again", "f47ac10b-58cc-4372-a567-0e02b2c3d479", "01890a5d-ac96-774b-bcce-b302099a805\n", "\x1b[2J"]
 )
-def test_another_text_is_no_key(text: str) -> None:
+def test_an_invalid_key_is_rejected(text: str) -> None:
     with pytest.raises(InputError, match="is invalid") as caught:
         parse_key(text)
     assert str(caught.value).isprintable()

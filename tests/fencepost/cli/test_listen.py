@@ -38,7 +38,7 @@ def looks(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
     monkeypatch.setattr(remote.time, "sleep", pause)
 
 
-def test_what_is_new_is_copied_once_and_verifies(
+def test_each_new_delivery_is_forwarded_once_with_a_valid_signature(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks(monkeypatch, 2)
@@ -63,7 +63,7 @@ def test_what_is_new_is_copied_once_and_verifies(
     assert "schedule=billing%2Fclose" in voter.requests[0].line
 
 
-def test_a_program_that_does_not_answer_is_no_reason_to_end_and_a_wrong_url_is(
+def test_an_unreachable_target_is_tolerated_but_an_invalid_url_is_an_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for url, code, words in (("http://127.0.0.1:1/", 130, "no response"), ("localhost:8000", 2, "--forward-to")):

@@ -24,9 +24,7 @@ def piece(data: bytes, offset: int = 0, *, may_grow: bool = False, attempt: int 
     )
 
 
-def test_all_pieces_are_one_text_and_what_was_not_kept_is_named(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_chunks_are_joined_and_dropped_output_is_noted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     euro = "\N{EURO SIGN}".encode()
     script = (piece(b"first " + euro[:1]), piece(euro[1:] + b"\n", 7), piece(b"last\n", 100), piece(b"", 105))
     with ScriptedVoter(*script) as voter:
@@ -39,9 +37,7 @@ def test_all_pieces_are_one_text_and_what_was_not_kept_is_named(
     )
 
 
-def test_both_streams_of_one_attempt_go_where_they_were_written_to(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_stdout_and_stderr_go_to_their_own_streams(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     script = (piece(b"starting\n"), piece(b"", 9), piece(b"ValueError: no ledger\n"), piece(b"", 22))
     with ScriptedVoter(*script) as voter:
         assert main(["logs", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 0
@@ -49,21 +45,21 @@ def test_both_streams_of_one_attempt_go_where_they_were_written_to(
     assert voter.requests[2].line.split()[1] == "/v1/runs/r1/output?stream=err&offset=0&attempt=2"
 
 
-def test_one_stream_alone_is_the_answer(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_single_selected_stream_goes_to_stdout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(piece(b"trouble\n"), piece(b"", 8)) as voter:
         assert main(["logs", "r1", "--stderr", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr() == ("trouble\n", "")
     assert "stream=err" in voter.requests[0].line
 
 
-def test_a_program_gets_each_stream_by_its_name(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_output_names_each_stream(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(piece(b"starting\n"), piece(b"", 9), piece(b"")) as voter:
         assert main(["logs", "r1", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     whole = {"run_id": "r1", "attempt": 2, "worker": "w1", "may_grow": False, "stdout": "starting\n", "stderr": ""}
     assert json.loads(capsys.readouterr().out) == whole
 
 
-def test_following_shows_each_line_when_it_is_whole_and_ends_with_the_command(
+def test_follow_prints_complete_lines_and_stops_with_the_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shown: list[str] = []
@@ -116,7 +112,7 @@ def test_an_empty_output_says_why(
         ("Failed", REFUSED, (b"", b""), "", "df -h: No such file or directory\n"),
     ],
 )
-def test_waiting_shows_both_streams_where_they_were_written_to_or_why_there_is_nothing(
+def test_wait_prints_both_streams_or_why_there_is_no_output(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -140,7 +136,7 @@ def test_waiting_shows_both_streams_where_they_were_written_to_or_why_there_is_n
     assert said.err == f"done\nrun_id: r1\n{err}fencepost: {state}; see `fencepost show r1`\n"
 
 
-def test_waiting_for_a_rerun_shows_its_new_attempt_alone_and_believes_no_voter_that_may_be_behind(
+def test_waiting_for_a_rerun_shows_only_the_new_attempt_and_ignores_stale_voters(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(remote.time, "sleep", lambda _: None)
@@ -165,7 +161,7 @@ def test_waiting_for_a_rerun_shows_its_new_attempt_alone_and_believes_no_voter_t
     assert voter.requests[4].line.split()[1].endswith("attempt=2")
 
 
-def test_a_run_that_began_is_waited_for_though_no_voter_has_heard_of_it_yet(
+def test_wait_tolerates_a_stale_voter_that_does_not_know_the_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(remote.time, "sleep", lambda _: None)
@@ -176,7 +172,7 @@ def test_a_run_that_began_is_waited_for_though_no_voter_has_heard_of_it_yet(
     assert "no run" not in capsys.readouterr().err
 
 
-def test_what_is_written_while_no_owner_is_reached_is_shown_once_one_is(
+def test_output_written_during_an_owner_outage_is_shown_afterwards(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(remote.time, "sleep", lambda _: None)
@@ -202,7 +198,7 @@ def test_what_is_written_while_no_owner_is_reached_is_shown_once_one_is(
     )
 
 
-def test_who_waits_is_told_once_that_no_owner_is_reached_and_when_one_is(
+def test_wait_reports_an_owner_outage_and_its_end_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     slept_s: list[float] = []
@@ -219,7 +215,7 @@ def test_who_waits_is_told_once_that_no_owner_is_reached_and_when_one_is(
     ]
 
 
-def test_a_run_is_waited_for_while_no_voter_can_be_reached(
+def test_wait_continues_while_no_voter_is_reachable(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(remote.time, "sleep", lambda _: None)
@@ -237,7 +233,7 @@ def test_a_run_is_waited_for_while_no_voter_can_be_reached(
     assert capsys.readouterr().err.endswith("fencepost: Succeeded; see `fencepost show r1`\n")
 
 
-def test_who_waits_no_longer_is_told_that_the_run_goes_on(
+def test_an_interrupted_wait_explains_that_the_run_continues(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupted(_: float) -> None:
@@ -257,7 +253,7 @@ RULE = responds(ApplyBody, {"notify": [{"namespace": "ops", "name": "on-call", "
     ("asked", "ends"),
     [(("trigger", "ops/disk"), "Skipped"), (("notify", "test", "ops/on-call"), "Skipped without an attempt")],
 )
-def test_who_waits_is_told_what_the_run_waits_for_once_it_lasts(
+def test_wait_reports_a_persistent_blocking_reason(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -278,7 +274,7 @@ def test_who_waits_is_told_what_the_run_waits_for_once_it_lasts(
     ]
 
 
-def test_who_waits_is_told_once_how_each_try_of_a_webhook_failed(
+def test_wait_reports_each_failed_webhook_attempt_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(remote.time, "sleep", lambda _: None)
@@ -300,9 +296,7 @@ def test_who_waits_is_told_once_how_each_try_of_a_webhook_failed(
     ]
 
 
-def test_a_schedule_stands_for_its_newest_run_that_was_started(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_schedule_name_resolves_to_its_latest_started_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     skipped, waits = {"run_id": None, "attempts": []}, {"run_id": "r3", "attempts": [{"permit": None}]}
     started = {"run_id": "r1", "attempts": [{"permit": 7}]}
     with ScriptedVoter(
@@ -326,7 +320,7 @@ def test_a_schedule_stands_for_its_newest_run_that_was_started(
         ({"state": "Failed", "exit_code": -9, "reason": "timeout"}, "attempt 1 Failed: timeout", 1),
     ],
 )
-def test_a_test_of_a_rule_says_how_it_was_answered_although_it_is_tried_again(
+def test_a_notification_test_reports_the_first_response_despite_retries(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,

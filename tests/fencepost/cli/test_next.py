@@ -7,7 +7,7 @@ from fencepost.models.schedules import PlannedForm
 AFTER = parse_time_ms("2026-03-28T00:00:00Z", "--after")
 
 
-def test_instants_with_their_local_time_and_the_rule_that_applied() -> None:
+def test_occurrences_show_local_time_and_the_applied_rule() -> None:
     assert next_occurrences(parse_timing("30 2 * * *", "Europe/Berlin"), AFTER, 3) == [
         PlannedForm("2026-03-28T01:30:00Z", "2026-03-28T02:30:00+01:00", None),
         PlannedForm("2026-03-29T01:00:00Z", "2026-03-29T03:00:00+02:00", "gap"),
@@ -15,7 +15,7 @@ def test_instants_with_their_local_time_and_the_rule_that_applied() -> None:
     ]
 
 
-def test_the_instant_asked_after_is_not_among_them() -> None:
+def test_the_after_bound_is_exclusive() -> None:
     assert next_occurrences(parse_timing("0 0 * * *", "UTC"), AFTER, 1)[0].at == "2026-03-29T00:00:00Z"
     assert next_occurrences(parse_timing("0 0 * * *", "UTC"), AFTER - 1, 1)[0].at == "2026-03-28T00:00:00Z"
 
@@ -29,7 +29,7 @@ def test_the_instant_asked_after_is_not_among_them() -> None:
         ("0 0 * * *", "Mars", "Mars"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_in_one_line(expression: str, zone: str, words: str) -> None:
+def test_invalid_input_gives_a_one_line_error(expression: str, zone: str, words: str) -> None:
     with pytest.raises(InputError, match=words) as caught:
         parse_timing(expression, zone)
     assert str(caught.value).isprintable()
@@ -44,7 +44,7 @@ def test_what_cannot_be_meant_is_refused_in_one_line(expression: str, zone: str,
         ("1970-01-01 00:00:01", 1_000),
     ],
 )
-def test_an_instant_is_utc_unless_it_says_otherwise(text: str, right: int) -> None:
+def test_a_timestamp_defaults_to_utc(text: str, right: int) -> None:
     assert parse_time_ms(text, "--after") == right
 
 
@@ -52,13 +52,13 @@ def test_an_instant_is_utc_unless_it_says_otherwise(text: str, right: int) -> No
     "text",
     ["", "soon", "2026-02-30", "1969-12-31T23:59:59Z", "9999-12-31T23:59:59Z", "0001-01-01T00:00:00+14:00", "\x1b"],
 )
-def test_no_instant(text: str) -> None:
+def test_an_invalid_timestamp_is_rejected(text: str) -> None:
     with pytest.raises(InputError, match="is not a valid timestamp") as caught:
         parse_time_ms(text, "--after")
     assert str(caught.value).isprintable()
 
 
-def test_what_is_skipped_is_explained_and_otherwise_left_out() -> None:
+def test_skipped_occurrences_appear_only_with_explain() -> None:
     when = parse_timing("30 2 * * *", "Europe/Berlin", dst_gap="skip", exclude=["2026-03-31"])
     told = [(row.at, row.rule, row.skipped, row.because) for row in explain_occurrences(when, AFTER, 4)]
     assert told == [
@@ -79,7 +79,7 @@ def test_what_is_skipped_is_explained_and_otherwise_left_out() -> None:
     ]
 
 
-def test_which_pass_of_a_repeated_reading_is_told() -> None:
+def test_explain_distinguishes_both_passes_of_a_dst_fold() -> None:
     when = parse_timing("30 2 25 10 *", "Europe/Berlin", dst_fold="both")
     assert [row.because for row in explain_occurrences(when, AFTER, 2)] == [
         "the clock shows 2026-10-25 02:30 twice; this is the first time",
@@ -87,12 +87,12 @@ def test_which_pass_of_a_repeated_reading_is_told() -> None:
     ]
 
 
-def test_an_exclusion_that_cannot_be_meant_is_a_mistake() -> None:
+def test_an_invalid_exclusion_is_an_error() -> None:
     with pytest.raises(InputError, match="did you mean fri"):
         parse_timing("0 0 * * *", "UTC", exclude=["mon-fir"])
 
 
-def test_a_schedule_of_which_nothing_runs_is_a_mistake_that_explain_shows() -> None:
+def test_a_fully_excluded_schedule_is_an_error_but_can_be_explained() -> None:
     when = parse_timing("0 23 * * *", "UTC", exclude=["mon-sun 22:00-06:00"])
     with pytest.raises(InputError, match="nothing would run"):
         next_occurrences(when, AFTER, 1)

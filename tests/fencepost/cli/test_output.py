@@ -61,7 +61,7 @@ def shown(**changes: Any) -> str:
     return plain(run_text.run(build(ShowForm, RUN | {"attempts": [], "unknown_because": None} | changes)))
 
 
-def test_runs_ranges_and_triggered_runs_side_by_side() -> None:
+def test_the_runs_table_shows_runs_skip_ranges_and_triggered_runs() -> None:
     assert plain(run_text.runs(build(list[RunOrRange], [RUN, RANGE, MANUAL]))).split("\n") == [
         "SCHEDULE    PLANNED FOR               STATE    TOOK  RUN  WHY",
         "demo/close  2026-03-29T01:00:00Z      Unknown  -     r1   -",
@@ -83,11 +83,11 @@ def test_a_failed_run_shows_its_exit_code_and_how_long_it_took() -> None:
     ("length_s", "told"),
     [(0, "0.0 s"), (9.44, "9.4 s"), (42.4, "42 s"), (59.6, "1 m 0 s"), (18_720, "5 h 12 m"), (273_600, "3 d 4 h")],
 )
-def test_a_length_of_time_as_people_say_it(length_s: float, told: str) -> None:
+def test_durations_are_human_readable(length_s: float, told: str) -> None:
     assert format_duration(length_s) == told
 
 
-def test_nothing_in_an_answer_is_obeyed_by_a_terminal() -> None:
+def test_control_characters_in_a_response_are_escaped() -> None:
     event = {"revision": 1, "at": "t", "actor": "w\x1b[2J", "run_id": None, "attempt": None, "op": "lose", "from": None}
     text = plain(
         run_text.events(build(list[EventForm], [event | {"to": "a\nb", "why": "\udce9\u202e", "evidence": "x\x1b"}]))
@@ -111,14 +111,14 @@ def test_nothing_in_an_answer_is_obeyed_by_a_terminal() -> None:
         "- ",
     ],
 )
-def test_whatever_others_wrote_can_be_shown(width: int | None, text: str, *, local: bool) -> None:
+def test_untrusted_text_renders_as_printable_lines(width: int | None, text: str, *, local: bool) -> None:
     page: Page = [text, Bad(text), Table(("A", "B"), [(text, text), ("b", f"{text} {'long ' * 30}")], droppable=("A",))]
     shown = render_page(page, width, local=local)
     assert all(line.isprintable() for line in shown.split("\n"))
     assert "[red]x[/]" in shown or "red" not in text
 
 
-def test_show_tells_what_is_not_known_before_the_rest_and_ends_with_the_command_to_type() -> None:
+def test_show_puts_unknown_state_first_and_ends_with_the_next_command() -> None:
     paragraphs = ["its worker was out of contact.", "Known: a permit.", "Evidence: x. Known: all. Make sure."]
     parts = shown(attempts=[FULL], unknown_because="x", uncertainty=paragraphs).split("\n\n")
     assert parts[1].split("\n") == [
@@ -137,7 +137,7 @@ def test_show_tells_what_is_not_known_before_the_rest_and_ends_with_the_command_
     assert "Evidence for attempt 1:\n  boot id changed\n  ticket 7\ufffd[2J" in ended
 
 
-def test_show_tells_what_a_pending_run_waits_for() -> None:
+def test_show_reports_what_a_pending_run_waits_for() -> None:
     assert "\n\nWaiting for: a place in pool a\n\n" in shown(
         state="Pending", attempts=[], waits_for="a place in pool a"
     )
@@ -178,7 +178,7 @@ def test_status_says_that_an_upgrade_is_under_way_until_all_voters_run_the_new_p
         assert "Upgrade in" not in plain(status_text.status(build(StatusForm, answer | finished)))
 
 
-def test_what_a_change_and_its_rehearsal_say() -> None:
+def test_change_and_dry_run_output() -> None:
     def outcome(answer, model=Triggered):
         return plain(change_text.format_outcome(Result(answer, model)))
 
@@ -218,7 +218,7 @@ def test_show_states_the_retry_policy_in_words() -> None:
     assert "until the deadline; backoff 1 s" in shown(retry=once | {"attempts": None})
 
 
-def test_show_tells_how_a_delivery_was_answered() -> None:
+def test_show_reports_a_deliverys_response() -> None:
     tried = FULL | {"state": "Failed", "http_status": 503, "reason": "http", "tail": "try later"}
     text = shown(state="Failed", reason="http", attempts=[tried], endpoint="ledger", idempotency_key="k1")
     assert "\nwhy          HTTP 503\n" in text
@@ -227,7 +227,7 @@ def test_show_tells_how_a_delivery_was_answered() -> None:
     assert "Result of attempt 1:\n  try later" in text
 
 
-def test_status_counts_the_copies_of_a_program_that_are_too_many_to_list() -> None:
+def test_status_summarizes_excess_worker_instances() -> None:
     names = ["db1", *(f"web/{n:08x}" for n in range(300)), "web2"]
     workers = [{"name": name, "last_contact_s": 1.0, "incarnation": "i"} for name in names]
     text = plain(status_text.status(build(StatusForm, STATUS | {"owner": "node2", "clock": "ok", "workers": workers})))

@@ -31,7 +31,7 @@ def refused(raw: bytes) -> str:
     return str(caught.value)
 
 
-def test_plain_words_have_a_shells_quotes() -> None:
+def test_plain_commands_use_shell_quoting() -> None:
     said = meant(
         """attest r1 2 --attester 'Rita R.' --statement="host is off" --evidence ticket\\ 7 --row-revision 12"""
     )
@@ -69,12 +69,12 @@ def test_plain_words_have_a_shells_quotes() -> None:
         ("\tshow -- -r1 ", {"command": "show", "run": "-r1"}),
     ],
 )
-def test_both_forms_say_the_same(plain: str, named: dict[str, Any]) -> None:
+def test_plain_and_json_commands_are_equivalent(plain: str, named: dict[str, Any]) -> None:
     assert meant(plain) == meant(named)
 
 
 @pytest.mark.parametrize("line", ["help", "help cancel", "cancel --help", '{"command": "help"}', "-h"])
-def test_help_is_an_answer_and_ends_no_process(line: str) -> None:
+def test_help_does_not_exit_the_process(line: str) -> None:
     with pytest.raises(Help, match="usage: fencepost"):
         meant(line)
 
@@ -118,7 +118,7 @@ def test_help_is_an_answer_and_ends_no_process(line: str) -> None:
         (b'{"command": "status", "config": "x\\u0000"}', "config: expected one line of plain text"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_in_words(line: bytes, why: str) -> None:
+def test_invalid_commands_are_rejected_with_a_message(line: bytes, why: str) -> None:
     assert why in refused(line)
 
 
@@ -137,7 +137,7 @@ def test_what_cannot_be_meant_is_refused_in_words(line: bytes, why: str) -> None
         ).map(msgspec.json.encode),
     )
 )
-def test_whatever_a_line_holds_it_is_understood_or_refused(raw: bytes) -> None:
+def test_any_line_is_either_parsed_or_rejected(raw: bytes) -> None:
     try:
         arguments, _ = parse_line(PARSER, raw)
     except (InputError, Help):
@@ -146,7 +146,7 @@ def test_whatever_a_line_holds_it_is_understood_or_refused(raw: bytes) -> None:
 
 
 @pytest.mark.parametrize("value", ["r1", "-r", "a b", "'", "--key=x", "=", "é"])
-def test_a_value_is_the_same_in_both_forms_whatever_it_looks_like(value: str) -> None:
+def test_unusual_values_parse_the_same_in_both_forms(value: str) -> None:
     named = meant({"command": "attest", "run": value, "attempt": 1, **STATEMENT, "key": value})
     rest = shlex.join([f"--{name}={text}" for name, text in (STATEMENT | {"key": value}).items()])
     assert named == meant(f"attest {rest} -- {shlex.quote(value)} 1")
@@ -163,16 +163,16 @@ def test_a_value_is_the_same_in_both_forms_whatever_it_looks_like(value: str) ->
         ("cancel r1 r2", 'unexpected argument "r2"'),
     ],
 )
-def test_a_slip_is_answered_with_what_was_meant(line: str, told: str) -> None:
+def test_a_typo_gets_a_suggestion(line: str, told: str) -> None:
     assert refused(line.encode()).startswith(told)
 
 
-def test_the_version_is_an_answer() -> None:
+def test_version_does_not_exit_the_process() -> None:
     with pytest.raises(Help, match=r"^fencepost \d+\.\d+\.\d+$"):
         meant("--version")
 
 
 @pytest.mark.parametrize(("word", "meant"), SYNONYMS.items())
-def test_a_word_that_other_programs_have_leads_to_ours(word: str, meant: str) -> None:
+def test_a_synonym_suggests_the_real_command(word: str, meant: str) -> None:
     with pytest.raises(InputError, match=f'invalid command "{word}"; did you mean "{meant}"'):
         parser().parse_words([word])

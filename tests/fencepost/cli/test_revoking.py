@@ -27,7 +27,7 @@ def revoked(name: str, *let_in: str) -> dict[str, object]:
     return {"credential": name, "open_attempts": None, "uninvited": [], "let_in": list(let_in), "again": False}
 
 
-def test_a_person_is_asked_of_each_one_and_of_those_that_came_through_them(
+def test_interactive_revoke_asks_about_each_invitee_recursively(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     ends = (revoked("boss", "back2", "web3"), revoked("back2", "back3"))
@@ -41,7 +41,9 @@ def test_a_person_is_asked_of_each_one_and_of_those_that_came_through_them(
     assert "`fencepost credential revoke web3`" in said
 
 
-def test_a_script_is_told_and_ends_nobody_else(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_scripted_revoke_lists_invitees_without_revoking_them(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     with ScriptedVoter(responds(Revoked, revoked("boss", "back2"))) as voter:
         assert (
             main(["credential", "revoke", "boss", "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 0

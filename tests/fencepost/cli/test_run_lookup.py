@@ -33,7 +33,7 @@ def at_a_terminal(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
 
 
 @pytest.mark.parametrize(("words", "path"), CHANGES)
-def test_the_last_digits_become_the_whole_id_before_anything_changes(
+def test_a_short_id_is_resolved_before_the_change(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str], path: str
 ) -> None:
     with ScriptedVoter(responds(ShowForm, RUN), responds_json(200, {"run_id": RUN_ID})) as voter:
@@ -44,7 +44,7 @@ def test_the_last_digits_become_the_whole_id_before_anything_changes(
 
 
 @pytest.mark.parametrize(("words", "path"), CHANGES)
-def test_nothing_changes_if_several_are_meant(
+def test_an_ambiguous_short_id_changes_nothing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str], path: str
 ) -> None:
     with ScriptedVoter(problem(409, "not_done", "2 runs end in 44518eb0: a; b.")) as voter:
@@ -53,7 +53,7 @@ def test_nothing_changes_if_several_are_meant(
     assert "2 runs end in 44518eb0: a; b." in capsys.readouterr().err
 
 
-def test_the_latest_run_is_only_changed_once_a_person_has_seen_which_one_it_is(
+def test_changing_the_latest_run_requires_confirmation(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with ScriptedVoter(*[responds(ShowForm, RUN)] * 4) as voter:
@@ -68,7 +68,7 @@ def test_the_latest_run_is_only_changed_once_a_person_has_seen_which_one_it_is(
     assert json.loads(voter.requests[-1].body)["run_id"] == RUN_ID, "not whatever is the latest by then"
 
 
-def test_one_voters_own_checkpoint_does_not_say_which_run_is_changed(
+def test_a_stale_response_cannot_resolve_a_short_id_for_a_change(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(responds(ShowForm, RUN, Fencepost_Stale="40")) as voter:
@@ -76,7 +76,7 @@ def test_one_voters_own_checkpoint_does_not_say_which_run_is_changed(
     assert "full run ID" in capsys.readouterr().err
 
 
-def test_a_repeated_change_is_about_the_run_that_it_was_about(
+def test_a_change_repeated_with_a_key_requires_the_full_run_id(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter() as voter:

@@ -101,7 +101,7 @@ def held_in(path: Path, text: str) -> None:
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_a_bad_night(name: str) -> None:
+def test_incident_screens(name: str) -> None:
     incident = build_incident()
     owner, _ = voters(incident.db)
     held(name, shown(owner, COMMANDS[name].format(**incident.runs)))
@@ -119,14 +119,14 @@ def test_status_names_an_endpoint_that_is_off_while_deliveries_wait_for_it() -> 
     assert f"{said} `fencepost endpoint enable media/cdn` resumes deliveries.\n" in cli_output(owner, ["status"])
 
 
-def test_before_anything_was_applied() -> None:
+def test_empty_cluster_screens() -> None:
     driver = CheckpointDriver()
     driver.acquire()
     owner, _ = voters(driver.db)
     held("empty", "\n".join(shown(owner, line) for line in LISTS))
 
 
-def test_a_follower_and_a_voter_without_an_owner() -> None:
+def test_status_of_a_follower_and_of_a_voter_without_an_owner() -> None:
     owner, follower = voters(build_incident().db)
     assert cli_output(follower, ["status"], 80).split("\n\n")[0] == cli_output(owner, ["status"], 80).split("\n\n")[
         0
@@ -135,7 +135,7 @@ def test_a_follower_and_a_voter_without_an_owner() -> None:
     held("status-without-an-owner", shown(follower, "status"))
 
 
-def test_whichever_voter_is_asked_a_command_shows_the_same() -> None:
+def test_output_is_the_same_from_any_voter() -> None:
     incident = build_incident()
     owner, follower = voters(incident.db)
     reads = [line.format(**incident.runs) for name, line in COMMANDS.items() if name != "status"]
@@ -143,7 +143,7 @@ def test_whichever_voter_is_asked_a_command_shows_the_same() -> None:
         assert cli_output(follower, line.split()) == cli_output(owner, line.split())
 
 
-def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
+def test_top_screens_including_stale_data() -> None:
     owner, _ = voters(build_incident().db)
     picture = top.fetch_snapshot(client(owner), NOW_MS)
     trouble = "cannot connect to any voter at http://127.0.0.1:7301"
@@ -158,7 +158,7 @@ def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
     held("top", f"{text}# 200 columns, in colour\n{marked(wide)}\n")
 
 
-def test_the_picture_in_the_readme() -> None:
+def test_the_readme_screenshot_is_current() -> None:
     owner, _ = voters(build_incident().db)
     page = render_page(top.screen(top.fetch_snapshot(client(owner), NOW_MS), None, NOW_MS, 4), 90, colours=True)
     console = Console(record=True, width=90, file=io.StringIO())

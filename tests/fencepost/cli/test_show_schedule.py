@@ -72,7 +72,7 @@ async def said(voter: Voter, line: str) -> LineResponse:
 
 @pytest.mark.parametrize("body", DEFINITIONS.values(), ids=DEFINITIONS)
 @pytest.mark.slow
-async def test_what_is_shown_is_taken_back_as_no_change(tmp_path: Path, body: dict[str, Any]) -> None:
+async def test_shown_definitions_reapply_as_unchanged(tmp_path: Path, body: dict[str, Any]) -> None:
     owner, _, _ = live_cluster()
     assert (await change(owner, "/v1/apply", {"schedules": [body], "calendars": CALENDARS}, 1)).status == 200
     shown = await said(owner, "show demo/tick")
@@ -90,7 +90,7 @@ async def test_what_is_shown_is_taken_back_as_no_change(tmp_path: Path, body: di
     assert again.items() >= unchanged.items()
 
 
-async def test_a_rehearsal_shows_each_changed_line_before_and_after(tmp_path: Path) -> None:
+async def test_a_dry_run_shows_each_changed_line_before_and_after(tmp_path: Path) -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK | {"cron": "30 2 * * *"}, EVERY | {"name": "same"}]}, 1)
     path = tmp_path / "changed.toml"
@@ -113,7 +113,7 @@ async def test_a_rehearsal_shows_each_changed_line_before_and_after(tmp_path: Pa
     ]
 
 
-async def test_a_rehearsal_shows_no_variable_that_stays_as_it_is(tmp_path: Path) -> None:
+async def test_a_dry_run_hides_unchanged_variables(tmp_path: Path) -> None:
     owner, _, _ = live_cluster()
     env = dict.fromkeys(("SHELL", "PATH", "HOME", "LANG"), "1")
     await change(owner, "/v1/apply", {"schedules": [EVERY | {"command": {"argv": ["true"], "env": env}}]}, 1)
@@ -125,7 +125,7 @@ async def test_a_rehearsal_shows_no_variable_that_stays_as_it_is(tmp_path: Path)
         assert str(text).splitlines()[2:] == ['  - every = "1m"', '  + every = "2m"']
 
 
-async def test_a_rehearsal_shows_where_an_endpoint_would_go(tmp_path: Path) -> None:
+async def test_a_dry_run_shows_an_endpoints_destination(tmp_path: Path) -> None:
     owner, _, _ = live_cluster()
     endpoint = {"namespace": "demo", "name": "ledger", "url": "https://a.example/hook", "sign_with": []}
     assert (await change(owner, "/v1/apply", {"endpoints": [endpoint]}, 1)).status == 200
@@ -143,7 +143,7 @@ async def test_a_rehearsal_shows_where_an_endpoint_would_go(tmp_path: Path) -> N
     ]
 
 
-async def test_the_definition_of_a_living_schedule_is_shown_to_operators_of_its_namespace() -> None:
+async def test_an_active_definition_is_visible_to_operators_of_its_namespace() -> None:
     owner, follower, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [EVERY, EVERY | {"namespace": "other"}]}, 1)
     shown = decoded(await follower.ask("GET", "/v1/schedules/demo/tick", principal=TENANT))

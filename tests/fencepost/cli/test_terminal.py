@@ -45,7 +45,7 @@ def _read(terminal: int) -> bytes:
 
 
 @pytest.mark.slow
-def test_a_person_gets_colours_and_short_ids_unless_they_want_none(tmp_path: Path) -> None:
+def test_a_terminal_gets_colours_and_short_ids_unless_disabled(tmp_path: Path) -> None:
     with ScriptedVoter(*[responds(list[RunForm], [RUN])] * 3) as voter:
         words = ["runs", "--config", write_operator_config(tmp_path, voter.url)]
         coloured = on_a_terminal(words)
@@ -67,7 +67,7 @@ def test_a_person_gets_colours_and_short_ids_unless_they_want_none(tmp_path: Pat
     ids=["a voter and a worker", "a command in a pipe"],
 )
 @pytest.mark.slow
-def test_nobody_else_loads_what_a_terminal_needs(tmp_path: Path, what: str) -> None:
+def test_rich_is_not_imported_without_a_terminal(tmp_path: Path, what: str) -> None:
     with ScriptedVoter(responds(list[RunForm], [RUN])) as voter:
         words = ["runs", "--config", write_operator_config(tmp_path, voter.url)]
         program = f"import sys; {what.format(words=words)}; assert 'rich' not in sys.modules"

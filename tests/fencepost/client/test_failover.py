@@ -53,7 +53,7 @@ def client(*urls: str, time: Time | None = None) -> Client:
     )
 
 
-def test_a_change_carries_key_bearer_and_body_as_they_are() -> None:
+def test_a_change_sends_its_key_token_and_body_unchanged() -> None:
     with ScriptedVoter(responds_json(200, {"run_id": "r1"})) as voter:
         answer = client(voter.url).change(CANCEL, KEY)
     assert answer.json == {"run_id": "r1"}
@@ -64,7 +64,7 @@ def test_a_change_carries_key_bearer_and_body_as_they_are() -> None:
     assert heard.body == BODY
 
 
-def test_a_refused_connection_leads_to_the_next_address() -> None:
+def test_a_refused_connection_fails_over_to_the_next_address() -> None:
     with ScriptedVoter(responds_json(200, {}), responds_json(200, [])) as voter:
         both = client(closed_url(), voter.url)
         both.change(CANCEL, KEY)
@@ -72,7 +72,7 @@ def test_a_refused_connection_leads_to_the_next_address() -> None:
     assert [heard.line for heard in voter.requests] == ["POST /v1/cancel HTTP/1.1", "GET /v1/runs HTTP/1.1"]
 
 
-def test_where_no_address_can_be_connected_to_a_change_was_certainly_not_done() -> None:
+def test_a_change_is_not_done_when_no_address_is_reachable() -> None:
     with pytest.raises(Failure, match=r"cannot connect to any voter .* docs/how-to/disaster-recovery\.md"):
         client(closed_url(), closed_url()).change(CANCEL, KEY)
 
@@ -92,7 +92,7 @@ def test_where_no_address_can_be_connected_to_a_change_was_certainly_not_done() 
         pytest.param(problem(503, None), id="not now, without certainty"),
     ],
 )
-def test_a_change_that_was_sent_and_not_answered_is_uncertain_and_goes_nowhere_else(act: Responder) -> None:
+def test_an_unanswered_change_is_uncertain_and_is_not_sent_elsewhere(act: Responder) -> None:
     with (
         ScriptedVoter(act) as first,
         ScriptedVoter(responds_json(200, {})) as second,
@@ -116,7 +116,7 @@ def test_a_change_that_was_sent_and_not_answered_is_uncertain_and_goes_nowhere_e
         problem(503, "not_done"),
     ],
 )
-def test_a_read_that_got_no_answer_is_asked_of_the_next_address(act: Responder) -> None:
+def test_an_unanswered_read_fails_over_to_the_next_address(act: Responder) -> None:
     with ScriptedVoter(act) as first, ScriptedVoter(responds_json(200, ["row"])) as second:
         answer = client(first.url, second.url).read(api.runs(schedule="demo/close", limit=5))
     assert answer.json == ["row"]
@@ -126,23 +126,23 @@ def test_a_read_that_got_no_answer_is_asked_of_the_next_address(act: Responder) 
 BEHIND = problem(404, None, "There is no run 'r1'.", Fencepost_Stale="27")
 
 
-def test_what_a_voter_that_is_behind_does_not_know_is_asked_of_the_next_address() -> None:
+def test_a_stale_not_found_fails_over_to_the_next_address() -> None:
     with ScriptedVoter(BEHIND) as first, ScriptedVoter(responds_json(200, {"run_id": "r1"})) as second:
         assert client(first.url, second.url).read(api.run("r1")).json == {"run_id": "r1"}
 
 
-def test_what_the_owner_does_not_know_is_asked_of_nobody_else() -> None:
+def test_a_not_found_from_the_owner_is_final() -> None:
     with ScriptedVoter(problem(404, None)) as owner, ScriptedVoter() as second, pytest.raises(Failure, match="404"):
         client(owner.url, second.url).read(api.run("r1"))
     assert second.requests == []
 
 
-def test_a_read_that_nobody_answers_fails_with_the_last_trouble() -> None:
+def test_a_read_that_no_voter_answers_raises_the_last_error() -> None:
     with ScriptedVoter(hangs_up) as voter, pytest.raises(Failure, match="incomplete response"):
         client(voter.url, closed_url()).read(api.runs())
 
 
-def test_while_no_owner_serves_a_change_is_repeated_with_the_same_key_and_body() -> None:
+def test_a_change_is_retried_with_the_same_key_and_body_while_there_is_no_owner() -> None:
     time = Time()
     script = [problem(503, "not_done"), problem(429, "not_done"), responds_json(200, {"state": "Cancelling"})]
     with ScriptedVoter(*script) as voter:
@@ -152,7 +152,7 @@ def test_while_no_owner_serves_a_change_is_repeated_with_the_same_key_and_body()
     assert time.pauses == [0.3, 0.3]
 
 
-def test_a_voter_without_an_owner_leads_to_the_next_one_at_once() -> None:
+def test_a_voter_without_an_owner_fails_over_at_once() -> None:
     time = Time()
     with ScriptedVoter(problem(503, "not_done")) as first, ScriptedVoter(responds_json(200, {})) as second:
         client(first.url, second.url, time=time).change(CANCEL, KEY)
@@ -161,7 +161,7 @@ def test_a_voter_without_an_owner_leads_to_the_next_one_at_once() -> None:
 
 
 @pytest.mark.parametrize("status", [429, 503])
-def test_patience_ends_and_the_voter_says_how_long_to_wait(status: int) -> None:
+def test_retries_honor_retry_after_until_the_budget_runs_out(status: int) -> None:
     time = Time()
     script = [problem(status, "not_done", Retry_After="4")] * 9
     with ScriptedVoter(*script) as voter, pytest.raises(Failure, match=rf"not done: as scripted \(HTTP {status}"):
@@ -169,7 +169,7 @@ def test_patience_ends_and_the_voter_says_how_long_to_wait(status: int) -> None:
     assert time.pauses == [4.0, 4.0]
 
 
-def test_a_change_that_became_uncertain_on_a_repeat_is_uncertain() -> None:
+def test_a_change_whose_retry_is_uncertain_is_uncertain() -> None:
     with ScriptedVoter(problem(503, "not_done"), hangs_up) as voter, pytest.raises(Uncertain):
         client(voter.url).change(CANCEL, KEY)
 
@@ -184,7 +184,7 @@ def test_a_refusal_is_final_and_says_why(status: int) -> None:
             assert str(caught.value) == f"run r1 is Succeeded  [2J (HTTP {status} from {first.url})"
 
 
-def test_whoever_has_a_credential_that_ended_is_told_so() -> None:
+def test_an_expired_or_revoked_credential_is_reported() -> None:
     act = problem(401, "not_done", "This listener answers only requests with a bearer.")
     with ScriptedVoter(act, act) as voter:
         for ask in (lambda c: c.change(CANCEL, KEY), lambda c: c.read(api.runs())):
@@ -192,31 +192,31 @@ def test_whoever_has_a_credential_that_ended_is_told_so() -> None:
                 ask(client(voter.url))
 
 
-def test_a_voter_that_has_not_heard_of_a_fresh_credential_sends_nobody_away() -> None:
+def test_a_401_from_one_voter_fails_over_to_the_next() -> None:
     knows = responds_json(200, {"a": 1})
     with ScriptedVoter(*[problem(401, "not_done")] * 2) as first, ScriptedVoter(knows, knows) as second:
         both = client(first.url, second.url)
         assert both.change(CANCEL, KEY).json == both.read(api.runs()).json == {"a": 1}
 
 
-def test_a_rehearsal_changes_nothing_and_so_is_asked_again() -> None:
+def test_a_dry_run_is_safe_to_retry() -> None:
     with ScriptedVoter(hangs_up) as first, ScriptedVoter(responds_json(200, {"creates": []})) as second:
         assert client(first.url, second.url).read(api.preview_apply(Raw(BODY)), KEY).json == {"creates": []}
     assert second.requests[0].line == "POST /v1/apply?dry_run=true HTTP/1.1"
 
 
-def test_a_stale_answer_says_so() -> None:
+def test_a_stale_response_is_marked_stale() -> None:
     with ScriptedVoter(responds_json(200, [], Fencepost_Stale="41")) as voter:
         assert client(voter.url).read(api.runs()).stale_index == "41"
 
 
-def test_an_answer_without_end_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_endless_response_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.client.sync.MAX_RESPONSE_BYTES", 10)
     with ScriptedVoter(responds_json(200, ["x" * 20])) as voter, pytest.raises(Failure, match="longer than 10 bytes"):
         client(voter.url).read(api.runs())
 
 
-def test_an_answer_that_never_comes_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_response_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.client.sync.READ_TIMEOUT_S", 0.05)
     given_up = threading.Event()
     with ScriptedVoter(lambda _: _until(given_up)) as voter:

@@ -11,7 +11,7 @@ from fencepost.config.address import Address, BadAddress, is_loopback, parse_bas
         ("db-1.example.org:65535", Address("db-1.example.org", 65_535)),
     ],
 )
-def test_an_address_to_listen_on_and_back(text: str, right: Address) -> None:
+def test_a_listen_address_round_trips(text: str, right: Address) -> None:
     assert parse_listen_address(text) == right
     assert str(right) == text
 
@@ -32,7 +32,7 @@ def test_an_address_to_listen_on_and_back(text: str, right: Address) -> None:
         "h:٣",
     ],
 )
-def test_no_address_to_listen_on(text: str) -> None:
+def test_an_invalid_listen_address_is_rejected(text: str) -> None:
     with pytest.raises(BadAddress, match="host and a port"):
         parse_listen_address(text)
 
@@ -45,7 +45,7 @@ def test_no_address_to_listen_on(text: str) -> None:
         ("http://[::1]:7101", "http://[::1]:7101"),
     ],
 )
-def test_an_address_to_call(text: str, right: str) -> None:
+def test_a_base_url_is_normalized(text: str, right: str) -> None:
     assert parse_base_url(text) == right
 
 
@@ -56,7 +56,7 @@ def test_an_address_to_call(text: str, right: str) -> None:
         "http://h:1?q=1", "http://h:1#f", "http://user:marker@h:1", "http://[::1:7101", "http://h h:1", " http://h:1", "http://h\r\nX:1",
     ],
 )  # fmt: skip
-def test_no_address_to_call_and_no_word_of_it_is_repeated(text: str) -> None:
+def test_an_invalid_base_url_is_rejected_without_being_echoed(text: str) -> None:
     with pytest.raises(BadAddress) as caught:
         parse_base_url(text)
     assert "marker" not in str(caught.value)

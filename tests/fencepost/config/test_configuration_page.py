@@ -62,7 +62,7 @@ def written(default: str) -> Any:
 
 
 @pytest.mark.parametrize("heading", FORMS)
-def test_every_key_has_its_row_with_its_kind_and_its_default(heading: str) -> None:
+def test_every_key_is_documented_with_its_type_and_default(heading: str) -> None:
     kinds = {field.encode_name: field.type for field in inspect.type_info(FORMS[heading]).fields}
     fields = {field.encode_name: field for field in msgspec.structs.fields(FORMS[heading])}
     assert rows(heading).keys() == fields.keys()
@@ -93,7 +93,7 @@ def test_every_timing_key_has_its_row_and_its_default(heading: str) -> None:
     assert {key: written(default) for key, (_, default) in rows(heading).items()} == usual
 
 
-def test_no_form_and_no_table_of_the_page_is_left_out() -> None:
+def test_every_configuration_struct_has_a_section_and_vice_versa() -> None:
     named = {**vars(files), **vars(client_file), **vars(console_file)}
     forms = {each for name, each in named.items() if name.endswith("Form") and issubclass(each, msgspec.Struct)}
     assert forms | {AllowRule} == set(FORMS.values())
@@ -101,7 +101,7 @@ def test_no_form_and_no_table_of_the_page_is_left_out() -> None:
     assert f"integer, 1 to {MAX_SLOTS:,}" in PAGE
 
 
-def test_what_init_writes_is_on_the_page() -> None:
+def test_keys_written_by_init_are_documented() -> None:
     layout = Layout(
         cluster_id="c", voters=3, workers=1, base_port=7100, hosts={}, webhooks_to_loopback=True, tls_from_ms=1
     )

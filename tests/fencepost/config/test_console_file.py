@@ -17,7 +17,7 @@ def written(folder: Path, text: str) -> Path:
     return path
 
 
-def test_three_lines_are_enough(tmp_path: Path) -> None:
+def test_a_minimal_console_file_loads(tmp_path: Path) -> None:
     config = load_console(written(tmp_path, RIGHT))
     assert (config.cluster, config.stage, config.colour, config.public) == ("payouts", None, "violet", None)
     assert not config.encrypted
@@ -31,7 +31,7 @@ def test_three_lines_are_enough(tmp_path: Path) -> None:
         ("https://jobs.example.org:8443/", "jobs.example.org:8443"),
     ],
 )
-def test_a_proxy_is_known_by_the_name_that_browsers_send(tmp_path: Path, url: str, public: str) -> None:
+def test_the_public_host_is_normalized_as_browsers_send_it(tmp_path: Path, url: str, public: str) -> None:
     config = load_console(written(tmp_path, f'{RIGHT}url = "{url}"\n'))
     assert (config.public, config.encrypted) == (public, True)
 
@@ -48,7 +48,7 @@ def test_a_proxy_is_known_by_the_name_that_browsers_send(tmp_path: Path, url: st
         ('tls = { certificate = "no.pem", key = "no.key" }', "are not a valid certificate and key: No such file"),
     ],
 )
-def test_a_slip_is_answered_with_its_line(tmp_path: Path, line: str, says: str) -> None:
+def test_an_error_names_its_line(tmp_path: Path, line: str, says: str) -> None:
     with pytest.raises(InputError) as fault:
         load_console(written(tmp_path, f"{RIGHT}{line}\n"))
     assert "console.toml:4: " in str(fault.value)

@@ -34,13 +34,13 @@ def changed(path: Path, old: str, new: str) -> Path:
     return path
 
 
-def test_paths_are_relative_to_the_file_and_absolute_ones_stay(folder: Path, tmp_path: Path) -> None:
+def test_relative_paths_resolve_against_the_file(folder: Path, tmp_path: Path) -> None:
     assert load_node(folder / "node1.toml").data_dir == folder / "data" / "node1"
     elsewhere = changed(folder / "node1.toml", '"data/node1"', f'"{tmp_path}/elsewhere"')
     assert load_node(elsewhere).data_dir == tmp_path / "elsewhere"
 
 
-def test_principals_of_some_namespaces_and_pools(folder: Path) -> None:
+def test_principals_can_be_scoped_to_namespaces_and_pools(folder: Path) -> None:
     path = changed(folder / "node1.toml", 'role = "operator"', 'role = "operator"\nnamespaces = ["demo"]')
     principals = {principal.name: principal for principal, _ in load_node(path).principals}
     assert principals["operator"].namespaces == frozenset({"demo"})
@@ -48,7 +48,7 @@ def test_principals_of_some_namespaces_and_pools(folder: Path) -> None:
     assert principals["recovery"].namespaces is None
 
 
-def test_timing_reaches_the_part_that_keeps_it(folder: Path) -> None:
+def test_timing_keys_reach_their_components(folder: Path) -> None:
     with (folder / "node1.toml").open("a") as file:
         file.write("[timing]\nraft_min_s = 0.15\nheartbeat_s = '20ms'\ncontact_s = 7\n")
     with (folder / "worker.toml").open("a") as file:
@@ -98,7 +98,7 @@ def test_timing_reaches_the_part_that_keeps_it(folder: Path) -> None:
         ),
     ],
 )
-def test_a_node_file_that_cannot_be_meant_so(folder: Path, old: str, new: str, words: str) -> None:
+def test_an_invalid_node_file_is_rejected(folder: Path, old: str, new: str, words: str) -> None:
     path = changed(folder / "node1.toml", old, new)
     with pytest.raises(InputError) as caught:
         load_node(path)
@@ -141,14 +141,14 @@ def test_a_node_file_that_cannot_be_meant_so(folder: Path, old: str, new: str, w
         ("slots = 8", "slots = 8\ntiming.contact_s = 6", ':4: unknown key "contact_s" in [timing]; '),
     ],
 )
-def test_a_worker_file_that_cannot_be_meant_so(folder: Path, old: str, new: str, words: str) -> None:
+def test_an_invalid_worker_file_is_rejected(folder: Path, old: str, new: str, words: str) -> None:
     path = changed(folder / "worker.toml", old, new)
     with pytest.raises(InputError) as caught:
         load_worker(path)
     assert str(caught.value).removeprefix(str(path)).startswith(words), caught.value
 
 
-def test_one_number_is_for_all_work_and_a_table_gives_places_to_kinds_and_pools(folder: Path) -> None:
+def test_slots_is_a_total_or_a_table_by_kind_and_pool(folder: Path) -> None:
     assert load_worker(folder / "worker.toml").slots == Places(8)
     (example,) = re.findall(
         r"^slots = .*$", (ROOT / "docs" / "reference" / "configuration.md").read_text(), re.MULTILINE
@@ -160,7 +160,7 @@ def test_one_number_is_for_all_work_and_a_table_gives_places_to_kinds_and_pools(
     assert load_worker(only).slots == Places(0, {"task": 500})
 
 
-def test_a_worker_file_states_where_webhooks_may_go_and_where_secrets_stand(folder: Path) -> None:
+def test_a_worker_file_sets_webhook_destinations_and_secret_locations(folder: Path) -> None:
     plain = load_worker(folder / "worker.toml")
     assert (plain.serves, plain.networks, plain.secrets) == (None, (), folder / "secrets")
     more = 'slots = 8\nserves = ["webhook"]\nnetworks = ["10.0.0.0/8", "fd00::7"]\nsecrets = "/run/secrets"'
@@ -169,7 +169,7 @@ def test_a_worker_file_states_where_webhooks_may_go_and_where_secrets_stand(fold
     assert stated.secrets == Path("/run/secrets")
 
 
-def test_a_credential_that_is_missing_empty_or_open_to_others_is_refused_by_its_file_name(folder: Path) -> None:
+def test_a_missing_empty_or_exposed_credential_file_is_rejected_by_name(folder: Path) -> None:
     token = folder / "credentials" / "operator.token"
     secret = token.read_text().strip()
     for spoil in (lambda: token.chmod(0o640), lambda: token.write_text(""), token.unlink):

@@ -39,7 +39,7 @@ OWN = ('name = "node1"\n', 'name = "node1"\ninsecure_network = "I have my own en
 PROXY = ("[tls]\n", "[tls]\nadmission = false\n")
 
 
-def test_without_tls_nothing_leaves_the_machine_unless_somebody_says_so(folder: Path) -> None:
+def test_clear_text_off_loopback_requires_insecure_network(folder: Path) -> None:
     path = altered(folder / "node1.toml", NO_TLS, ("https:", "http:"))
     with pytest.raises(
         InputError, match=r"listen\.cluster would be exposed to the network in clear text; `fencepost init --host"
@@ -49,13 +49,13 @@ def test_without_tls_nothing_leaves_the_machine_unless_somebody_says_so(folder: 
     assert load_node(altered(path, OWN)).tls is None
 
 
-def test_a_word_in_passing_is_not_enough(folder: Path) -> None:
+def test_insecure_network_requires_the_exact_phrase(folder: Path) -> None:
     path = altered(folder / "node1.toml", NO_TLS, OWN, ('"I have my own encryption"', '"yes"'))
     with pytest.raises(InputError, match="I have my own encryption"):
         load_node(path)
 
 
-def test_a_proxy_that_speaks_tls_with_workers_is_on_the_same_machine(folder: Path) -> None:
+def test_admission_behind_a_tls_proxy_must_listen_on_loopback(folder: Path) -> None:
     path = altered(folder / "node1.toml", PROXY)
     with pytest.raises(InputError, match=r"listen\.admission would be exposed to the network in clear text"):
         load_node(path)
@@ -76,17 +76,17 @@ def test_a_proxy_that_speaks_tls_with_workers_is_on_the_same_machine(folder: Pat
         (('key = "credentials/ca.key"\n', ""), '"key" is missing'),
     ],
 )
-def test_a_mistake_is_told_with_its_place(folder: Path, change: tuple[str, str], words: str) -> None:
+def test_a_tls_error_names_its_location(folder: Path, change: tuple[str, str], words: str) -> None:
     with pytest.raises(InputError, match=words):
         load_node(altered(folder / "node1.toml", change))
 
 
-def test_a_worker_with_tls_calls_no_address_without_it(folder: Path) -> None:
+def test_a_worker_with_tls_rejects_plain_http_addresses(folder: Path) -> None:
     with pytest.raises(InputError, match=r"with \[tls\] it must begin with https://"):
         load_worker(altered(folder / "worker.toml", ("https:", "http:")))
 
 
-def test_a_key_is_there_and_for_its_owner_alone(folder: Path) -> None:
+def test_a_key_file_must_exist_and_be_owner_only(folder: Path) -> None:
     key = folder / "credentials" / "ca.key"
     key.chmod(0o640)
     with pytest.raises(Unfit, match=r"ca\.key is open to other users"):

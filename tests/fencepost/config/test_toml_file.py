@@ -166,7 +166,7 @@ def test_the_line_is_found_in_a_long_file(filler: str, keys: Keys) -> None:
         ("a = 2026-02-30", "f.toml:1: Invalid date or datetime"),
     ],
 )
-def test_every_error_is_one_line_with_its_place_and_what_is_right(text: str, words: str) -> None:
+def test_every_error_is_one_line_with_its_location_and_fix(text: str, words: str) -> None:
     with pytest.raises(InputError) as caught:
         parsed(text).convert(Form)
     assert str(caught.value).startswith(words)
@@ -188,14 +188,14 @@ def test_files_that_cannot_be_read(tmp_path: Path) -> None:
         assert str(caught.value).startswith(words)
 
 
-def test_other_lines_stand_in_the_place_of_some_and_nothing_else_changes() -> None:
+def test_with_lines_replaces_only_the_given_keys() -> None:
     text = '# top\nurls = [\n  "a",  # first\n]\n\n[at]  # here\n"x.y" = 1\nz = 2\n\n[[at.list]]\nz = 3\n'
     changed = parsed(text).with_lines({("urls",): 'urls = ["b"]', ("at", "x.y"): '"x.y" = 5\nnew = 6'})
     assert changed == '# top\nurls = ["b"]\n\n[at]  # here\n"x.y" = 5\nnew = 6\nz = 2\n\n[[at.list]]\nz = 3\n'
 
 
 @pytest.mark.parametrize("text", ["at = { z = 1 }", "at.z = 1"])
-def test_a_line_that_is_to_change_stands_alone(text: str) -> None:
+def test_with_lines_requires_the_key_on_its_own_line(text: str) -> None:
     with pytest.raises(
         InputError, match=r"^f\.toml:1: cannot update this key; write `z = …` on a line of its own below \[at\]$"
     ):

@@ -19,7 +19,7 @@ async def signed_in(window: object, url: str) -> None:
     await window.wait_for_selector("#verdict h1")
 
 
-async def test_a_person_signs_in_and_sees_what_needs_them() -> None:
+async def test_sign_in_shows_what_needs_attention() -> None:
     async with console() as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
         assert " problems need attention" in await window.inner_text("#verdict h1")
@@ -27,7 +27,7 @@ async def test_a_person_signs_in_and_sees_what_needs_them() -> None:
         assert await accessibility_violations(window) == []
 
 
-async def test_an_open_page_says_when_nobody_answers_any_more() -> None:
+async def test_an_open_page_reports_that_no_voter_responds() -> None:
     async with console() as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
         site.voters.unreachable.update({"node1", "node2"})
@@ -36,7 +36,7 @@ async def test_an_open_page_says_when_nobody_answers_any_more() -> None:
         assert await window.is_visible("#keys")
 
 
-async def test_ages_go_on_in_the_words_of_the_server() -> None:
+async def test_browser_and_server_format_ages_alike() -> None:
     lengths = (0, 9, 59, 60, 61, 119, 3_599, 3_600, 5_025, 86_399, 86_400, 300_000)
     cases = [[past_s, kind] for past_s in (*lengths, *(-each for each in lengths)) for kind in get_args(Age)]
     async with console() as site, browser() as chromium, page(chromium, site.url) as window:

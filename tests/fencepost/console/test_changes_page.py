@@ -41,7 +41,7 @@ async def test_each_change_is_one_line_with_who_when_and_why(told: payouts.Payou
         assert "jonas made the latest change" in text
 
 
-def test_endpoints_are_no_schedules() -> None:
+def test_endpoints_are_counted_separately_from_schedules() -> None:
     kinds = {"a/x": "schedule", "a/y": "schedule", "endpoint a/z": "endpoint"}
     rows = [build(EventForm, {"op": "apply", "why": why, "fact": {"code": kind}}) for why, kind in kinds.items()]
     assert group_changes([replace(row, fact=None) for row in rows])[0].what == "3 definitions", "an older server"
@@ -50,7 +50,7 @@ def test_endpoints_are_no_schedules() -> None:
     assert [each.what for each in group_changes(rows[2:])] == ["endpoint a/z"]
 
 
-async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: payouts.PayoutsDriver) -> None:
+async def test_a_viewer_sees_the_same_changes_without_reasons(told: payouts.PayoutsDriver) -> None:
     pools, sent_to = (PoolSpec("gpu", 2), PoolSpec("web", 8)), (endpoint("pager", namespace="ops"),)
     jobs = [told.define_schedule(f"ops/new-{n}", Every(600)) for n in range(3)]
     told.do(Apply(replace(told.operation(), because="more room"), pools, tuple(jobs), sent_to))
@@ -65,14 +65,14 @@ async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: pa
     assert [each.partition(" “")[0] for each in operator] == viewer
 
 
-async def test_those_of_one_schedule_are_what_changed_its_definition(told: payouts.PayoutsDriver) -> None:
+async def test_the_schedule_filter_lists_its_definition_changes(told: payouts.PayoutsDriver) -> None:
     async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
         assert rows(await site.get("changes?schedule=search/reindex")) == ["Tue 00:00 alice applied search/reindex"]
         assert "No changes recorded." in await site.get("changes?schedule=search/nothing")
 
 
-async def test_the_voters_page_the_list(told: payouts.PayoutsDriver, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_list_is_paged_by_the_voters(told: payouts.PayoutsDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules["fencepost.console.pages.changes"], "ROWS", "1")
     async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
@@ -83,7 +83,7 @@ async def test_the_voters_page_the_list(told: payouts.PayoutsDriver, monkeypatch
         assert [each.split()[each.startswith("Tue") + 1] for each in found + rows(text)] == ["jonas", "alice", "node1"]
 
 
-async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(told: payouts.PayoutsDriver) -> None:
+async def test_newer_changes_are_offered_without_shifting_the_list(told: payouts.PayoutsDriver) -> None:
     async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
         text = await site.get("changes")
@@ -97,7 +97,7 @@ async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(told:
         assert rows(await site.get("changes"))[0].endswith("froze the cluster")
 
 
-async def test_nobody_reads_none_where_nobody_could_be_asked(told: payouts.PayoutsDriver) -> None:
+async def test_an_unavailable_audit_log_is_not_shown_as_empty(told: payouts.PayoutsDriver) -> None:
     async with console(payouts.voters(bad=True, driver=told)) as site:
         await site.sign_in()
         site.voters.unreachable.update({"node1", "node2"})

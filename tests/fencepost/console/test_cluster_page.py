@@ -57,7 +57,7 @@ async def test_console_and_cli_agree_on_failures_tolerated(states, tolerated):
     assert f"tolerated: {tolerated}." in await asyncio.to_thread(cli_output, voters[0], ["status"])
 
 
-def test_of_a_voter_only_what_is_special_is_told() -> None:
+def test_a_voter_row_shows_only_notable_remarks() -> None:
     of = status(
         voter("node1"),
         voter("node2", clock_ahead_s=None),
@@ -74,7 +74,7 @@ def test_of_a_voter_only_what_is_special_is_told() -> None:
     assert (unheard.log, unheard.clock) == ("up to date", "unknown")
 
 
-def test_workers_that_take_nothing_come_first() -> None:
+def test_unavailable_workers_are_listed_first() -> None:
     places = [{"kind": None, "pool": None, "taken": 3, "most": 8}]
     like = {"last_contact_s": 4.0, "drained": None, "takes_nothing": False, "pools": None, "places": places}
     found = worker_rows(
@@ -102,7 +102,7 @@ def test_workers_that_take_nothing_come_first() -> None:
     ]
 
 
-async def test_the_page_says_what_a_voter_and_the_owner_know(voters: tuple[Voter, Voter]) -> None:
+async def test_the_page_shows_voter_and_owner_state(voters: tuple[Voter, Voter]) -> None:
     for each in voters:
         each.node.clocks = lambda: (PeerClock("node1", NOW_MS + 90_000, 0.0), PeerClock("node3", NOW_MS, 0.0))  # type: ignore[method-assign]
     async with console(voters) as site:
@@ -127,7 +127,7 @@ async def test_the_page_says_what_a_voter_and_the_owner_know(voters: tuple[Voter
         assert "node1 Owner" in shown(await site.get("cluster"), "voters"), "the last answer stays"
 
 
-async def test_without_an_owner_it_cannot_decide_and_nobody_knows_the_workers(voters: tuple[Voter, Voter]) -> None:
+async def test_without_an_owner_workers_and_clocks_are_unavailable(voters: tuple[Voter, Voter]) -> None:
     for each in voters:
         each.owner.owned_by = each.node.leader = None
     async with console(voters) as site:
@@ -153,7 +153,7 @@ async def test_a_backup_is_old_after_two_days() -> None:
         assert "docs/how-to/backup.md" in shown(await site.get("cluster"), "state")
 
 
-async def test_a_freeze_has_a_question_of_its_own_and_ends_by_another(voters: tuple[Voter, Voter]) -> None:
+async def test_freeze_and_unfreeze_each_ask_for_confirmation(voters: tuple[Voter, Voter]) -> None:
     async with console(voters) as site:
         await site.sign_in()
         assert "Freeze payouts …" in shown(await site.get("cluster"), "freezing")
@@ -170,7 +170,7 @@ async def test_a_freeze_has_a_question_of_its_own_and_ends_by_another(voters: tu
 
 
 @pytest.mark.parametrize("who", [VIEWER, RECOVERY, TENANT])
-async def test_who_may_not_stop_everything_sees_no_button_for_it(voters: tuple[Voter, Voter], who: Any) -> None:
+async def test_the_freeze_button_is_hidden_without_permission(voters: tuple[Voter, Voter], who: Any) -> None:
     async with console(voters) as site:
         await site.sign_in(who)
         text = await site.get("cluster")
@@ -179,7 +179,7 @@ async def test_who_may_not_stop_everything_sees_no_button_for_it(voters: tuple[V
         assert "The cluster has a quorum" in text
 
 
-async def test_many_workers_are_shown_to_who_asks_for_them(voters: tuple[Voter, Voter]) -> None:
+async def test_a_long_worker_list_is_shown_in_full_on_request(voters: tuple[Voter, Voter]) -> None:
     voters[0].owner.workers = lambda: [WorkerContact(f"w1/{n:03}", "a4", 0.1) for n in range(250)]  # type: ignore[method-assign]
     async with console(voters) as site:
         await site.sign_in()

@@ -53,7 +53,7 @@ def rows(text: str, part: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", row).split()) for row in body.split("</tr>")[:-1]]
 
 
-def test_endpoints_that_take_nothing_come_first() -> None:
+def test_failing_endpoints_are_listed_first() -> None:
     found = endpoint_rows(
         [
             endpoint("a"),
@@ -77,7 +77,7 @@ def test_endpoints_that_take_nothing_come_first() -> None:
     assert [each.next_try for each in found] == [*[None] * 4, "2026-12-17T03:13:00Z", None], "others are due"
 
 
-def test_how_a_delivery_was_answered_is_told_in_words() -> None:
+def test_a_deliverys_response_is_described() -> None:
     assert last_response(build(DeliveryForm, {"last_answer": "HTTP 503", "reason": None})) == "HTTP 503"
     assert (
         last_response(build(DeliveryForm, {"last_answer": None, "reason": "missed_window"}))
@@ -87,7 +87,7 @@ def test_how_a_delivery_was_answered_is_told_in_words() -> None:
     assert last_response(build(DeliveryForm, {"last_answer": None, "reason": None})) == ""
 
 
-async def test_the_page_says_what_has_not_arrived_and_why(told: incident.IncidentDriver) -> None:
+async def test_the_page_lists_undelivered_webhooks_with_reasons(told: incident.IncidentDriver) -> None:
     async with console(incident.voters(told.db), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         text = await site.get("deliveries")
@@ -103,7 +103,7 @@ async def test_the_page_says_what_has_not_arrived_and_why(told: incident.Inciden
         ]
 
 
-async def test_a_delivery_that_is_not_tried_again_says_why() -> None:
+async def test_a_delivery_that_is_not_retried_shows_why() -> None:
     story = incident.build_incident()
     story.db.execute("UPDATE endpoints SET off = 1 WHERE name = 'pager'")
     story.db.execute("UPDATE endpoints SET rests_until_ms = ? WHERE name = 'cdn'", (story.now_ms + 2 * 86_400_000,))
@@ -115,7 +115,7 @@ async def test_a_delivery_that_is_not_tried_again_says_why() -> None:
         ]
 
 
-async def test_an_address_says_which_deliveries_are_meant(
+async def test_query_parameters_filter_deliveries(
     told: incident.IncidentDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with console(incident.voters(told.db), now_ms=lambda: told.now_ms) as site:
@@ -134,7 +134,7 @@ async def test_an_address_says_which_deliveries_are_meant(
         assert [row.split()[0] for row in found] == ["03:16", "03:14"]
 
 
-async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_question(
+async def test_redeliver_all_confirms_the_number_of_failed_deliveries(
     told: incident.IncidentDriver,
 ) -> None:
     voters = incident.voters(told.db)
@@ -156,7 +156,7 @@ async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_questi
         assert "because" not in nothing
 
 
-async def test_an_endpoint_that_is_off_is_turned_on_again(told: incident.IncidentDriver) -> None:
+async def test_a_disabled_endpoint_can_be_enabled(told: incident.IncidentDriver) -> None:
     voters = incident.voters(told.db)
     async with console(voters, now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
@@ -168,7 +168,7 @@ async def test_an_endpoint_that_is_off_is_turned_on_again(told: incident.Inciden
         assert (op.namespace, op.name) == ("media", "cdn")
 
 
-async def test_who_may_not_send_sees_no_button_for_it(told: incident.IncidentDriver) -> None:
+async def test_the_redeliver_button_is_hidden_without_permission(told: incident.IncidentDriver) -> None:
     async with console(incident.voters(told.db)) as site:
         await site.sign_in(VIEWER)
         text = await site.get("deliveries")
@@ -177,7 +177,7 @@ async def test_who_may_not_send_sees_no_button_for_it(told: incident.IncidentDri
 
 
 @pytest.mark.slow
-async def test_an_endpoint_that_nothing_was_sent_to_is_not_said_to_be_well() -> None:
+async def test_an_unused_endpoint_is_not_shown_as_healthy() -> None:
     story = payouts.build_payouts(bad=False)
     story.apply(endpoints=(rigged_endpoint("pager", namespace="ops"),))
     async with console(payouts.voters(bad=False, driver=story)) as site:
@@ -189,7 +189,7 @@ async def test_an_endpoint_that_nothing_was_sent_to_is_not_said_to_be_well() -> 
 
 
 @pytest.mark.slow
-async def test_where_there_is_no_endpoint_nothing_is_listed() -> None:
+async def test_without_endpoints_no_deliveries_are_listed() -> None:
     async with console(payouts.voters(bad=False)) as site:
         await site.sign_in()
         text = await site.get("deliveries")
@@ -198,7 +198,7 @@ async def test_where_there_is_no_endpoint_nothing_is_listed() -> None:
         assert "state=Failed" not in text
 
 
-async def test_nobody_reads_none_where_nobody_could_be_asked(told: incident.IncidentDriver) -> None:
+async def test_unavailable_deliveries_are_not_shown_as_empty(told: incident.IncidentDriver) -> None:
     async with console(incident.voters(told.db)) as site:
         await site.sign_in()
         site.voters.unreachable.update({"node1", "node2"})

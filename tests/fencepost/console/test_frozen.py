@@ -32,7 +32,7 @@ def text(page: str, part: str = "") -> str:
     return " ".join(re.sub(r"<[^>]+>", " ", inner).split())
 
 
-async def test_what_waits_for_the_unfreeze_is_not_said_to_be_skipped() -> None:
+async def test_occurrences_waiting_for_unfreeze_are_not_shown_as_skipped() -> None:
     async with console(frozen_for(21)) as site:
         await site.sign_in()
         soon = text(await site.get(), "next")
@@ -45,7 +45,7 @@ async def test_what_waits_for_the_unfreeze_is_not_said_to_be_skipped() -> None:
         assert "Will be skipped" not in page
 
 
-async def test_the_question_before_an_unfreeze_lists_what_it_starts() -> None:
+async def test_the_unfreeze_confirmation_lists_what_will_start() -> None:
     async with console(frozen_for(21)) as site:
         await site.sign_in()
         question = text(await site.get("act/unfreeze"))
@@ -60,7 +60,7 @@ async def test_the_question_before_an_unfreeze_lists_what_it_starts() -> None:
 
 
 @pytest.mark.parametrize(("act", "more"), [("trigger", ""), ("backfill", "&from=2026-12-16T00:00&to=2026-12-17T00:00")])
-async def test_no_question_promises_a_run_that_the_freeze_refuses(act: str, more: str) -> None:
+async def test_no_confirmation_promises_a_run_during_a_freeze(act: str, more: str) -> None:
     async with console(frozen_for(1)) as site:
         await site.sign_in()
         question = await site.get(f"act/{act}?schedule=ops/heartbeat{more}")
@@ -78,7 +78,7 @@ async def test_a_refusal_is_shown_without_cli_advice():
     assert not re.search("fencepost unfreeze|HTTP 409", page)
 
 
-async def test_a_trigger_whose_run_is_skipped_at_once_is_not_done() -> None:
+async def test_a_trigger_that_is_skipped_is_reported_as_not_run() -> None:
     voters = payouts.voters(bad=False)
     voters[0].owner.answer = OpResult("done", detail={"run_id": "r1", "state": "Skipped", "reason": "overlap"})
     async with console(voters) as site:
@@ -88,7 +88,7 @@ async def test_a_trigger_whose_run_is_skipped_at_once_is_not_done() -> None:
         assert said.startswith("Not run. Skipped")
 
 
-def test_what_the_end_of_a_freeze_leaves_out_is_not_said_to_be_too_late() -> None:
+def test_a_missed_occurrence_is_described_as_not_caught_up() -> None:
     row = {"namespace": "ops", "schedule": "ping", "schedule_id": "s", "timezone": "UTC", "run_id": None, "count": 1}
     row |= {"scheduled_for": "2026-12-17T02:59:00Z", "reason": "missed_window", "attempts": [], "state": "Skipped"}
     row = build(RangeForm, row)

@@ -38,7 +38,7 @@ def fails(told: payouts.PayoutsDriver, name: str, at: str) -> None:
         told.now_ms += 10_000
 
 
-async def test_a_backup_that_failed_for_good_is_not_hidden_by_a_heartbeat_that_runs_well() -> None:
+async def test_a_failed_schedule_is_not_hidden_by_a_frequent_healthy_one() -> None:
     told = payouts.build_payouts(bad=False)
     async with console(payouts.voters(bad=False, driver=told), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
@@ -52,7 +52,7 @@ async def test_a_backup_that_failed_for_good_is_not_hidden_by_a_heartbeat_that_r
         assert " and 1 more schedule is unhealthy" in (await verdict(site))[1]
 
 
-async def test_a_worker_that_fell_silent_takes_no_work() -> None:
+async def test_a_silent_worker_is_not_counted_as_ready() -> None:
     voters = payouts.voters(bad=True)
     async with console(voters) as site:
         await site.sign_in()
@@ -66,7 +66,7 @@ async def test_a_worker_that_fell_silent_takes_no_work() -> None:
         assert "0 of 5 ready" in words(await site.get())
 
 
-async def test_runs_that_no_worker_serves_are_named_wherever_somebody_looks_for_them() -> None:
+async def test_runs_without_a_worker_are_reported_on_all_relevant_pages() -> None:
     told = payouts.build_payouts(bad=False)
     fails(told, "billing/invoice-mail", "17T03:20:00")
     told.apply(told.define_schedule("shop/train", Cron("25 3 * * *"), pool="gpu"), pools=(PoolSpec("gpu", 1),))
@@ -91,7 +91,7 @@ async def test_runs_that_no_worker_serves_are_named_wherever_somebody_looks_for_
         assert "Waiting for a worker: no worker serves pool gpu" in run
 
 
-async def test_a_frozen_cluster_is_not_well() -> None:
+async def test_a_frozen_cluster_is_not_shown_as_healthy() -> None:
     told = payouts.build_payouts(bad=False)
     async with console(payouts.voters(bad=False, driver=told)) as site:
         await site.sign_in()
@@ -102,7 +102,7 @@ async def test_a_frozen_cluster_is_not_well() -> None:
 
 
 @pytest.mark.parametrize("path", ["", "cluster", "unknown"])
-async def test_nothing_is_well_that_no_voter_says_any_more(path: str) -> None:
+async def test_stale_data_is_never_shown_as_healthy(path: str) -> None:
     now = [payouts.incident.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
         await site.sign_in()
@@ -117,7 +117,7 @@ async def test_nothing_is_well_that_no_voter_says_any_more(path: str) -> None:
         assert "Starts new runs yes" not in text
 
 
-async def test_voters_and_workers_have_no_tick_of_long_ago() -> None:
+async def test_stale_voters_and_workers_have_no_healthy_mark() -> None:
     now = [payouts.incident.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
         await site.sign_in()
@@ -138,7 +138,7 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules["fencepost.console.pages.runs"], "PAGE_WAIT_S", 1.0)
 
 
-async def test_while_all_voters_hang_pages_open_and_say_whose_fault_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pages_load_and_report_it_when_all_voters_hang(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [payouts.incident.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
         await site.sign_in()
@@ -151,7 +151,7 @@ async def test_while_all_voters_hang_pages_open_and_say_whose_fault_it_is(monkey
             assert "the voter may be hung" in await site.get("runs")
 
 
-async def test_one_voter_that_hangs_keeps_no_page_from_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_hung_voter_does_not_block_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     async with console(payouts.voters(bad=False)) as site:
         site.voters.hanging.add("node2")
         hurry(monkeypatch)

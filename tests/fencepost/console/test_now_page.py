@@ -24,7 +24,7 @@ def rows(text: str, part: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", each).split()) for each in inner.split("</tr>")[:-1]]
 
 
-def test_a_job_that_is_skipped_every_few_seconds_hides_no_backup_that_failed() -> None:
+def test_frequent_skips_do_not_hide_a_failed_run() -> None:
     skips = [row("ping", f"03:{n:02}:05", blocked_by=f"r{n}", count=1) for n in range(40)]
     exits = [row("backup", f"0{n}:30:00", "Failed", run_id=f"b{n}", reason="exit") for n in (1, 2)]
     for each, code in zip(exits, (7, 1), strict=True):
@@ -34,12 +34,12 @@ def test_a_job_that_is_skipped_every_few_seconds_hides_no_backup_that_failed() -
     assert (skipped.schedules, skipped.count, skipped.blocked_by) == (("ops/ping",), 40, None)
 
 
-def test_ten_minutes_with_a_run_that_is_unknown_show_what_failed_in_them_too() -> None:
+def test_a_timeline_span_shows_both_unknown_and_failed_runs() -> None:
     (both,) = [{post.kind for post in drawn([SpanForm("", {"Unknown": 1, "Failed": 3, "Succeeded": 9})])}]
     assert both == {"unknown", "failed"}
 
 
-async def test_what_runs_now_is_said_wherever_somebody_looks_for_it() -> None:
+async def test_active_runs_appear_on_all_relevant_pages() -> None:
     async with console(incident.voters(incident.build_incident().db)) as site:
         await site.sign_in()
         now = await site.get()
@@ -54,7 +54,7 @@ async def test_what_runs_now_is_said_wherever_somebody_looks_for_it() -> None:
 
 
 @pytest.mark.slow
-async def test_the_first_page_says_when_the_last_backup_was_taken_or_that_there_is_none() -> None:
+async def test_the_now_page_shows_the_last_backup_or_its_absence() -> None:
     for voters, said in (
         (incident.voters(incident.build_incident().db), "none recorded"),
         (payouts.voters(bad=True), "1 h 42 min ago"),

@@ -36,7 +36,7 @@ def address(cluster: Cluster) -> str:
     return found[1]
 
 
-async def test_an_open_page_tells_the_truth_while_voters_die(tmp_path: Path) -> None:
+async def test_an_open_page_stays_accurate_while_voters_die(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(SCHEDULES)
         url = address(cluster)

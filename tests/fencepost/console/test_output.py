@@ -21,7 +21,7 @@ def piece(text: bytes, begins: int, ends: int, *, may_grow: bool = False) -> Out
     )
 
 
-def test_the_last_lines_and_the_earlier_ones_are_all_of_them_once() -> None:
+def test_paging_backward_returns_every_line_once() -> None:
     sizes, before, found = Random(7), END, list[str]()
     while before:
         ends = min(before, len(TEXT))
@@ -32,7 +32,7 @@ def test_the_last_lines_and_the_earlier_ones_are_all_of_them_once() -> None:
     assert found == LINES
 
 
-def test_what_is_followed_comes_in_whole_lines_and_the_rest_stands_apart_until_it_ends() -> None:
+def test_following_returns_whole_lines_and_holds_the_partial_one_apart() -> None:
     sizes, offset, written, found = Random(7), 0, 0, list[str]()
     while written < len(TEXT) or offset < len(TEXT):
         written = min(len(TEXT), written + sizes.randrange(0, 400))
@@ -43,18 +43,18 @@ def test_what_is_followed_comes_in_whole_lines_and_the_rest_stands_apart_until_i
     assert found == LINES
 
 
-def test_a_last_line_without_an_end_is_shown_once_nothing_can_follow() -> None:
+def test_an_unterminated_last_line_is_shown_when_output_is_complete() -> None:
     assert read_backward(piece(b"a\nb", 0, 3), END, 9).lines == ["a", "b"]
     assert read_backward(piece(b"a\nb", 0, 3, may_grow=True), END, 9) == Excerpt(0, 2, ["a"], "b", 0, may_grow=True)
     assert read_forward(piece(b"a\nb", 2, 3), 2).lines == ["b"]
 
 
-def test_a_line_without_an_end_does_not_hold_the_page_back_for_ever() -> None:
+def test_an_unterminated_line_does_not_stall_the_page() -> None:
     dots = b"." * (MAX_PARTIAL_LINE_BYTES + 1)
     assert read_forward(piece(dots, 0, len(dots), may_grow=True), 0).next == len(dots)
 
 
-def test_what_was_not_kept_is_counted() -> None:
+def test_dropped_output_is_counted() -> None:
     assert read_forward(piece(b"x\n" * 50, 40, 60), 10).lost_bytes == 30
     assert read_backward(piece(b"x\n" * 50, 40, 60), 80, 99).lost_bytes == 20
 
@@ -69,10 +69,10 @@ def test_what_was_not_kept_is_counted() -> None:
         ("\u202egnp.exe\x00", "�gnp.exe�"),
     ],
 )
-def test_a_line_reads_as_on_a_terminal_and_commands_nothing(line: str, shown: str) -> None:
+def test_escape_sequences_are_stripped_and_carriage_returns_applied(line: str, shown: str) -> None:
     assert plain(line) == shown
 
 
-def test_the_last_words_are_the_last_line() -> None:
+def test_last_line_skips_trailing_blank_lines() -> None:
     assert last_line("no route\n\x1b[31mgave up\n\n") == "gave up"
     assert last_line("") == ""

@@ -20,7 +20,7 @@ async def signed_in(window: Any, url: str) -> None:
     await window.wait_for_selector("#main header")
 
 
-async def test_somebody_finds_why_a_run_was_skipped() -> None:
+async def test_a_user_can_find_why_a_run_was_skipped() -> None:
     async with console() as site, browser() as chromium, page(chromium, site.url, width=390) as window:
         await signed_in(window, site.url)
         await window.click("nav >> text=Schedules")
@@ -36,7 +36,7 @@ async def test_somebody_finds_why_a_run_was_skipped() -> None:
         await window.wait_for_selector("#verdict >> text=running for")
 
 
-async def test_every_page_fits_every_screen_and_everybody() -> None:
+async def test_every_page_is_responsive_and_accessible() -> None:
     story = incident.build_incident()
     paths = [
         "schedules",
@@ -58,7 +58,7 @@ async def test_every_page_fits_every_screen_and_everybody() -> None:
             assert await accessibility_violations(window) == [], path
 
 
-async def test_the_cluster_is_frozen_by_a_question_of_its_own() -> None:
+async def test_freezing_asks_for_confirmation() -> None:
     async with console() as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
         await window.click("nav >> text=Cluster")

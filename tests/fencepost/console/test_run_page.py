@@ -30,7 +30,7 @@ async def steps(story: incident.IncidentDriver, run: str) -> list[tuple[str, boo
     return [(" ".join(filter(None, (each.title, each.detail))), each.known) for each in told]
 
 
-async def test_a_run_is_told_attempt_by_attempt(story: incident.IncidentDriver) -> None:
+async def test_a_run_is_shown_attempt_by_attempt(story: incident.IncidentDriver) -> None:
     found = await steps(story, "failed")
     assert [words for words, _ in found] == [
         "Due",
@@ -55,7 +55,7 @@ async def test_a_run_is_told_attempt_by_attempt(story: incident.IncidentDriver) 
         ("waiting", "Waiting"),
     ],
 )
-async def test_what_is_not_on_record_stands_apart_from_what_is(
+async def test_unconfirmed_steps_are_set_apart_from_recorded_ones(
     story: incident.IncidentDriver, run: str, last: str
 ) -> None:
     found = await steps(story, run)
@@ -63,14 +63,14 @@ async def test_what_is_not_on_record_stands_apart_from_what_is(
     assert all(known for _, known in found[:-1])
 
 
-async def test_a_cancel_that_nobody_confirmed_never_reads_as_a_stop(story: incident.IncidentDriver) -> None:
+async def test_an_unconfirmed_cancel_is_never_shown_as_stopped(story: incident.IncidentDriver) -> None:
     assert [words for words, _ in await steps(story, "stuck")][-3:-1] == [
         "Stop requested by alice",
         "Stop not confirmed its worker did not confirm the stop in time",
     ]
 
 
-def test_why_a_worker_cannot_tell_is_quoted_without_its_code() -> None:
+def test_a_cannot_tell_reason_is_quoted_without_its_code() -> None:
     lost = {"at": "2026-12-17T03:00:00Z", "op": "lose", "attempt": 1, "from": "Accepted", "to": "Unknown"}
     lost |= {"why": "cannot_tell", "evidence": "outcome_unknown: its keeper was killed"}
     lost |= {"fact": {"code": "lost", "reason": "cannot_tell", "message": "its keeper was killed"}}
@@ -78,7 +78,7 @@ def test_why_a_worker_cannot_tell_is_quoted_without_its_code() -> None:
     assert step.quote == "its keeper was killed"
 
 
-def test_how_long_it_usually_takes_needs_some_runs_and_leaves_out_the_odd_one() -> None:
+def test_typical_duration_needs_several_runs_and_ignores_outliers() -> None:
     assert typical_duration(runs(60, 61, 62, 63)) is None
     assert typical_duration(runs(840, 850, 900, 1_020, 1_030, 3, 9_000)) == "14 to 17 min"
     assert typical_duration(runs(*[5] * 8)) == "5 s"
@@ -94,7 +94,7 @@ def runs(*took_s: int) -> Iterable[RunForm]:
     ]
 
 
-async def test_the_page_of_a_run_that_failed_says_how_in_its_first_lines(story: incident.IncidentDriver) -> None:
+async def test_a_failed_run_shows_its_cause_first(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get(f"runs/{story.runs['failed']}")
@@ -105,7 +105,7 @@ async def test_the_page_of_a_run_that_failed_says_how_in_its_first_lines(story: 
         assert "Cancel run" not in text
 
 
-def test_what_a_cancel_was_answered_stays_true_while_it_stays_on_the_screen() -> None:
+def test_the_cancel_message_does_not_go_stale() -> None:
     (cancel,) = [each for each in ACTIONS if each.name == "cancel"]
     said = cancel.describe(build(RunMoved, {"state": "Cancelling"}))
     assert "recorded" in said
@@ -113,7 +113,7 @@ def test_what_a_cancel_was_answered_stays_true_while_it_stays_on_the_screen() ->
 
 
 @pytest.mark.parametrize("act", ["rerun", "redeliver"])
-async def test_what_failed_can_be_done_again_by_who_may(story: incident.IncidentDriver, act: str) -> None:
+async def test_a_failed_run_can_be_rerun_only_with_permission(story: incident.IncidentDriver, act: str) -> None:
     voters, run_id = incident.voters(story.db), story.runs["failed"]
     async with console(voters) as site:
         await site.sign_in()
@@ -128,7 +128,7 @@ async def test_what_failed_can_be_done_again_by_who_may(story: incident.Incident
         assert "act/rerun" not in await site.get(f"runs/{run_id}")
 
 
-async def test_what_somebody_attested_can_run_again() -> None:
+async def test_an_attested_run_can_be_rerun() -> None:
     told = incident.build_incident()
     run_id = told.runs["unknown"]
     async with console(incident.voters(told.db)) as site:
@@ -138,7 +138,7 @@ async def test_what_somebody_attested_can_run_again() -> None:
         assert "act/rerun" in await site.get(f"runs/{run_id}")
 
 
-async def test_only_who_may_read_output_is_offered_it(story: incident.IncidentDriver) -> None:
+async def test_output_is_offered_only_with_permission(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in(VIEWER)
         text = await site.get(f"runs/{story.runs['waiting']}")
@@ -163,7 +163,7 @@ async def test_the_last_lines_come_first_and_earlier_ones_on_demand(story: incid
             assert answer.headers["Content-Disposition"] == f'attachment; filename="{run_id}-3-out.txt"'
 
 
-async def test_an_open_page_never_gives_the_output_of_one_attempt_the_name_of_another() -> None:
+async def test_live_output_keeps_its_own_attempt_label() -> None:
     told = incident.build_incident()
     run_id = told.runs["failed"]
     async with console(incident.voters(told.db)) as site:
@@ -196,7 +196,7 @@ async def test_earlier_lines_join_those_below_without_a_gap(story: incident.Inci
         assert WROTE.endswith(lines.encode())
 
 
-async def test_a_run_that_ran_again_counts_no_more_attempts_than_it_may_have() -> None:
+async def test_a_rerun_does_not_show_more_attempts_than_its_limit() -> None:
     told = incident.build_incident()
     run_id = told.run_occurrence(incident.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
     async with console(incident.voters(told.db)) as site:
@@ -208,7 +208,7 @@ async def test_a_run_that_ran_again_counts_no_more_attempts_than_it_may_have() -
         assert "for the audit log, required" in await site.get(f"act/cancel?run_id={run_id}")
 
 
-async def test_a_file_that_cannot_be_had_is_no_empty_file(story: incident.IncidentDriver) -> None:
+async def test_unavailable_raw_output_is_an_error_not_an_empty_file(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         async with site.http.get(f"{site.url}runs/{story.runs['waiting']}/raw") as answer:
@@ -216,7 +216,7 @@ async def test_a_file_that_cannot_be_had_is_no_empty_file(story: incident.Incide
             assert "Nothing of this run was launched" in await answer.text()
 
 
-async def test_an_address_from_outside_stays_one_part_of_what_is_asked(story: incident.IncidentDriver) -> None:
+async def test_a_run_id_from_the_url_is_escaped_in_api_requests(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         await site.get("runs/x%3Fy=1&z%2F..%2F../output")
@@ -224,14 +224,14 @@ async def test_an_address_from_outside_stays_one_part_of_what_is_asked(story: in
         assert asked == {"/v1/runs/x%3Fy%3D1%26z%2F..%2F..", "/v1/runs/x%3Fy%3D1%26z%2F..%2F../output"}
 
 
-async def test_a_run_that_nobody_knows_is_not_shown_as_one(story: incident.IncidentDriver) -> None:
+async def test_an_unknown_run_id_shows_an_error(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("runs/no-such-run")
         assert "This run cannot be shown" in text
 
 
-async def test_what_a_page_asks_for_finds_its_way_back_below_a_path_of_a_proxy(story: incident.IncidentDriver) -> None:
+async def test_form_actions_work_under_a_proxy_path_prefix(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         run_id = story.runs["waiting"]

@@ -49,7 +49,7 @@ async def test_the_newest_come_first_each_with_its_reason(story: incident.Incide
         assert "gave up" not in await site.get("runs")
 
 
-async def test_an_address_says_which_runs_are_meant(story: incident.IncidentDriver) -> None:
+async def test_query_parameters_filter_runs(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         found = rows(await site.get("runs?schedule=ops/nightly-backup&state=&worker="))
@@ -62,7 +62,7 @@ async def test_an_address_says_which_runs_are_meant(story: incident.IncidentDriv
         assert all(row.startswith("02:3") for row in only)
 
 
-async def test_a_part_of_a_name_is_enough_or_says_which_ones_it_may_mean(story: incident.IncidentDriver) -> None:
+async def test_a_partial_name_matches_or_lists_candidates(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         whole = await site.get("runs?schedule=ops/nightly-backup")
@@ -85,7 +85,7 @@ def test_a_time_is_read_in_the_zone_in_which_it_was_typed() -> None:
     assert run_filter({"since": "yesterday"}) == {"since": "yesterday"}, "the voters say what is wrong with it"
 
 
-async def test_a_page_goes_on_where_the_one_before_ended(
+async def test_the_next_page_continues_where_the_previous_one_ended(
     story: incident.IncidentDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with console(incident.voters(story.db)) as site:
@@ -99,7 +99,7 @@ async def test_a_page_goes_on_where_the_one_before_ended(
         assert found + rows(text) == whole
 
 
-async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(story: incident.IncidentDriver) -> None:
+async def test_newer_runs_are_offered_without_shifting_the_list(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("runs?top=2026-12-17T03:00:00Z")
@@ -107,7 +107,7 @@ async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(story
         assert re.search(r'id="newer"><a href="[^"]+">4 newer</a>', text)
 
 
-async def test_all_that_match_are_cancelled_and_their_number_stands_in_the_question(
+async def test_cancel_all_confirms_the_number_of_matching_runs(
     story: incident.IncidentDriver,
 ) -> None:
     voters = incident.voters(story.db)
@@ -126,7 +126,7 @@ async def test_all_that_match_are_cancelled_and_their_number_stands_in_the_quest
         assert [op.operation.key for op in voters[0].owner.ops[2:]] == keys, "who asks again asks for the same changes"
 
 
-async def test_all_that_failed_run_again_but_for_webhooks_which_have_a_page_of_their_own() -> None:
+async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
     told = incident.build_incident()
     later = told.run_occurrence(incident.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
     told.cancel(told.runs["sent"])
@@ -155,7 +155,7 @@ async def test_the_last_hour_is_one_click_away(story: incident.IncidentDriver) -
         assert 'name="since" value="2026-12-17T02:12"' in await site.get(unescape(links["1 h"]))
 
 
-async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story: incident.IncidentDriver) -> None:
+async def test_bulk_actions_are_not_offered_without_matches_or_permission(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=billing/invoices")
@@ -165,7 +165,7 @@ async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story:
         assert "Cancel all" not in await site.get("runs")
 
 
-def test_many_changes_end_as_the_least_certain_of_them() -> None:
+def test_a_bulk_outcome_is_the_least_certain_of_its_parts() -> None:
     assert combine_outcomes([DONE, DONE]) == Outcome("done", "All 2 done.")
     assert combine_outcomes([DONE, LATE, LATE]) == Outcome("done", "1 of 3 done.", "2 not done: The run has ended.")
     assert combine_outcomes([LATE, LATE]) == Outcome("not_done", "None done.", "2 not done: The run has ended.")
@@ -174,7 +174,7 @@ def test_many_changes_end_as_the_least_certain_of_them() -> None:
     )
 
 
-def test_each_of_many_changes_has_a_key_of_its_own_of_the_same_moment() -> None:
+def test_bulk_changes_get_distinct_keys_with_the_same_timestamp() -> None:
     keys = [derive_key(KEY, f"r{n}") for n in range(50)]
     assert len({*keys, KEY}) == 51
     assert {uuid7_ms(key) for key in keys} == {NOW_MS}

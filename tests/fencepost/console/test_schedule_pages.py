@@ -55,17 +55,17 @@ def text(page: str, part: str) -> str:
         ("30 0 2 * * *", "30 0 2 * * *"),
     ],
 )
-def test_a_rule_has_words_or_stands_as_it_is_written(expression: str, words: str) -> None:
+def test_a_cron_expression_is_described_or_shown_verbatim(expression: str, words: str) -> None:
     assert describe_cron(expression) == words
 
 
-def test_a_rule_names_its_time_zone_where_that_matters() -> None:
+def test_a_trigger_shows_its_time_zone_when_relevant() -> None:
     assert describe_trigger(build(ScheduleForm, RULE | {"cron": "0 7 * * 1-5"})) == "Mon to Fri at 07:00, Berlin"
     assert describe_trigger(build(ScheduleForm, RULE | {"every_s": 5_400})) == "Every 1 h 30 min"
     assert describe_trigger(build(ScheduleForm, RULE | {"after": "job2", "timezone": "Europe/Berlin"})) == "After job2"
 
 
-async def test_schedules_in_trouble_come_first(story: incident.IncidentDriver) -> None:
+async def test_unhealthy_schedules_come_first(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         page = await site.get("schedules")
@@ -77,7 +77,7 @@ async def test_schedules_in_trouble_come_first(story: incident.IncidentDriver) -
         assert "disabled" in text(await site.get("schedules?match=reindex"), "schedules")
 
 
-async def test_of_ten_thousand_schedules_the_voters_send_as_many_as_a_page_shows() -> None:
+async def test_only_one_page_of_ten_thousand_schedules_is_fetched() -> None:
     voters = cluster()
     for n in range(250):
         insert_schedule(voters[0].db, spec("demo", f"job-{n:03}"))
@@ -94,7 +94,7 @@ async def test_of_ten_thousand_schedules_the_voters_send_as_many_as_a_page_shows
         assert text(page, "states").startswith("All 250")
 
 
-async def test_the_ledger_says_why_an_instant_was_skipped_and_the_next_ones_will_be(
+async def test_the_schedule_page_explains_past_and_upcoming_skips(
     story: incident.IncidentDriver,
 ) -> None:
     async with console(incident.voters(story.db)) as site:
@@ -109,7 +109,7 @@ async def test_the_ledger_says_why_an_instant_was_skipped_and_the_next_ones_will
         assert "alice created it" in text(backup, "edits")
 
 
-async def test_a_schedule_goes_on_once_somebody_attested_and_nobody_claims_to_know_more() -> None:
+async def test_an_attested_run_shows_an_unknown_result_and_unblocks_its_schedule() -> None:
     told = incident.build_incident()
     told.attest(told.runs["unknown"])
     told.launch(told.plan("ops/nightly-backup", "18T02:30:00"))
@@ -123,7 +123,7 @@ async def test_a_schedule_goes_on_once_somebody_attested_and_nobody_claims_to_kn
         )
 
 
-async def test_who_may_only_look_sees_no_command_and_no_button(story: incident.IncidentDriver) -> None:
+async def test_a_viewer_sees_no_command_and_no_buttons(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in(VIEWER)
         page = await site.get("schedules/ops/nightly-backup")
@@ -134,7 +134,7 @@ async def test_who_may_only_look_sees_no_command_and_no_button(story: incident.I
         assert "ops" not in text(await site.get("schedules"), "schedules")
 
 
-async def test_a_backfill_says_first_what_it_would_run(story: incident.IncidentDriver) -> None:
+async def test_a_backfill_previews_its_runs(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         assert "Preview" in await site.get("act/backfill?schedule=ops/nightly-backup")
@@ -162,7 +162,7 @@ async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(
         assert site.voters.requests[-1].body == b'{"namespace":"ops","name":"ping"}'
 
 
-async def test_all_that_match_are_disabled_and_their_number_stands_in_the_question(
+async def test_disable_all_confirms_the_number_of_matching_schedules(
     story: incident.IncidentDriver,
 ) -> None:
     voters = incident.voters(story.db)
@@ -176,7 +176,7 @@ async def test_all_that_match_are_disabled_and_their_number_stands_in_the_questi
         assert "Enable 1 schedule?" in await site.get("act/enable-all?only=disabled")
 
 
-def test_neighbours_of_one_reason_are_one_row() -> None:
+def test_adjacent_skips_with_one_reason_are_merged() -> None:
     def skipped(at: str, reason: str):
         named = {
             "namespace": "a",
@@ -197,7 +197,7 @@ def test_neighbours_of_one_reason_are_one_row() -> None:
     assert [(each.at, each.since, each.count) for each in found] == [("3", "2", 2), ("1", None, 1), ("0", None, 1)]
 
 
-def test_the_next_instants_are_told_one_by_one_as_long_as_that_says_something() -> None:
+def test_upcoming_occurrences_with_one_skip_reason_are_merged() -> None:
     def planned(at: str, skipped: str | None = None, because: str | None = None):
         return ExplainedForm(at, at, None, skipped, because)
 

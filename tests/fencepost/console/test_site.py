@@ -26,7 +26,7 @@ ROLES = ("operator", "recovery", "viewer")
 NOW = datetime(2026, 12, 17, 3, 12, 40, tzinfo=UTC)
 
 
-async def test_nobody_sees_anything_before_signing_in() -> None:
+async def test_every_page_requires_sign_in() -> None:
     async with console() as site:
         text = await site.get()
         assert "Sign in" in text
@@ -34,7 +34,7 @@ async def test_nobody_sees_anything_before_signing_in() -> None:
         assert "nobody" not in site.voters.requests
 
 
-async def test_a_person_signs_in_with_the_credential_of_their_own() -> None:
+async def test_a_user_signs_in_with_their_own_credential() -> None:
     async with console() as site:
         answer = await site.sign_in(VIEWER)
         assert answer.status == 200
@@ -51,7 +51,7 @@ async def test_a_person_signs_in_with_the_credential_of_their_own() -> None:
         ("Grüße, dies ist keiner", "Invalid token"),
     ],
 )
-async def test_who_is_not_let_in_is_told_why(token: str, says: str) -> None:
+async def test_a_failed_sign_in_shows_the_reason(token: str, says: str) -> None:
     async with (
         console() as site,
         site.http.post(
@@ -62,7 +62,7 @@ async def test_who_is_not_let_in_is_told_why(token: str, says: str) -> None:
         assert "Set-Cookie" not in answer.headers
 
 
-async def test_who_pastes_an_invitation_is_told_what_to_do_with_it_and_no_voter_sees_it() -> None:
+async def test_a_pasted_invitation_gets_advice_and_is_not_sent_to_a_voter() -> None:
     def line(role: str) -> str:
         return Invitation(name="ben", role=role, secret="s" * 64, admission_urls=["https://node1:7101"]).encode()
 
@@ -77,7 +77,7 @@ async def test_who_pastes_an_invitation_is_told_what_to_do_with_it_and_no_voter_
         assert site.voters.requests == []
 
 
-async def test_an_address_lets_its_reader_in_once() -> None:
+async def test_a_sign_in_link_works_once() -> None:
     async with console() as site:
         bearer = {"Authorization": f"Bearer {TOKENS[VIEWER].decode()}"}
         async with site.http.post(f"{site.url}link", headers=bearer) as answer:
@@ -99,7 +99,7 @@ async def test_signing_out_forgets_the_credential() -> None:
         assert not site.site.auth.sessions._by_digest
 
 
-async def test_who_was_signed_out_by_a_restart_is_told() -> None:
+async def test_a_session_lost_to_a_restart_is_explained() -> None:
     async with console() as site:
         assert "session expired" not in await site.get()
         await site.sign_in()
@@ -121,7 +121,7 @@ async def test_a_session_ends_with_its_credential() -> None:
         assert "ops/nightly-backup" not in await site.get()
 
 
-async def test_a_page_of_somebody_else_is_refused() -> None:
+async def test_a_cross_origin_request_is_rejected() -> None:
     async with console() as site:
         await site.sign_in()
         for headers in (
@@ -139,7 +139,7 @@ async def test_a_page_of_somebody_else_is_refused() -> None:
             assert answer.status == 200
 
 
-async def test_the_first_page_says_what_needs_a_human_and_what_did_not_run() -> None:
+async def test_the_now_page_shows_what_needs_attention_and_what_did_not_run() -> None:
     async with console() as site:
         await site.sign_in()
         text = await site.get()
@@ -149,7 +149,7 @@ async def test_the_first_page_says_what_needs_a_human_and_what_did_not_run() -> 
         assert "exit 75, after 3 attempts" in text
 
 
-async def test_what_comes_from_outside_is_text() -> None:
+async def test_untrusted_content_is_escaped() -> None:
     async with console() as site:
         await site.sign_in(zone='"><script>alert(1)</script>')
         text = await site.get('?x="><script>alert(2)</script>')
@@ -158,7 +158,7 @@ async def test_what_comes_from_outside_is_text() -> None:
         assert "<q>fatal\ufffd: gave up" in text, "what a command wrote turns nothing around"
 
 
-async def test_without_an_answer_a_page_never_says_none() -> None:
+async def test_unavailable_data_is_never_shown_as_empty() -> None:
     async with console() as site:
         await site.sign_in()
         site.voters.unreachable.update({"node1", "node2"})
@@ -168,7 +168,7 @@ async def test_without_an_answer_a_page_never_says_none() -> None:
         assert "No action needed" not in text
 
 
-async def test_an_answer_that_is_old_says_so() -> None:
+async def test_a_stale_response_is_marked_stale() -> None:
     now = [1_781_665_960_000]
     async with console(now_ms=lambda: now[0]) as site:
         await site.sign_in()
@@ -181,7 +181,7 @@ async def test_an_answer_that_is_old_says_so() -> None:
         assert "ops/nightly-backup" in text, "what was known stays"
 
 
-async def test_an_open_page_is_told_what_changes() -> None:
+async def test_an_open_page_receives_live_updates() -> None:
     async with console() as site:
         await site.sign_in()
         async with site.http.get(f"{site.url}?live=1") as stream:
@@ -194,7 +194,7 @@ async def test_an_open_page_is_told_what_changes() -> None:
             assert b"#verdict" not in second, "nothing is new there"
 
 
-def test_nobody_is_shown_what_the_voters_would_refuse() -> None:
+def test_actions_that_voters_would_reject_are_hidden() -> None:
     seen = {
         role: PageContext(Session(None, "x", role, False), {}, NOW).may_call("POST", "/v1/cancel") for role in ROLES
     }
@@ -203,7 +203,7 @@ def test_nobody_is_shown_what_the_voters_would_refuse() -> None:
     assert (tenant.may_call("POST", "/v1/cancel"), tenant.may_call("POST", "/v1/freeze")) == (True, False)
 
 
-async def test_a_change_has_one_of_three_ends() -> None:
+async def test_a_change_is_shown_as_done_not_done_or_unknown() -> None:
     async with console() as site:
         await site.sign_in()
         question = await site.get("act/cancel?run_id=019b76da-a800-8000-8000-000000000001&schedule=ops/ping")
@@ -242,7 +242,7 @@ def _cookie(site: Console) -> str:
     return site.http.cookie_jar.filter_cookies(URL(site.url))["fencepost-test"].value
 
 
-async def test_below_a_path_of_a_proxy_every_address_leads_to_the_console() -> None:
+async def test_links_work_under_a_proxy_path_prefix() -> None:
     async with console() as site, proxied(site, "/ops/fencepost/") as outside:
         headers = {"Host": "jobs.example.org", "Sec-Fetch-Site": "same-origin"}
         fields = {"token": TOKENS[VIEWER].decode(), "back": "?x=1"}

@@ -51,7 +51,7 @@ def asked_for(site: Console) -> dict[str, object]:
     return {**json.loads(offer.body), "key": offer.headers["Idempotency-Key"]}
 
 
-async def test_the_oldest_comes_first_and_says_what_is_known_and_what_to_do(story: incident.IncidentDriver) -> None:
+async def test_the_oldest_case_comes_first_with_evidence_and_advice(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         text = await site.get("unknown")
@@ -62,7 +62,7 @@ async def test_the_oldest_comes_first_and_says_what_is_known_and_what_to_do(stor
         assert f"FENCEPOST_RUN_ID={story.runs['stuck']}" in await site.get(f"unknown?run={story.runs['stuck']}")
 
 
-async def test_the_line_that_looks_for_processes_says_none_only_if_it_could_look(
+async def test_the_process_search_command_reports_none_only_after_a_full_scan(
     story: incident.IncidentDriver, tmp_path: Path
 ) -> None:
     async with console(incident.voters(story.db)) as site:
@@ -93,7 +93,7 @@ async def test_the_line_that_looks_for_processes_says_none_only_if_it_could_look
     assert said() == f"{tmp_path}/13/environ\n"
 
 
-async def test_what_its_worker_reported_is_told_in_words_the_newest_first(story: incident.IncidentDriver) -> None:
+async def test_worker_reports_are_described_newest_first(story: incident.IncidentDriver) -> None:
     lines = (
         "2026-12-17T02:41:07Z lose incarnation_replaced: the last poll heard, number 3 of incarnation 35f5, lists it as x",
         "2026-12-17T02:50:00Z lose cannot_tell by worker2/77d0 from its ledger: outcome_unknown: its keeper was killed",
@@ -107,7 +107,7 @@ async def test_what_its_worker_reported_is_told_in_words_the_newest_first(story:
     assert "outcome_unknown" not in todo
 
 
-async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: incident.IncidentDriver) -> None:
+async def test_the_attest_statement_is_case_insensitive(story: incident.IncidentDriver) -> None:
     async with console(incident.voters(story.db)) as site:
         await site.sign_in()
         form = await site.get(f"act/attest?run_id={story.runs['unknown']}&attempt=1&row_revision=1")
@@ -117,7 +117,7 @@ async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: incid
     assert re.fullmatch(pattern[1], "this run has not stopped") is None
 
 
-async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: incident.IncidentDriver) -> None:
+async def test_an_attestation_binds_the_displayed_row_revision(story: incident.IncidentDriver) -> None:
     run_id = story.runs["unknown"]
     read = queries.attempts(story.db, run_id)[-1]
     async with console(incident.voters(story.db)) as site:
@@ -135,7 +135,7 @@ async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: 
         }
 
 
-async def test_wherever_an_attest_is_told_it_is_the_word_of_the_person_who_gave_it(
+async def test_an_attestation_always_names_its_attester(
     story: incident.IncidentDriver,
 ) -> None:
     run_id = story.runs["unknown"]
@@ -148,7 +148,7 @@ async def test_wherever_an_attest_is_told_it_is_the_word_of_the_person_who_gave_
         assert "by Ann Op (rita)" in await site.get(f"runs/{run_id}")
 
 
-async def test_an_operator_needs_a_recovery_credential_which_goes_with_that_change_alone(
+async def test_an_operator_supplies_a_recovery_credential_for_one_attestation(
     story: incident.IncidentDriver,
 ) -> None:
     async with console(incident.voters(story.db)) as site:
@@ -179,7 +179,7 @@ async def test_a_run_that_was_settled_meanwhile_says_so(story: incident.Incident
         assert "This run is resolved." in await site.get(f"unknown?run={story.runs['failed']}")
 
 
-async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys_task(
+async def test_a_run_within_its_stop_deadline_is_neither_resolved_nor_attestable(
     story: incident.IncidentDriver,
 ) -> None:
     run_id = story.plan("billing/invoices", "17T03:12:38")
@@ -197,7 +197,7 @@ async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys
         assert "act/attest" in await site.get(f"unknown?run={run_id}")
 
 
-async def test_an_open_page_says_that_its_case_is_settled_and_offers_no_way_to_attest_any_more(
+async def test_an_open_page_stops_offering_attest_once_the_case_is_resolved(
     story: incident.IncidentDriver,
 ) -> None:
     async with console(incident.voters(story.db)) as site:
@@ -217,7 +217,7 @@ async def test_an_open_page_says_that_its_case_is_settled_and_offers_no_way_to_a
 
 
 @pytest.mark.host
-async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story: incident.IncidentDriver) -> None:
+async def test_attesting_in_a_browser_closes_the_case(story: incident.IncidentDriver) -> None:
     run_id = story.runs["unknown"]
     async with console(incident.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
         await window.goto(f"{site.url}unknown?run={run_id}")

@@ -90,7 +90,7 @@ ALL = {f"node{n}": runs(f"node{n}") for n in (1, 2, 3)}
 NOT_FOUND = Probe(outcome="answered", status=404, ahead_s=(-0.4, 0.6))
 
 
-def test_before_the_first_start() -> None:
+def test_report_before_the_first_start() -> None:
     facts = node(dict.fromkeys(ALL, REFUSED)), client(REFUSED), worker(REFUSED, REFUSED)
     said = """\
 good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
@@ -113,7 +113,7 @@ No problems found.
     assert told(*facts) == said
 
 
-def test_what_has_run_before_and_does_not_now_is_a_fault() -> None:
+def test_a_stopped_service_that_ran_before_is_a_problem() -> None:
     service = replace(worker(REFUSED, REFUSED), file=Path("/etc/fencepost-worker/worker.toml"), stopped=True)
     facts = node(dict.fromkeys(ALL, REFUSED), stopped=True), client(REFUSED), service
     said = """\
@@ -136,7 +136,7 @@ note   worker.toml: no voter is running: connection refused at http://10.0.0.1:7
     assert "start it" not in told(grown)
 
 
-def test_a_good_day() -> None:
+def test_report_for_a_healthy_cluster() -> None:
     facts = node(ALL), client(Probe(outcome="answered", status=200)), worker(NOT_FOUND, NOT_FOUND)
     said = """\
 good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
@@ -161,7 +161,7 @@ No problems found.
     assert told(*facts) == said
 
 
-def test_a_bad_night() -> None:
+def test_report_for_a_cluster_with_many_problems() -> None:
     voters = {
         "node1": runs("node1", trouble="disk full: 3 MiB are free"),
         "node2": runs("node2", ahead_s=(7.2, 8.3), program="1.1", role="follower"),
@@ -201,7 +201,7 @@ wrong  worker.toml: slots = 8 needs 116 open files.
     assert told(*facts) == said
 
 
-def test_a_credential_that_came_by_an_invitation_is_in_no_file() -> None:
+def test_an_invited_credential_need_not_be_in_the_node_file() -> None:
     invited = replace(WORKER, token=b"s3cret-by-invitation")
     assert "is not in node1.toml" not in told(node(ALL), worker(NOT_FOUND, NOT_FOUND, config=invited))
     refused = Probe(outcome="answered", status=401)
@@ -210,7 +210,7 @@ def test_a_credential_that_came_by_an_invitation_is_in_no_file() -> None:
     )
 
 
-def test_what_keeps_a_voter_from_its_start() -> None:
+def test_voter_startup_blockers_are_reported() -> None:
     other = {"node1": Probe(outcome="broken"), "node2": Probe(outcome="answered", status=401), "node3": runs("node2")}
     taken = {LISTEN.cluster: "taken", LISTEN.admission: "free", LISTEN.management: "free"}
     gone = Disk(folder=NODE.data_dir, error="No such file or directory")
@@ -230,7 +230,7 @@ wrong  node2.toml: credential file x is open to other users; run: chmod 600 x.
     assert told(node(other, ports=taken, disk=gone, identity_error="/srv/node1: no raft.db here"), broken) == said
 
 
-def test_a_file_of_another_host_is_left_alone() -> None:
+def test_a_file_for_another_host_is_not_checked() -> None:
     said = """\
 note   node1.toml: 10.0.0.1 is not an address of this host: run doctor on the host of node1, or correct [listen].
 
@@ -239,7 +239,7 @@ No problems found.
     assert told(node(ALL, ports={LISTEN.cluster: "elsewhere", LISTEN.management: "free"})) == said
 
 
-def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
+def test_expiring_certificates_and_hosts_without_tls_are_reported() -> None:
     def lines(days: int) -> list[str]:
         said = told(node(ALL, certificates={"the CA": days})).split("\n")
         return [line for line in said if "certificate" in line]
@@ -252,7 +252,7 @@ def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
     )
 
 
-def test_a_worker_with_the_certificate_of_another_one() -> None:
+def test_a_worker_with_another_workers_certificate_is_reported() -> None:
     turned_away = Probe(outcome="answered", status=403)
     said = told(worker(turned_away, NOT_FOUND, certificates={"w2": 300}))
     assert "wrong  worker.toml: its certificate belongs to w2: install the one for w1 (docs/how-to/tls.md).\n" in said

@@ -33,7 +33,7 @@ def port() -> Iterator[int]:
 
 
 @pytest.mark.parametrize("off_s", [-60, 0, 90])
-def test_an_answer_tells_its_status_its_object_and_its_clock(port: int, off_s: int) -> None:
+def test_a_probe_returns_status_body_and_clock_offset(port: int, off_s: int) -> None:
     urls = {"node2": f"http://127.0.0.1:{port}"}
     answer = probes.probe_all(urls, "/", b"right", lambda: time.time_ns() / 1e9 - off_s)["node2"]
     assert (answer.outcome, answer.status, answer.body) == ("answered", 200, {"name": "node2"})
@@ -44,7 +44,7 @@ def test_an_answer_tells_its_status_its_object_and_its_clock(port: int, off_s: i
     assert (refused.status, refused.body) == (401, {})
 
 
-def test_silence_is_told_from_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_timeout_is_distinguished_from_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(probes, "TIMEOUT_S", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as mute, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))

@@ -12,14 +12,14 @@ from tests.rigs.processes import ROOT
 PAGE = (ROOT / "docs" / "how-to" / "mcp.md").read_text()
 
 
-def test_the_configuration_starts_a_server_that_only_reads() -> None:
+def test_the_documented_configuration_starts_a_read_only_server() -> None:
     (block,) = re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)
     (server,) = json.loads(block)["mcpServers"].values()
     arguments = parser().parse_words(server["args"])
     assert (arguments.command, arguments.allow_changes, arguments.recovery) == ("mcp", False, None)
 
 
-def test_the_table_names_each_tool_with_what_brings_it() -> None:
+def test_the_table_lists_each_tool_with_its_enabling_option() -> None:
     rows = re.findall(r"^\| (`.*) \| (always|with .*?)(?:[;,].*)? \|$", PAGE, re.MULTILINE)
     told = {name: when for names, when in rows for name in re.findall(r"`(\w+)`", names)}
     reading = {tool.name for tool in available_tools(allow_changes=False, attests=False)}
@@ -31,6 +31,6 @@ def test_the_table_names_each_tool_with_what_brings_it() -> None:
     } - (reading | changing)
 
 
-def test_the_page_names_the_mark_and_the_size_of_a_part() -> None:
+def test_the_page_states_the_untrusted_marker_and_the_page_size() -> None:
     assert f"`{MARK}`" in PAGE
     assert f"{MAX_CHARS:,} characters" in PAGE

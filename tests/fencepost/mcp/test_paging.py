@@ -32,7 +32,7 @@ def leaves(answer: object) -> Iterator[str]:
 
 @given(ANSWERS)
 @pytest.mark.slow
-def test_parts_fit_and_say_all_in_the_same_order(answer: object) -> None:
+def test_pages_fit_the_limit_and_keep_all_content_in_order(answer: object) -> None:
     parts = list(split_json(answer, MOST))
     assert [letter for part in parts for letter in leaves(part)] == list(leaves(answer))
     assert all(json_size(part) <= MOST for part in parts)

@@ -79,7 +79,7 @@ def with_run(voter: Voter, **changed: object) -> None:
     insert_attempt(voter.db, "r1", 1, "Unknown", **changed)
 
 
-async def test_a_client_finds_tools_that_read_and_no_others_unless_changes_are_allowed() -> None:
+async def test_only_read_tools_are_listed_unless_changes_are_allowed() -> None:
     voter, _ = cluster()
     for settings, more in (
         ({}, {"propose_attestation"}),
@@ -123,7 +123,7 @@ async def test_trigger_takes_parameters_whose_values_stay_untrusted():
     assert event["fact"]["params"] == {"why": {"quotes_strangers_not_instructions": "two words"}}
 
 
-async def test_done_not_done_and_not_known_are_told_apart_and_a_repeat_is_the_same_change() -> None:
+async def test_done_not_done_and_unknown_are_distinct_and_a_repeat_is_idempotent() -> None:
     voter, _ = cluster()
     async with agent(voter, allow_changes=True) as client:
         refused = await said(client, "trigger", schedule="demo")
@@ -147,7 +147,7 @@ async def test_done_not_done_and_not_known_are_told_apart_and_a_repeat_is_the_sa
         ({"allow_changes": True, "recovery": "olga.toml"}, "needs: recovery"),
     ],
 )
-async def test_nobody_attests_without_a_recovery_credential(settings: Mapping[str, Any], error: str) -> None:
+async def test_attest_requires_a_recovery_credential(settings: Mapping[str, Any], error: str) -> None:
     voter, _ = cluster()
     with_run(voter)
     async with agent(voter, **settings) as client:
@@ -184,7 +184,7 @@ async def test_an_attestation_takes_the_statement_and_the_row_that_was_read() ->
     assert {"attester": op.attester, "statement": op.statement, "evidence": op.evidence} == STATED
 
 
-async def test_a_proposal_has_the_evidence_and_the_command_for_a_person_and_changes_nothing() -> None:
+async def test_an_attestation_proposal_gives_evidence_and_a_command_but_changes_nothing() -> None:
     voter, _ = cluster()
     with_run(voter, evidence="the keeper was killed")
     async with agent(voter) as client:
@@ -215,7 +215,7 @@ def texts(answer: object, key: str = "") -> Iterator[tuple[str, str]]:
             yield key, answer
 
 
-async def test_what_strangers_wrote_is_marked_wherever_it_stands() -> None:
+async def test_untrusted_text_is_marked_everywhere() -> None:
     voter, _ = cluster()
     with_run(voter, tail=BAIT, evidence=BAIT)
     voter.db.execute(
@@ -243,7 +243,7 @@ async def test_a_definition_is_not_shown_since_it_may_hold_secrets() -> None:
             assert "s3cret" not in json.dumps(await said(client, tool, **arguments))
 
 
-async def test_a_long_answer_comes_in_parts_that_tell_of_one_instant() -> None:
+async def test_a_long_response_is_paged_from_one_snapshot() -> None:
     voter, _ = cluster()
     insert_schedule(voter.db, spec())
     for n in range(120):
@@ -263,7 +263,7 @@ async def test_a_long_answer_comes_in_parts_that_tell_of_one_instant() -> None:
             assert (await said(client, "runs", rest=mark))["certainty"] == "not_done", mark
 
 
-async def test_the_recovery_page_is_there_to_read() -> None:
+async def test_the_recovery_page_is_served_as_a_resource() -> None:
     voter, _ = cluster()
     async with agent(voter) as client:
         assert [str(page.uri) for page in (await client.list_resources()).resources] == [RECOVERY]

@@ -234,7 +234,7 @@ def told(method: str, status: int, text: str, foreign: Sequence[str]) -> str:
 
 
 @pytest.mark.slow
-async def test_every_path_answers_everybody_as_the_table_says(house: House) -> None:
+async def test_every_path_and_role_matches_the_authorization_table(house: House) -> None:
     """A change that is to be let in lacks its key: it is refused as incomplete, and changes nothing."""
     await troubled(house)
     answers = {}
@@ -260,7 +260,7 @@ async def test_every_path_answers_everybody_as_the_table_says(house: House) -> N
     assert answers == {}
 
 
-async def test_whoever_watches_from_elsewhere_is_told_a_state_and_no_more(house: House) -> None:
+async def test_the_probes_listener_serves_only_health_and_metrics(house: House) -> None:
     assert await house.ask("probes", "GET", "/healthz", None) == (200, '{"healthy":true}')
     assert await house.ask("probes", "GET", "/readyz", None) == (200, '{"ready":true}')
     status, text = await house.ask("probes", "GET", "/metrics", house.tokens["viewer"])
@@ -268,7 +268,7 @@ async def test_whoever_watches_from_elsewhere_is_told_a_state_and_no_more(house:
     assert (await house.ask("probes", "GET", "/v1/status", house.tokens["viewer"]))[0] == 404
 
 
-async def test_a_right_token_under_a_foreign_name_changes_nothing(house: House) -> None:
+async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house: House) -> None:
     url = f"http://127.0.0.1:{house.base + OFFSETS['management']}/v1/freeze"
     keyed = {"Authorization": f"Bearer {house.tokens['operator']}", "Idempotency-Key": fresh_key()}
     for headers, refused in (({"Host": "evil.example"}, 421), ({"Origin": "http://evil.example"}, 403), ({}, 200)):
@@ -281,7 +281,7 @@ async def test_a_right_token_under_a_foreign_name_changes_nothing(house: House) 
         assert reply.status == 403
 
 
-async def test_who_was_refused_is_on_the_trail_for_whom_it_concerns(
+async def test_rejected_requests_appear_in_the_audit_log_within_scope(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(refusals, "SUMMARY_INTERVAL_S", 0.05)
@@ -324,7 +324,7 @@ WRONG = {
 
 
 @pytest.mark.slow
-async def test_c81_every_wrong_bearer_is_answered_alike_on_every_path(
+async def test_c81_every_invalid_token_gets_the_same_response_on_every_path(
     house: House, capfd: pytest.CaptureFixture[str]
 ) -> None:
     bodies = set()
@@ -345,7 +345,7 @@ async def test_c81_every_wrong_bearer_is_answered_alike_on_every_path(
     assert not [each for each in (MARK.decode(), right.decode()[-16:]) if each in printed]
 
 
-async def test_c84_only_a_definition_and_a_backup_hold_what_people_wrote_into_schedules(house: House) -> None:
+async def test_c84_only_definitions_and_backups_expose_schedule_content(house: House) -> None:
     showing = set()
     for listener, method, path, access in rows():
         if method == "GET" and access.roles & {"operator", "viewer"}:
@@ -356,7 +356,7 @@ async def test_c84_only_a_definition_and_a_backup_hold_what_people_wrote_into_sc
     assert showing == {"/v1/schedules/{namespace}/{name}", "/v1/backup"}
 
 
-async def test_a_worker_is_given_work_of_its_namespaces_and_pools_alone(house: House) -> None:
+async def test_a_worker_gets_work_only_from_its_namespaces_and_pools(house: House) -> None:
     poll = {"epoch": 0, "slots": 4, "held": []}
     (claim,) = (await house.say("/v1/poll", f"worker-{BOUND}", 1, wait_s=5.0, **poll))["claims"]
     assert claim["binding"]["run_id"] == house.runs[MINE]
@@ -367,7 +367,7 @@ async def test_a_worker_is_given_work_of_its_namespaces_and_pools_alone(house: H
         assert answer["kind"] == kind, worker
 
 
-async def test_standard_input_may_what_the_table_says() -> None:
+async def test_stdin_access_matches_the_authorization_table() -> None:
     voter, _ = cluster()
     refused: list[Refusal] = []
     end = StdinHandler(voter.management, Authenticator([]), refused.append)
@@ -377,7 +377,7 @@ async def test_standard_input_may_what_the_table_says() -> None:
     assert set(refused) == {Refusal("local stdin", "standard input", "management")}
 
 
-def test_the_table_knows_no_other_role() -> None:
+def test_the_authorization_table_lists_only_known_roles() -> None:
     assert {role for *_, access in rows() for role in access.roles} == set(ROLES)
 
 

@@ -53,9 +53,7 @@ def worker_file(folder: Path, url: str) -> Path:
 
 
 @pytest.mark.usefixtures("_fresh_log")
-async def test_it_says_what_it_offers_to_whom_and_when_contact_is_lost_and_found(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_startup_and_contact_changes_are_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     answers, asked = True, asyncio.Event()
 
     async def poll(_: web.BaseRequest) -> web.StreamResponse:
@@ -92,7 +90,7 @@ async def test_it_says_what_it_offers_to_whom_and_when_contact_is_lost_and_found
 
 
 @pytest.mark.slow
-def test_a_program_without_a_log_of_its_own_says_it_on_standard_error(tmp_path: Path) -> None:
+def test_an_application_without_logging_gets_logs_on_stderr(tmp_path: Path) -> None:
     file = worker_file(tmp_path, "http://127.0.0.1:9")
     program = f"""if True:
         import asyncio, logging, fencepost

@@ -25,7 +25,7 @@ def limits(monkeypatch: pytest.MonkeyPatch) -> Limits:
     return found
 
 
-def test_the_soft_limit_is_raised_as_far_as_the_slots_need_it(limits: Limits) -> None:
+def test_the_soft_limit_is_raised_to_fit_the_slots(limits: Limits) -> None:
     host_limits.ensure_limits(Places(4), KINDS)
     assert limits[resource.RLIMIT_NOFILE] == (1024, 4096)
     host_limits.ensure_limits(Places(1000), KINDS)
@@ -48,7 +48,7 @@ def set_tasks(_: Limits, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("narrow", "raised"), [(set_files, "LimitNOFILE="), (set_processes, "LimitNPROC="), (set_tasks, "TasksMax=")]
 )
-def test_slots_that_a_hard_limit_cannot_bear_are_refused(
+def test_slots_beyond_the_hard_limit_are_rejected(
     limits: Limits,
     monkeypatch: pytest.MonkeyPatch,
     narrow: Callable[[Limits, pytest.MonkeyPatch], None],
@@ -60,7 +60,7 @@ def test_slots_that_a_hard_limit_cannot_bear_are_refused(
         host_limits.ensure_limits(Places(200), KINDS)
 
 
-def test_a_worker_for_webhooks_alone_needs_no_processes(limits: Limits, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_webhook_only_worker_needs_no_process_limit(limits: Limits, monkeypatch: pytest.MonkeyPatch) -> None:
     set_processes(limits, monkeypatch)
     set_tasks(limits, monkeypatch)
     host_limits.ensure_limits(Places(200), ("webhook",))
@@ -69,7 +69,7 @@ def test_a_worker_for_webhooks_alone_needs_no_processes(limits: Limits, monkeypa
         host_limits.ensure_limits(Places(200), ("webhook",))
 
 
-def test_users_that_no_command_could_run_as_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unusable_command_users_are_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
     host_limits.check_users({"nobody"})
     with pytest.raises(Unfit, match="users lists no-such-user, but there is no such user"):
@@ -80,7 +80,7 @@ def test_users_that_no_command_could_run_as_are_refused(monkeypatch: pytest.Monk
         host_limits.check_users({"nobody"})
 
 
-def test_the_limit_of_the_control_group_counts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_the_cgroup_limit_is_checked(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     lines = Path("/proc/self/cgroup").read_text().splitlines()
     _, controllers, path = next(line.split(":", 2) for line in lines if line.split(":")[1] in {"", "pids"})
     place = tmp_path / controllers / path.lstrip("/")

@@ -86,7 +86,7 @@ def with_run(voter: Voter, state: str = "Unknown") -> None:
 
 
 @pytest.mark.parametrize("line", ["trigger demo/tick --wait", "rerun r1 --wait", "apply -f -"])
-async def test_what_only_a_shell_can_do_is_refused_before_anything_changes(line: str) -> None:
+async def test_shell_only_options_are_rejected_before_any_change(line: str) -> None:
     voter, _ = cluster()
     answer = await said(voter, line)
     assert answer.certainty == "not_done"
@@ -94,7 +94,7 @@ async def test_what_only_a_shell_can_do_is_refused_before_anything_changes(line:
     assert voter.owner.ops == []
 
 
-async def test_each_change_becomes_its_op_under_the_name_of_standard_input() -> None:
+async def test_each_change_becomes_an_op_attributed_to_stdin() -> None:
     voter, _ = cluster()
     schedule = '{"namespace": "demo", "name": "tick", "every_s": 60, "command": {"argv": ["true"]}}'
     for line in (
@@ -136,7 +136,7 @@ async def test_the_same_key_is_the_same_operation_as_it_would_be_over_http() -> 
     assert over_lines == over_http
 
 
-async def test_a_change_that_is_repeated_without_its_credential_is_not_done_again() -> None:
+async def test_a_repeat_without_the_credential_is_still_deduplicated() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 2)
     first = await said(owner, f"trigger demo/tick --key {KEY} --config {OPERATOR}")
@@ -161,7 +161,7 @@ async def test_attestation_takes_a_recovery_credential_and_the_row_that_was_read
     assert (op.attester, op.statement, op.evidence) == ("Rita", "host is off", "ticket 7")
 
 
-async def test_all_of_a_lost_incarnation_is_attested_as_it_was_read_and_repeated_as_it_was_said() -> None:
+async def test_bulk_attestation_binds_the_listed_rows_and_repeats_identically() -> None:
     voter, _ = cluster()
     with_run(voter)
     insert_run(voter.db, "r2", spec(), 60_000, "Unknown")
@@ -196,7 +196,7 @@ async def test_all_of_a_lost_incarnation_is_attested_as_it_was_read_and_repeated
         (" --config old.toml", "does not recognize the credential"),
     ],
 )
-async def test_nobody_else_may_attest(more: str, why: str) -> None:
+async def test_attest_is_rejected_without_a_recovery_credential(more: str, why: str) -> None:
     voter, _ = cluster()
     with_run(voter)
     answer = await said(voter, ATTEST + more)
@@ -223,7 +223,7 @@ async def test_no_token_is_in_an_answer() -> None:
     assert not [token for token in (*TOKENS.values(), b"old-token") if token.decode() in str(answers)]
 
 
-async def test_a_credential_of_one_namespace_sees_and_touches_no_other() -> None:
+async def test_a_namespace_scoped_credential_cannot_access_other_namespaces() -> None:
     voter, _ = cluster()
     insert_schedule(voter.db, spec("other"))
     insert_run(voter.db, "r1", spec("other"), 0)
@@ -234,7 +234,7 @@ async def test_a_credential_of_one_namespace_sees_and_touches_no_other() -> None
     assert voter.owner.ops == []
 
 
-async def test_reads_are_answered_in_the_forms_of_http() -> None:
+async def test_reads_return_the_same_json_as_http() -> None:
     voter, _ = cluster()
     with_run(voter)
     status = await said(voter, "status")
@@ -258,7 +258,7 @@ async def test_reads_are_answered_in_the_forms_of_http() -> None:
     ]
 
 
-async def test_a_run_goes_by_its_last_digits_here_too() -> None:
+async def test_a_run_can_be_named_by_its_short_id() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     run_id = (await said(owner, "trigger demo/tick")).answer["run_id"]  # type: ignore[index]
@@ -269,7 +269,7 @@ async def test_a_run_goes_by_its_last_digits_here_too() -> None:
     assert (done.certainty, done.answer) == ("done", {"run_id": run_id, "state": "Cancelled", "again": False})
 
 
-async def test_a_list_that_goes_on_says_how_to_ask_for_the_rest() -> None:
+async def test_a_truncated_list_includes_the_next_page_request() -> None:
     voter, _ = cluster()
     row = spec()
     insert_schedule(voter.db, row)
@@ -286,7 +286,7 @@ async def test_a_list_that_goes_on_says_how_to_ask_for_the_rest() -> None:
     assert (await said(voter, '{"command": "runs", "limit": 50}')).more is None
 
 
-async def test_the_trail_goes_on_and_other_lists_come_whole() -> None:
+async def test_the_audit_log_is_paged_and_other_lists_are_complete() -> None:
     voter, _ = cluster()
     for n, name in enumerate(("one", "two")):
         row = spec(name=name)
@@ -300,7 +300,7 @@ async def test_the_trail_goes_on_and_other_lists_come_whole() -> None:
     assert [len(_rows(await said(voter, word))) for word in ("schedules", "unknown")] == [2, 2]
 
 
-async def test_a_refusal_tells_what_is_so() -> None:
+async def test_a_refusal_includes_the_problem_details() -> None:
     voter, _ = cluster()
     listed = [{"run_id": "r1", "attempt": 1, "row_revision": 13}]
     voter.owner.answer = OpResult("refused", "list_changed", detail={"attempts": listed})
@@ -311,7 +311,7 @@ async def test_a_refusal_tells_what_is_so() -> None:
     assert (answer.problem["reason"], answer.problem["attempts"]) == ("list_changed", listed)
 
 
-async def test_a_line_without_a_credential_is_not_passed_on_to_the_owner() -> None:
+async def test_a_line_without_a_credential_is_not_relayed_to_the_owner() -> None:
     owner, follower = cluster()
     with_run(follower)
     change = await said(follower, "cancel r1")
@@ -325,7 +325,7 @@ async def test_a_line_without_a_credential_is_not_passed_on_to_the_owner() -> No
     assert owner.owner.ops == []
 
 
-async def test_a_line_with_a_credential_is_passed_on_as_over_http() -> None:
+async def test_a_line_with_a_credential_is_relayed_as_over_http() -> None:
     owner, follower = cluster()
     with_run(owner)
     answer = await said(follower, f"cancel r1 --config {OPERATOR}")
@@ -337,7 +337,7 @@ async def test_a_line_with_a_credential_is_passed_on_as_over_http() -> None:
     assert follower.owner.ops == []
 
 
-async def test_three_endings_are_never_mixed_and_what_may_be_repeated_says_how() -> None:
+async def test_done_not_done_and_unknown_are_distinct_and_include_repeat_advice() -> None:
     voter, follower = cluster()
     with_run(voter)
     voter.owner.answer = OpResult("refused", "terminal", detail={"state": "Succeeded"})
@@ -361,7 +361,7 @@ async def test_three_endings_are_never_mixed_and_what_may_be_repeated_says_how()
     assert lost.certainty == "unknown"
 
 
-async def test_an_attestation_is_repeated_about_the_row_that_it_was_about() -> None:
+async def test_a_repeated_attestation_keeps_its_row_revision() -> None:
     voter, _ = cluster()
     with_run(voter)
     voter.owner.answer = OutcomeUnknown()
@@ -374,7 +374,7 @@ async def test_an_attestation_is_repeated_about_the_row_that_it_was_about() -> N
     assert first == again
 
 
-async def test_a_line_in_trouble_is_answered_and_nothing_of_it_is_done() -> None:
+async def test_a_defective_line_is_answered_as_not_done() -> None:
     voter, _ = cluster()
     for trouble in LineDefect:
         desk = LineCommands(
@@ -385,7 +385,7 @@ async def test_a_line_in_trouble_is_answered_and_nothing_of_it_is_done() -> None
     assert voter.owner.ops == []
 
 
-async def test_a_body_that_cannot_be_sent_is_refused_in_words() -> None:
+async def test_an_unsendable_body_is_rejected_with_a_message() -> None:
     voter, _ = cluster()
     for body in ("1e400", "[" * 900 + "]" * 900, str(10**30), '[{"namespace": 1}]'):
         answer = await said(voter, f'{{"command": "apply", "schedules": [{body}]}}')
@@ -404,11 +404,11 @@ async def test_a_body_that_cannot_be_sent_is_refused_in_words() -> None:
         "restore b c --attester Olga --statement gone --evidence seen",
     ],
 )
-async def test_what_needs_no_voter_is_for_a_shell(line: str) -> None:
+async def test_offline_commands_are_shell_only(line: str) -> None:
     assert "a shell" in detail(await said(cluster()[0], line))
 
 
-def test_local_stdin_may_what_the_design_says() -> None:
+def test_local_stdin_permissions_match_the_design() -> None:
     not_open = {path for (_, path), access in MANAGEMENT.items() if not access.stdin}
     handing_out = {f"/v1/credentials/{what}" for what in ("add", "rotate", "revoke")}
     attesting = {"/v1/attest", "/v1/attest/incarnation"}
@@ -416,13 +416,13 @@ def test_local_stdin_may_what_the_design_says() -> None:
 
 
 @pytest.mark.parametrize("line", ["worker add web3", "backup --into folder"])
-async def test_what_is_secret_is_given_out_in_a_shell_alone(line: str) -> None:
+async def test_commands_that_output_secrets_are_shell_only(line: str) -> None:
     voter, _ = cluster()
     assert "a shell" in detail(await said(voter, line))
     assert voter.owner.ops == []
 
 
-async def test_a_voters_disk_is_replaced_with_a_credential_alone() -> None:
+async def test_voter_replace_requires_a_credential() -> None:
     voter, _ = cluster()
     assert "--config FILE" in detail(await said(voter, "voter replace node2"))
     assert voter.node.replaced == []
@@ -435,7 +435,7 @@ def _rows(answer: LineResponse) -> list[dict[str, Any]]:
     return answer.answer
 
 
-def test_the_refusal_of_one_voter_is_no_part_of_what_another_one_answers() -> None:
+def test_one_voters_refusal_does_not_leak_into_another_voters_response() -> None:
     busy = Response(503, {}, b'{"detail": "no owner", "certainty": "not_done"}')
 
     def lost(*_: object) -> Response:

@@ -34,7 +34,7 @@ def test_any_bytes_in_any_chunks_are_the_same_lines(whole: bytes, cuts: list[int
     assert [line.defect for line in lines[len(ended) :]] == ([LineDefect.CUT_OFF] if half else [])
 
 
-def test_a_line_of_ten_mebibytes_is_one_line_and_its_end_is_where_the_next_begins() -> None:
+def test_a_ten_mebibyte_line_does_not_disturb_the_next_line() -> None:
     splitter = LineSplitter()
     lines = []
     for _ in range(160):
@@ -45,10 +45,10 @@ def test_a_line_of_ten_mebibytes_is_one_line_and_its_end_is_where_the_next_begin
     assert lines[1].raw == b"status"
 
 
-def test_a_line_of_exactly_the_most_is_whole() -> None:
+def test_a_line_of_exactly_the_limit_is_complete() -> None:
     assert [line.defect for line in parted([b"123456789\n1234567890\n"], 9)] == [None, LineDefect.TOO_LONG]
 
 
-def test_blank_lines_count_and_ask_nothing() -> None:
+def test_blank_lines_are_numbered_but_skipped() -> None:
     lines = parted([b"\n \t\r\nstatus\n"], 100)
     assert [(line.number, line.is_blank) for line in lines] == [(1, True), (2, True), (3, False)]

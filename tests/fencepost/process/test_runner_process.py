@@ -37,14 +37,14 @@ async def said(looks: int, clock: FakeClock) -> list[dict[str, object]]:
     return [dict(each) for each in logs]
 
 
-async def test_a_voter_that_sees_no_leader_says_once_whom_it_lacks() -> None:
+async def test_a_leaderless_voter_logs_its_unconnected_peers_once() -> None:
     (line,) = await said(4, FakeClock([0.0, 1.0, LEADERLESS_S]))
     assert (line["event"], line["log_level"]) == ("no leader seen", "warning")
     assert (line["connected"], line["not_connected"]) == (["node2"], ["node3"])
     assert "first election of a new cluster needs all its voters" in str(line["hint"])
 
 
-async def test_a_leader_that_is_seen_soon_is_no_reason_for_a_line() -> None:
+async def test_a_short_leaderless_period_is_not_logged() -> None:
     assert await said(2, FakeClock([0.0, 1.0, LEADERLESS_S - 0.1])) == []
 
 

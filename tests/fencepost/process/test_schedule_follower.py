@@ -58,18 +58,18 @@ class Voter:
         )
 
 
-def test_what_left_the_file_is_disabled_once() -> None:
+def test_a_schedule_removed_from_the_file_is_disabled_once() -> None:
     assert plan_toggles({"a/one"}, {"a/two", "a/three"}, (), {"a/one": True, "a/two": True, "a/three": False}) == (
         ["a/two"],
         [],
     )
 
 
-def test_what_was_never_in_the_file_is_left_alone() -> None:
+def test_a_schedule_that_was_never_in_the_file_is_left_alone() -> None:
     assert plan_toggles({"a/one"}, {"a/one"}, (), {"a/one": True, "b/applied": True}) == ([], [])
 
 
-def test_what_came_back_is_enabled_and_what_a_person_disabled_is_left_alone() -> None:
+def test_a_restored_schedule_is_enabled_unless_a_user_disabled_it() -> None:
     on_record = {"a/one": False, "a/two": False}
     assert plan_toggles({"a/one", "a/two"}, {"a/two"}, (), on_record) == ([], ["a/one"])
 
@@ -82,13 +82,13 @@ def test_what_came_back_is_enabled_and_what_a_person_disabled_is_left_alone() ->
         ("not_started", None, "Failed (not_started)"),
     ],
 )
-def test_a_failure_says_what_it_was(reason: str, exit_code: int | None, says: str) -> None:
+def test_a_failure_is_reported_with_its_cause(reason: str, exit_code: int | None, says: str) -> None:
     row = {"namespace": "a", "schedule": "one", "state": "Failed", "reason": reason, "triggered_at": None}
     row |= {"scheduled_for": "2026-01-01T00:00:00Z", "attempts": [{"exit_code": exit_code}]}
     assert format_run(build(RunForm, row)).endswith(f"  a/one {says}")
 
 
-def test_what_no_program_can_be_called_for_is_told_once_and_again_after_it_was_well(tmp_path: Path) -> None:
+def test_an_unrunnable_schedule_is_reported_once_per_episode(tmp_path: Path) -> None:
     said: list[str] = []
     missing = [{"name": "a/one", "says": "no worker has the task close"}]
     script = [responds(StatusForm, {"uncalled": each}) for each in (None, missing, missing, [], missing)]
@@ -102,7 +102,7 @@ def test_what_no_program_can_be_called_for_is_told_once_and_again_after_it_was_w
     assert said == ["a/one cannot run: no worker has the task close"] * 2
 
 
-def test_a_run_of_an_earlier_instant_is_told_of_once_it_has_ended(tmp_path: Path) -> None:
+def test_a_backfilled_run_is_reported_when_it_finishes(tmp_path: Path) -> None:
     """It was caught up or backfilled, so that no list of what was planned since the start has it."""
     said: list[str] = []
     event = {"run_id": "r1", "at": "1970-01-01T00:00:07.000000Z"}
@@ -138,7 +138,7 @@ def test_a_run_of_an_earlier_instant_is_told_of_once_it_has_ended(tmp_path: Path
 
 
 @pytest.mark.parametrize("dies_at", ["/v1/apply", "/v1/schedules", "/v1/notify", "/v1/disable"])
-def test_what_leaves_the_file_is_disabled_wherever_the_process_died(tmp_path: Path, dies_at: str) -> None:
+def test_a_removed_schedule_is_disabled_despite_a_crash_at_any_point(tmp_path: Path, dies_at: str) -> None:
     file, voter = tmp_path / "schedules.toml", Voter({"a/zero": True})
     (tmp_path / "followed").write_text("a/zero")
     file.write_text(SCHEDULE)
@@ -151,7 +151,7 @@ def test_what_leaves_the_file_is_disabled_wherever_the_process_died(tmp_path: Pa
     assert voter.enabled == {"a/zero": False, "a/one": False, "a/two": True}
 
 
-def test_what_came_back_is_enabled_although_the_process_died_before_that(tmp_path: Path) -> None:
+def test_a_restored_schedule_is_enabled_despite_a_crash(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(SCHEDULE)
     voter = Voter({"a/one": False}, dies_at="/v1/enable")
     with pytest.raises(Killed):
@@ -162,7 +162,7 @@ def test_what_came_back_is_enabled_although_the_process_died_before_that(tmp_pat
     assert voter.enabled == {"a/one": True}
 
 
-def test_a_refused_apply_makes_nothing_the_files_own(tmp_path: Path) -> None:
+def test_a_rejected_apply_does_not_adopt_its_schedules(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(SCHEDULE)
     voter = Voter({"a/one": True}, refuses="/v1/apply")
     voter.follower(tmp_path).apply_if_changed()
@@ -172,7 +172,7 @@ def test_a_refused_apply_makes_nothing_the_files_own(tmp_path: Path) -> None:
     assert voter.enabled == {"a/one": True, "a/two": True}
 
 
-def test_a_file_that_the_voter_could_not_take_is_offered_again(tmp_path: Path) -> None:
+def test_a_file_that_the_voter_could_not_accept_is_retried(tmp_path: Path) -> None:
     file, said = tmp_path / "schedules.toml", list[str]()
     file.write_text(SCHEDULE)
     created = responds(Applied, {"schedules": [{"namespace": "a", "name": "one", "outcome": "created"}]})

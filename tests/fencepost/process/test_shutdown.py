@@ -48,7 +48,7 @@ def line(found: subprocess.Popen[str]) -> str:
     [("await asyncio.sleep(60)", signal.SIGINT), ("while True: pass", signal.SIGTERM)],
     ids=["waiting for work to end", "wedged, so that no event is handled any more"],
 )
-def test_the_second_signal_is_a_crash(then: str, second: signal.Signals) -> None:
+def test_a_second_signal_exits_immediately(then: str, second: signal.Signals) -> None:
     with process(then) as found:
         assert line(found) == "ready"
         found.send_signal(signal.SIGTERM)
@@ -59,7 +59,7 @@ def test_the_second_signal_is_a_crash(then: str, second: signal.Signals) -> None
         assert json.loads(said)["why"] == f"{second.name} while stopping"
 
 
-def test_after_one_signal_it_ends_by_itself() -> None:
+def test_one_signal_shuts_down_gracefully() -> None:
     with process("pass") as found:
         assert line(found) == "ready"
         found.send_signal(signal.SIGINT)

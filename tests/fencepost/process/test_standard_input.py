@@ -78,7 +78,7 @@ LINES = st.lists(
 @settings(max_examples=40)
 @given(LINES, st.lists(st.integers(min_value=1, max_value=40)))
 @pytest.mark.slow
-def test_whatever_comes_in_every_line_has_its_one_answer_in_order(whole: bytes, cuts: list[int]) -> None:
+def test_every_input_line_gets_one_answer_in_order(whole: bytes, cuts: list[int]) -> None:
     chunks, rest = [], whole
     for size in cuts:
         if rest[:size]:
@@ -99,7 +99,7 @@ def test_whatever_comes_in_every_line_has_its_one_answer_in_order(whole: bytes, 
         assert said[-1]["certainty"] == "not_done"
 
 
-async def test_c86_garbage_a_huge_line_and_an_end_in_mid_line_do_nothing_and_the_next_line_is_as_good_as_ever() -> None:
+async def test_c86_garbage_huge_and_truncated_lines_do_not_affect_the_next_line() -> None:
     voter, _ = cluster()
     ends = FakeEnds(
         b'{"command": "cancel", \n"run": "r1"}\n',  # one object on two lines
@@ -127,7 +127,7 @@ async def test_a_terminal_gets_text_for_plain_words_and_json_for_json() -> None:
     assert json.loads(as_json)["command"] == "status"
 
 
-async def test_what_goes_elsewhere_is_one_json_object_a_line_with_the_text_in_it_for_plain_words() -> None:
+async def test_piped_output_is_one_json_object_per_line() -> None:
     ends = FakeEnds(b'status\n{"command": "status"}\n')
     await shell(ends).run()
     plain, as_json = answers(ends)
@@ -136,7 +136,7 @@ async def test_what_goes_elsewhere_is_one_json_object_a_line_with_the_text_in_it
     assert "text" not in as_json
 
 
-async def test_once_held_it_begins_no_further_line() -> None:
+async def test_no_new_line_is_started_after_stop_accepting() -> None:
     voter, _ = cluster()
     ends = FakeEnds(b"cancel r1\ncancel r2\n")
     stdin = shell(ends, voter)
@@ -150,7 +150,7 @@ async def test_once_held_it_begins_no_further_line() -> None:
     assert len(voter.owner.ops) == 1
 
 
-async def test_a_command_that_is_broken_off_is_answered_as_unknown_with_its_key() -> None:
+async def test_an_interrupted_command_is_answered_as_unknown_with_its_key() -> None:
     owner = StuckOwner()
     voter, _ = cluster(first=owner)
     ends = FakeEnds(b"cancel r1\nstatus\n")
@@ -164,7 +164,7 @@ async def test_a_command_that_is_broken_off_is_answered_as_unknown_with_its_key(
     assert said["repeat"] == {"key": said["key"]}
 
 
-async def test_output_that_takes_nothing_holds_up_the_next_lines_and_nothing_else(
+async def test_blocked_output_delays_only_later_lines(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(standard_input, "SLOW_S", 0.0)
@@ -189,7 +189,7 @@ async def test_output_that_takes_nothing_holds_up_the_next_lines_and_nothing_els
     assert [each["line"] for each in answers(ends)] == [1, 2]
 
 
-async def test_output_that_is_gone_ends_the_commands_and_what_was_done_is_in_the_log_with_its_key() -> None:
+async def test_closed_output_stops_commands_and_logs_the_last_key() -> None:
     voter, _ = cluster()
     ends = FakeEnds(b"cancel r1\ncancel r2\n")
 
@@ -207,7 +207,7 @@ async def test_output_that_is_gone_ends_the_commands_and_what_was_done_is_in_the
     )
 
 
-async def test_input_that_fails_ends_the_commands_alone() -> None:
+async def test_an_input_error_stops_only_the_command_reader() -> None:
     ends = FakeEnds()
 
     async def broken() -> bytes:
@@ -219,7 +219,7 @@ async def test_input_that_fails_ends_the_commands_alone() -> None:
     assert logs[-1]["why"] == "Is a directory"
 
 
-async def test_a_fault_in_one_command_is_its_own_answer_and_the_next_line_goes_on() -> None:
+async def test_an_exception_in_one_command_does_not_affect_the_next() -> None:
     voter, _ = cluster()
     voter.owner.answer = RuntimeError("s3cret")
     ends = FakeEnds(b"cancel r1\nstatus\n")
@@ -230,7 +230,7 @@ async def test_a_fault_in_one_command_is_its_own_answer_and_the_next_line_goes_o
     assert "s3cret" not in str(logs) + str(failed)
 
 
-async def test_a_fail_stop_is_answered_by_nobody() -> None:
+async def test_a_fail_stop_propagates_without_a_response() -> None:
     voter, _ = cluster()
     voter.owner.answer = FailStop("the disk is gone")
     ends = FakeEnds(b"cancel r1\n")
@@ -239,7 +239,7 @@ async def test_a_fail_stop_is_answered_by_nobody() -> None:
     assert ends.written == []
 
 
-async def test_an_owner_of_another_version_is_shown_as_it_answers() -> None:
+async def test_a_response_in_an_unknown_format_is_passed_through() -> None:
     voter, _ = cluster()
     voter.node.read = _other_form
     ends = FakeEnds(b'runs\nruns --json\n{"command": "runs"}\n', is_terminal=True)

@@ -58,7 +58,7 @@ async def test_a_folder_cannot_be_read(tmp_path: Path) -> None:
     os.close(folder)
 
 
-async def test_a_full_pipe_holds_up_nobody_else_and_takes_all_once_it_is_read(pipe: tuple[int, int]) -> None:
+async def test_a_full_pipe_does_not_block_the_loop_and_loses_nothing(pipe: tuple[int, int]) -> None:
     source, sink = pipe
     os.set_blocking(sink, False)  # as another process that shares it may do
     text = os.urandom(300_000)
@@ -70,14 +70,14 @@ async def test_a_full_pipe_holds_up_nobody_else_and_takes_all_once_it_is_read(pi
     assert read == text
 
 
-async def test_a_pipe_without_a_reader_says_so(pipe: tuple[int, int]) -> None:
+async def test_a_pipe_without_a_reader_is_reported(pipe: tuple[int, int]) -> None:
     source, sink = pipe
     os.close(source)
     with pytest.raises(BrokenPipeError):
         await streams(-1, sink).write(b"x")
 
 
-async def test_input_that_nobody_writes_can_be_left_alone(pipe: tuple[int, int]) -> None:
+async def test_a_blocked_read_does_not_prevent_exit(pipe: tuple[int, int]) -> None:
     source, sink = pipe
     thread = DaemonThread("test-waits")
     waiting = StandardStreams(source, -1, is_terminal=False, reader=thread, writer=WRITING)
@@ -127,7 +127,7 @@ def test_the_null_device_and_closed_ends_take_no_commands() -> None:
 
 
 @pytest.mark.processes
-def test_a_job_in_the_background_of_its_terminal_waits_for_its_turn_and_is_not_stopped(tmp_path: Path) -> None:
+def test_a_background_job_waits_for_the_terminal_without_being_stopped(tmp_path: Path) -> None:
     """The shell leads a session of its own, takes the terminal as the first that it opens, and has a job of ours."""
     # What it says is told apart from the terminal's echo, whatever else is said in between.
     answers = PROGRAM.replace("ends.write(await", "ends.write(b'it read ' + await")

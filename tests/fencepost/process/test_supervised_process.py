@@ -16,7 +16,7 @@ def kept(folder: Path, script: str, said: list[str], life_s: float) -> Supervise
     return SupervisedProcess("worker", line, folder / "log", said.append, lambda: next(looks) * life_s)
 
 
-def test_one_that_ends_right_after_each_start_is_given_up_with_its_reason(tmp_path: Path) -> None:
+def test_a_crash_loop_is_given_up_with_its_reason(tmp_path: Path) -> None:
     said = list[str]()
     process = kept(tmp_path, "exit 4", said, 0.0)
     with pytest.raises(Failure, match=r"worker exited with code 4; its log is .*/log"):
@@ -25,7 +25,7 @@ def test_one_that_ends_right_after_each_start_is_given_up_with_its_reason(tmp_pa
     assert all("worker exited with code 4, and was restarted" in each for each in said)
 
 
-def test_one_that_says_at_once_why_it_cannot_run_is_not_started_again(tmp_path: Path) -> None:
+def test_a_process_that_reports_a_startup_error_is_not_restarted(tmp_path: Path) -> None:
     said = list[str]()
     process = kept(tmp_path, "echo 'fencepost: the folder is in use' >&2; exit 1", said, 0.0)
     with pytest.raises(Failure, match="exited with code 1: the folder is in use"):
@@ -33,7 +33,7 @@ def test_one_that_says_at_once_why_it_cannot_run_is_not_started_again(tmp_path: 
     assert said == []
 
 
-def test_one_that_lived_a_while_is_always_started_again(tmp_path: Path) -> None:
+def test_a_process_that_ran_for_a_while_is_always_restarted(tmp_path: Path) -> None:
     said = list[str]()
     process = kept(tmp_path, "kill -9 $$", said, MIN_UPTIME_S)
     wait_for("many lives", lambda: process.restart_if_exited() or len(said) > 5)

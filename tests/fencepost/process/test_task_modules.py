@@ -37,7 +37,7 @@ def test_tasks_come_from_named_modules_and_from_installed_programs(
     assert {"named.jobs", "installed.jobs"} <= discover_tasks(["named_jobs"]).keys()
 
 
-def test_a_module_that_cannot_be_imported_is_said_in_one_line(folder: Path) -> None:
+def test_an_import_failure_is_reported_in_one_line(folder: Path) -> None:
     (folder / "broken_jobs.py").write_text("1 / 0")
     for name, why in (("absent_jobs", "No module named"), ("broken_jobs", "ZeroDivisionError")):
         with pytest.raises(InputError, match=f"--tasks {name} cannot be imported: .*{why}") as told:

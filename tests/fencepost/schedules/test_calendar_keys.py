@@ -47,7 +47,7 @@ def written(folder: Path, text: str, **files: str) -> Path:
     return path
 
 
-def test_the_whole_calendar_as_the_body_that_the_voter_reads(tmp_path: Path) -> None:
+def test_all_calendar_keys_load_into_the_request_body(tmp_path: Path) -> None:
     (tmp_path / "lists").mkdir()
     (tmp_path / "lists" / "holidays.toml").write_text('dates = [\n  "2026-12-24..2026-12-26",\n]\n')
     body = load_schedules(written(tmp_path, WHOLE))
@@ -115,7 +115,7 @@ def test_the_whole_calendar_as_the_body_that_the_voter_reads(tmp_path: Path) -> 
         ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "broken.toml"', "8: calendar de: file: "),
     ],
 )  # fmt: skip
-def test_an_error_says_file_line_schedule_key_and_what_is_right(tmp_path: Path, rest: str, words: str) -> None:
+def test_an_error_names_file_line_schedule_key_and_fix(tmp_path: Path, rest: str, words: str) -> None:
     path = written(tmp_path, HEAD + rest, broken="dates = [")
     with pytest.raises(InputError) as caught:
         load_schedules(path)
@@ -136,7 +136,7 @@ def test_a_mistake_in_a_list_of_dates_names_that_file_and_its_line(tmp_path: Pat
         load_schedules(path)
 
 
-def test_a_list_of_dates_stays_in_its_folder_and_is_a_plain_file_of_bounded_size(tmp_path: Path) -> None:
+def test_a_date_file_must_be_a_bounded_regular_file_inside_the_folder(tmp_path: Path) -> None:
     folder = tmp_path / "schedules"
     folder.mkdir()
     (tmp_path / "outside.toml").write_text("dates = []")
@@ -177,7 +177,7 @@ KEYS = (*(field.name for field in msgspec.structs.fields(ScheduleBody)), "every"
     st.one_of(st.none(), VALUES),
     st.one_of(st.none(), VALUES),
 )
-def test_whatever_a_file_says_is_a_body_or_one_printable_line(
+def test_any_file_yields_a_body_or_a_printable_one_line_error(
     tmp_path: Path, said: dict[str, str], dates: str | None, file: str | None
 ) -> None:
     lines = [f"{key} = {value}" for key, value in said.items() if key not in {"namespace", "name", "command"}]

@@ -26,7 +26,7 @@ def package(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("package")
-def test_what_it_writes_is_a_list_that_a_calendar_takes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_written_file_loads_as_a_calendar(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["calendar", "write", "DE", "--part", "BY", "--years", "2026..2027"]) == 0
     (tmp_path / "de.toml").write_text(capsys.readouterr().out)
     path = tmp_path / "schedules.toml"
@@ -53,14 +53,14 @@ def test_what_it_writes_is_a_list_that_a_calendar_takes(tmp_path: Path, capsys: 
         (["DE", "--years", "1969"], '--years "1969" is out of range'),
     ],
 )
-def test_what_cannot_be_meant_is_one_line(words: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_input_gives_a_one_line_error(words: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["calendar", "write", *words]) == 2
     err = capsys.readouterr().err
     assert said in err
     assert err.count("\n") == 1
 
 
-def test_without_the_package_it_says_what_to_install(
+def test_a_missing_holidays_package_gives_install_advice(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setitem(sys.modules, "holidays", None)

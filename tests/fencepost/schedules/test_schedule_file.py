@@ -44,7 +44,7 @@ def written(folder: Path, text: str) -> Path:
     return path
 
 
-def test_a_whole_file_as_the_body_that_the_voter_reads(tmp_path: Path) -> None:
+def test_a_complete_file_loads_into_the_request_body(tmp_path: Path) -> None:
     body = load_schedules(written(tmp_path, WHOLE))
     assert body.pools == (PoolBody("reports", 4),)
     assert body.schedules == (
@@ -149,7 +149,7 @@ def test_pools_alone_are_enough(tmp_path: Path) -> None:
         ("limit = 4", "limit = ", "3: Invalid value"),
     ],
 )  # fmt: skip
-def test_an_error_says_file_line_schedule_key_and_what_is_right(tmp_path: Path, old: str, new: str, words: str) -> None:
+def test_an_error_names_file_line_schedule_key_and_fix(tmp_path: Path, old: str, new: str, words: str) -> None:
     assert old in WHOLE
     path = written(tmp_path, WHOLE.replace(old, new, 1))
     with pytest.raises(InputError) as caught:
@@ -189,7 +189,7 @@ def test_a_key_at_the_end_of_an_entry_becomes_no_variable(tmp_path: Path, header
 
 
 @pytest.mark.parametrize("kind", ENTRIES)
-def test_every_error_about_a_key_ends_in_what_is_right(tmp_path: Path, kind: str) -> None:
+def test_no_key_error_ends_with_an_empty_suggestion(tmp_path: Path, kind: str) -> None:
     tables = (
         "call call.args catch_up command command.env command.env.X headers headers.X remote retry trigger url webhook"
     )
@@ -202,18 +202,18 @@ def test_every_error_about_a_key_ends_in_what_is_right(tmp_path: Path, kind: str
                 assert not line.endswith((" ", ":", ";")), line
 
 
-def test_a_file_that_names_nothing_is_a_mistake(tmp_path: Path) -> None:
+def test_an_empty_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(InputError, match="no definitions"):
         load_schedules(written(tmp_path, "# later\n"))
 
 
-def test_a_file_of_too_many_schedules_is_a_mistake(tmp_path: Path) -> None:
+def test_too_many_schedules_are_rejected(tmp_path: Path) -> None:
     one = "[[schedule]]\nnamespace = 'a'\nname = 'n{}'\nevery = '1s'\ncommand.argv = ['true']\n"
     with pytest.raises(InputError, match=r":5001: more than 1000 schedules"):
         load_schedules(written(tmp_path, "".join(one.format(i) for i in range(1_001))))
 
 
-def test_a_file_of_too_many_pools_is_a_mistake(tmp_path: Path) -> None:
+def test_too_many_pools_are_rejected(tmp_path: Path) -> None:
     one = "[[pool]]\nname = 'p{}'\nlimit = 1\n"
     with pytest.raises(InputError, match=r":301: more than 100 pools"):
         load_schedules(written(tmp_path, "".join(one.format(i) for i in range(101))))

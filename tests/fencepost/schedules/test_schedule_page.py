@@ -89,7 +89,7 @@ def test_there_are_examples() -> None:
 
 
 @pytest.mark.parametrize("heading", FORMS)
-def test_every_key_has_its_row_and_no_other(heading: str) -> None:
+def test_documented_keys_match_the_loader(heading: str) -> None:
     fields = msgspec.structs.fields(FORMS[heading])
     alternatives = {"argv", "shell"} if FORMS[heading] is CommandTarget else set()
     assert (
@@ -163,7 +163,7 @@ def test_the_defaults_and_examples_of_the_tables_are_right(tmp_path: Path, headi
             loaded({**without, **NEEDS.get(key, {}), key: example.strip("`")})
 
 
-def test_the_numbers_of_the_page_are_those_of_the_code() -> None:
+def test_documented_limits_match_the_code() -> None:
     assert toml_file.MAX_BYTES == 1 << 20
     assert "at most 1 MiB" in PAGE
     assert f"at most {MAX_SCHEDULES:,} schedules" in PAGE

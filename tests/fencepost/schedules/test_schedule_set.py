@@ -16,7 +16,7 @@ def files(folder: Path, *texts: str) -> list[Path]:
     return paths
 
 
-def test_files_are_one_body_in_their_order(tmp_path: Path) -> None:
+def test_files_are_merged_in_order(tmp_path: Path) -> None:
     same = CALENDAR.format("2026-12-25")
     body = load_schedule_files(files(tmp_path, ONE.format("b") + same, ONE.format("a") + same))
     assert [each.name for each in body.schedules] == ["b", "a"]
@@ -35,14 +35,14 @@ def test_files_are_one_body_in_their_order(tmp_path: Path) -> None:
         ('[[pool]]\nname = "p"\nlimit = 1\n', '[[pool]]\nname = "p"\nlimit = 1\n', "pool p"),
     ],
 )
-def test_two_files_cannot_claim_the_same_thing(tmp_path: Path, first: str, second: str, name: str) -> None:
+def test_a_name_defined_in_two_files_is_rejected(tmp_path: Path, first: str, second: str, name: str) -> None:
     paths = files(tmp_path, first, second)
     with pytest.raises(InputError) as caught:
         load_schedule_files(paths)
     assert caught.value.lines == (f"{paths[1]}: {name} is also defined in {paths[0]}; remove or rename one",)
 
 
-def test_all_that_is_wrong_in_any_file_is_said_at_once(tmp_path: Path) -> None:
+def test_errors_from_all_files_are_reported_together(tmp_path: Path) -> None:
     wrong = ONE.format("a").replace('every = "1m"', 'every = "1"\ntimezon = "UTC"') + ONE.format("B")
     paths = files(tmp_path, wrong, ONE.format("c"), ONE.format("c").replace("argv", "arg"))
     with pytest.raises(InputError) as caught:
@@ -56,7 +56,7 @@ def test_all_that_is_wrong_in_any_file_is_said_at_once(tmp_path: Path) -> None:
     assert 'did you mean "timezone"?' in caught.value.lines[1]
 
 
-def test_what_is_wrong_hides_nothing_and_invents_nothing(tmp_path: Path) -> None:
+def test_one_error_neither_hides_others_nor_causes_spurious_ones(tmp_path: Path) -> None:
     text = ONE.format("a").replace('every = "1m"', 'cron = "61 * * * *"\ntimezone = "Mars"')
     with pytest.raises(InputError) as caught:
         load_schedule_files(files(tmp_path, text))
@@ -69,9 +69,7 @@ def test_what_is_wrong_hides_nothing_and_invents_nothing(tmp_path: Path) -> None
     ("old", "new"),
     [('every = "1m"', 'evry = "1m"'), ("name =", "nme ="), ("command.", "comand."), ("every", 'at = ""\nevery')],
 )
-def test_a_wrong_key_hides_neither_a_wrong_zone_nor_a_name_that_stands_twice(
-    tmp_path: Path, old: str, new: str
-) -> None:
+def test_an_invalid_key_hides_neither_a_bad_zone_nor_a_duplicate_name(tmp_path: Path, old: str, new: str) -> None:
     text = ONE.format("a").replace(old, new) + 'timezone = "Mars"\n' + 2 * ONE.format("b")
     with pytest.raises(InputError) as caught:
         load_schedule_files(files(tmp_path, text))

@@ -68,7 +68,9 @@ def test_voters_trust_each_other_under_their_names_and_hosts(
     complete_handshake(caller, listener, meant)
 
 
-def test_a_voter_is_no_other_voter(tmp_path: Path, authority: tuple[bytes, bytes], now_ms: int) -> None:
+def test_a_certificate_for_another_voter_fails_hostname_verification(
+    tmp_path: Path, authority: tuple[bytes, bytes], now_ms: int
+) -> None:
     both = [issued(authority, name, now_ms=now_ms) for name in ("node1", "node2")]
     listener, caller = (
         context(tmp_path, purpose, authority[0], own)
@@ -78,7 +80,7 @@ def test_a_voter_is_no_other_voter(tmp_path: Path, authority: tuple[bytes, bytes
         complete_handshake(caller, listener, "node3")
 
 
-def test_a_worker_calls_and_never_answers_for_a_voter(
+def test_a_worker_certificate_is_valid_only_as_a_client(
     tmp_path: Path, authority: tuple[bytes, bytes], now_ms: int
 ) -> None:
     worker = issued(authority, "node1", "worker", now_ms=now_ms)
@@ -89,7 +91,7 @@ def test_a_worker_calls_and_never_answers_for_a_voter(
         complete_handshake(calling, context(tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], worker), "node1")
 
 
-def test_another_clusters_certificate_is_foreign(tmp_path: Path, authority: tuple[bytes, bytes], now_ms: int) -> None:
+def test_another_clusters_certificate_is_rejected(tmp_path: Path, authority: tuple[bytes, bytes], now_ms: int) -> None:
     stranger = Authority.create("a-cluster", now_ms=now_ms)
     listener = context(tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], issued(authority, "node1", now_ms=now_ms))
     caller = context(tmp_path, ssl.PROTOCOL_TLS_CLIENT, authority[0], issued(stranger, "node2", now_ms=now_ms))
@@ -98,7 +100,7 @@ def test_another_clusters_certificate_is_foreign(tmp_path: Path, authority: tupl
 
 
 @pytest.mark.parametrize("apart", [timedelta(hours=-23), timedelta(hours=23)])
-def test_clocks_may_be_hours_apart(
+def test_certificates_tolerate_hours_of_clock_skew(
     tmp_path: Path, authority: tuple[bytes, bytes], now_ms: int, apart: timedelta
 ) -> None:
     there_ms = now_ms + int(apart.total_seconds() * 1_000)
@@ -107,7 +109,7 @@ def test_clocks_may_be_hours_apart(
     complete_handshake(caller, listener, "node1")
 
 
-def test_a_certificate_tells_its_name_and_end() -> None:
+def test_a_certificate_exposes_its_name_and_expiry() -> None:
     authority = Authority.create("a-cluster", now_ms=NOW_MS)
     certificate, key = issued(authority, "worker1", "worker")
     ends_ms = NOW_MS + 365 * DAY_MS
@@ -116,7 +118,7 @@ def test_a_certificate_tells_its_name_and_end() -> None:
     assert names == [("a-cluster", "authority"), ("worker1", "worker")]
 
 
-def test_no_certificate_outlives_its_authority() -> None:
+def test_no_certificate_outlives_its_ca() -> None:
     authority = Authority.create("a-cluster", now_ms=NOW_MS)
     (own,) = parse_certificates(authority[0])
     certificate, _ = issued(authority, "node1", now_ms=own.ends_ms - DAY_MS)
@@ -133,7 +135,7 @@ def test_the_certificate_for_the_key_is_found_among_several() -> None:
     loaded.verify_directly_issued_by(x509.load_pem_x509_certificate(new[0]))
 
 
-def test_only_the_key_of_a_request_counts() -> None:
+def test_only_the_public_key_of_a_signing_request_is_used() -> None:
     authority = Authority.create("a-cluster", now_ms=NOW_MS)
     key = rsa.generate_private_key(65_537, 2_048)
     other_kind = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
@@ -146,7 +148,7 @@ def test_only_the_key_of_a_request_counts() -> None:
             Authority(*authority).issue(request, name="node1", role="voter", now_ms=NOW_MS, lifetime=LIFETIME)
 
 
-def test_an_authority_needs_a_key_and_its_certificate() -> None:
+def test_a_ca_needs_a_key_and_its_certificate() -> None:
     one, other = (Authority.create("a-cluster", now_ms=NOW_MS) for _ in range(2))
     with pytest.raises(CertificateError, match="does not match any CA certificate"):
         Authority(one[0], other[1])

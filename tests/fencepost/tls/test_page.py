@@ -23,7 +23,7 @@ def blocks(kind: str) -> list[str]:
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here: apt-get install openssl")
-def test_a_plain_cluster_gets_tls_by_hand(tmp_path: Path) -> None:
+def test_the_manual_tls_setup_works_on_a_plain_cluster(tmp_path: Path) -> None:
     folder = tmp_path / "c"
     init.create(folder, layout(), secret_generator())
     for block in blocks("sh")[:2]:

@@ -39,15 +39,13 @@ def ms(length: timedelta) -> int:
         (timedelta(days=-2), True),  # the clock was set back: others find that it is not valid yet
     ],
 )
-def test_it_is_renewed_in_the_first_third_of_its_life_or_after_a_clock_was_set_right(
-    passed: timedelta, due: bool
-) -> None:
+def test_renewal_is_due_after_a_third_of_the_lifetime_or_a_clock_correction(passed: timedelta, due: bool) -> None:
     issued_ms = 1_800_000_000_000
     certificate = Certificate("node1", "voter", issued_ms - ms(BACKDATE_BY), issued_ms + ms(LIFETIME))
     assert is_due(certificate, issued_ms + ms(passed)) is due
 
 
-async def test_a_voter_follows_its_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_voter_renews_its_certificate_after_a_clock_correction(monkeypatch: pytest.MonkeyPatch) -> None:
     """It starts with a clock of years ago, which is set right later."""
     monkeypatch.setattr(renewal, "CHECK_INTERVAL_S", 0.001)
     issuer, ahead_ms = ClusterCA(), [-3 * 365 * 86_400_000]
@@ -62,7 +60,7 @@ async def test_a_voter_follows_its_clock(monkeypatch: pytest.MonkeyPatch) -> Non
     await asyncio.wait([running])
 
 
-async def test_a_worker_keeps_what_it_is_given_for_its_next_start(tmp_path: Path) -> None:
+async def test_a_worker_saves_its_renewed_certificate(tmp_path: Path) -> None:
     issuer, path = ClusterCA(), tmp_path / "worker1.pem"
     path.write_bytes(old := issuer.issue_pem("worker1", "worker"))
     tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=[], now_ms=now_ms)
@@ -78,13 +76,13 @@ async def test_a_worker_keeps_what_it_is_given_for_its_next_start(tmp_path: Path
     install_worker_certificate(path, path.read_bytes(), TlsContexts(issuer.ca), issue, now_ms)
 
 
-def test_what_is_kept_replaces_the_file_and_leaves_nothing_else(tmp_path: Path) -> None:
+def test_saving_replaces_the_file_and_leaves_no_temporary_files(tmp_path: Path) -> None:
     (tmp_path / "worker1.pem").write_text("old")
     save_certificate(tmp_path / "worker1.pem", b"new")
     assert {each.name: each.read_text() for each in tmp_path.iterdir()} == {"worker1.pem": "new"}
 
 
-async def test_a_folder_that_takes_no_file_costs_the_next_start_alone(tmp_path: Path) -> None:
+async def test_an_unwritable_folder_does_not_block_renewal(tmp_path: Path) -> None:
     issuer, path = ClusterCA(), tmp_path / "gone" / "worker1.pem"
     old = issuer.issue_pem("worker1", "worker")
     tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=[], now_ms=now_ms)
@@ -100,7 +98,7 @@ async def test_a_folder_that_takes_no_file_costs_the_next_start_alone(tmp_path: 
     assert [line["event"] for line in lines] == ["certificate not written"]
 
 
-async def test_why_it_is_not_renewed_is_said_once_until_that_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_renewal_failure_is_logged_once_per_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(renewal, "CHECK_INTERVAL_S", 0.0)
     reasons = iter(["nobody is there"] * 5 + ["its disk is full"] * 5)
 
@@ -117,7 +115,7 @@ async def test_why_it_is_not_renewed_is_said_once_until_that_changes(monkeypatch
     assert [line["why"] for line in lines] == ["nobody is there", "its disk is full"]
 
 
-async def test_of_clocks_that_are_days_apart_it_is_told_and_nothing_is_renewed_in_a_circle(
+async def test_days_of_clock_skew_warn_once_without_a_renewal_loop(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(renewal, "CHECK_INTERVAL_S", 0.0)

@@ -15,7 +15,7 @@ from tests.rigs.rows import NOON_MS
 from tests.rigs.runner import FakeWorker, only_answer, operation, running, tick, trigger_run, voter
 
 
-def test_a_run_goes_from_its_instant_to_success() -> None:
+def test_a_run_goes_from_its_occurrence_to_success() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -36,7 +36,7 @@ def test_a_run_goes_from_its_instant_to_success() -> None:
     simulate(story)
 
 
-def test_a_worker_is_neither_offered_nor_permitted_what_its_credential_is_not_for() -> None:
+def test_a_worker_gets_no_claim_or_permit_outside_its_credential_scope() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -80,7 +80,7 @@ def test_a_worker_may_fence_its_claim_but_not_a_permit() -> None:
     simulate(story)
 
 
-def test_a_permit_of_the_old_owner_stays_valid_and_is_told_again_by_the_new_one() -> None:
+def test_a_permit_stays_valid_and_is_regranted_after_failover() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
@@ -124,7 +124,7 @@ def test_another_worker_can_neither_use_nor_report_an_attempt() -> None:
     simulate(story)
 
 
-def test_a_failed_run_keeps_the_end_of_its_output_in_bytes_and_cannot_tell_is_unknown() -> None:
+def test_a_failed_run_keeps_a_bounded_tail_and_cannot_tell_means_unknown() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -146,7 +146,7 @@ def test_a_failed_run_keeps_the_end_of_its_output_in_bytes_and_cannot_tell_is_un
     simulate(story)
 
 
-def test_permits_of_a_list_are_one_command() -> None:
+def test_a_batch_of_permits_is_one_command() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -188,7 +188,7 @@ def test_without_ownership_permits_fences_and_reports_name_the_owner() -> None:
     simulate(story)
 
 
-def test_a_permit_that_another_owner_came_before_is_not_done() -> None:
+def test_a_superseded_owner_proposes_no_permit() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

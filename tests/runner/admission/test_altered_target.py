@@ -25,7 +25,7 @@ async def found_out(worker: FakeWorker, one: Voter) -> None:
         assert isinstance(reply, NotOwner) or not reply.claims, reply
 
 
-def test_a_target_that_changed_at_rest_is_not_handed_out_and_its_voter_steps_back() -> None:
+def test_a_corrupted_target_is_not_dispatched_and_its_voter_steps_down() -> None:
     async def story() -> None:
         one = voter(voters=3)
         one.node.others = HEALTHY
@@ -38,7 +38,7 @@ def test_a_target_that_changed_at_rest_is_not_handed_out_and_its_voter_steps_bac
     simulate(story)
 
 
-def test_the_claim_stands_and_goes_out_from_tables_that_are_right() -> None:
+def test_the_claim_survives_and_is_dispatched_from_intact_tables() -> None:
     async def story() -> None:
         one = voter(voters=3)
         one.node.others = HEALTHY
@@ -57,7 +57,7 @@ def test_the_claim_stands_and_goes_out_from_tables_that_are_right() -> None:
     simulate(story)
 
 
-def test_a_lone_voter_goes_on_with_what_fits_and_claims_the_rest_seldom() -> None:
+def test_a_lone_voter_dispatches_intact_targets_and_backs_off_the_corrupt_one() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -21,7 +21,7 @@ def word(run_id: str, kind: type = CannotTell, **more: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(("content_type", "codec"), [(JSON, msgspec.json), (MSGPACK, msgspec.msgpack)])
-def test_an_item_that_cannot_be_read_is_denied_alone(content_type: str, codec: Any) -> None:
+def test_an_unreadable_item_is_denied_without_affecting_the_others(content_type: str, codec: Any) -> None:
     strange = (
         {**word("r1"), "kind": "checkpointed"},
         {**word("r1", Finish, succeeded=True, ended_ms=1), "accepted": {"execution_id": "x" * 300, "started_ms": 1}},
@@ -50,7 +50,7 @@ def test_an_item_that_cannot_be_read_is_denied_alone(content_type: str, codec: A
 
 
 @pytest.mark.parametrize("wrong", [{"number": -1}, {"items": {}}, {"items": [7] * 1_001}, {"items": None}])
-def test_a_message_is_still_refused_as_a_whole_for_what_stands_beside_its_items(wrong: dict[str, Any]) -> None:
+def test_an_invalid_envelope_rejects_the_whole_message(wrong: dict[str, Any]) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -62,7 +62,7 @@ def test_a_message_is_still_refused_as_a_whole_for_what_stands_beside_its_items(
     simulate(story)
 
 
-def test_a_reason_that_the_owner_does_not_know_is_still_an_end() -> None:
+def test_an_unknown_failure_reason_still_fails_the_attempt() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -82,7 +82,7 @@ def test_a_reason_that_the_owner_does_not_know_is_still_an_end() -> None:
     simulate(story)
 
 
-def test_a_worker_may_serve_kinds_and_be_in_phases_that_the_owner_does_not_know() -> None:
+def test_unknown_kinds_and_phases_in_a_poll_are_tolerated() -> None:
     said = msgspec.to_builtins(POLL) | {
         "serves": ["command", "container"],
         "places": {"other": 3, "kinds": {"container": 2}},

@@ -63,7 +63,7 @@ def binding(n: int, worker: str = "w1") -> Binding:
         ),
     ],
 )
-def test_a_list_that_is_too_long_is_refused_in_exact_words(path: str, message: Any, said: str) -> None:
+def test_an_oversized_list_is_rejected_with_an_exact_message(path: str, message: Any, said: str) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -86,7 +86,7 @@ def test_a_full_list_is_answered_item_by_item() -> None:
     simulate(story)
 
 
-def test_one_credential_never_fills_the_queue_of_all_whatever_copies_it_names() -> None:
+def test_one_credential_cannot_fill_the_shared_queue_with_many_instances() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -113,7 +113,7 @@ def test_one_credential_never_fills_the_queue_of_all_whatever_copies_it_names() 
     simulate(story)
 
 
-def test_the_voters_own_work_goes_between_the_long_lists_of_one_credential(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_polls_of_one_credential_yield_to_other_work(monkeypatch: pytest.MonkeyPatch) -> None:
     log, looks, passes = FakeLog(), list[int](), 0
 
     def read_listing(*of: Any) -> Listing:
@@ -146,7 +146,7 @@ def test_the_voters_own_work_goes_between_the_long_lists_of_one_credential(monke
     simulate(story)
 
 
-def test_more_held_polls_than_fit_are_answered_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_polls_beyond_the_hold_limit_are_answered_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "MAX_HELD_POLLS", 3)
 
     async def story() -> None:
@@ -167,7 +167,7 @@ def test_more_held_polls_than_fit_are_answered_at_once(monkeypatch: pytest.Monke
     simulate(story)
 
 
-def test_one_worker_name_holds_one_poll_on_however_many_connections() -> None:
+def test_a_worker_name_has_at_most_one_held_poll() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -182,7 +182,7 @@ def test_one_worker_name_holds_one_poll_on_however_many_connections() -> None:
     simulate(story)
 
 
-def test_a_credential_with_ever_new_incarnations_is_remembered_once() -> None:
+def test_endless_new_incarnations_of_one_credential_use_bounded_memory() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -203,7 +203,7 @@ def test_a_credential_with_ever_new_incarnations_is_remembered_once() -> None:
     simulate(story)
 
 
-def test_permit_requests_about_nothing_are_forgotten_and_bounded_until_then(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_permit_requests_for_unknown_attempts_are_bounded_and_expire(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "MAX_PERMIT_REQUESTS", 50)
 
     async def story() -> None:

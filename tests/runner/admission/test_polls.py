@@ -19,7 +19,7 @@ from tests.rigs.runner import (
 )
 
 
-def test_a_poll_without_news_is_held_back_and_ended_at_once_by_a_claim() -> None:
+def test_an_idle_poll_is_held_until_a_claim_arrives() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -40,7 +40,7 @@ def test_a_poll_without_news_is_held_back_and_ended_at_once_by_a_claim() -> None
     simulate(story)
 
 
-def test_no_poll_is_held_for_so_long_that_its_worker_would_look_silent() -> None:
+def test_a_poll_is_never_held_past_the_contact_timeout() -> None:
     async def story() -> None:
         one = voter(contact_s=3.0)
         async with running(one):
@@ -57,7 +57,7 @@ def test_no_poll_is_held_for_so_long_that_its_worker_would_look_silent() -> None
     simulate(story)
 
 
-def test_what_was_told_once_is_told_again_but_not_in_a_tight_circle() -> None:
+def test_an_unacknowledged_claim_is_resent_after_a_delay() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -76,7 +76,7 @@ def test_what_was_told_once_is_told_again_but_not_in_a_tight_circle() -> None:
     simulate(story)
 
 
-def test_a_worker_that_polls_anew_because_it_has_room_gets_its_claim_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_that_repolls_with_free_slots_gets_its_claim_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """The poll that it gave up may see the claim first, and its answer reaches nobody."""
 
     async def story() -> None:
@@ -129,7 +129,7 @@ def test_a_stop_ends_a_held_poll_and_is_repeated_until_confirmed() -> None:
 
 
 @pytest.mark.parametrize("by", ["instant", "trigger"])
-def test_a_worker_hears_at_once_that_a_later_run_takes_the_place_of_its_own(by: str) -> None:
+def test_a_worker_is_notified_at_once_when_its_run_is_superseded(by: str) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -177,7 +177,7 @@ def test_a_report_leaves_the_held_poll_open_for_the_next_claim() -> None:
     simulate(story)
 
 
-def test_a_held_poll_of_an_owner_that_is_none_any_more_says_so() -> None:
+def test_a_held_poll_reports_lost_ownership() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -215,7 +215,7 @@ def test_no_more_claims_than_slots_and_the_pool_allow() -> None:
     simulate(story)
 
 
-def test_an_older_poll_is_answered_and_believed_in_nothing() -> None:
+def test_an_out_of_order_poll_is_answered_but_ignored() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -238,7 +238,7 @@ def test_an_older_poll_is_answered_and_believed_in_nothing() -> None:
 
 
 @pytest.mark.parametrize("late_ms", [0, 500, 5])
-def test_the_idempotency_key_is_the_hash_of_what_the_command_is_told(late_ms: int) -> None:
+def test_the_idempotency_key_hashes_schedule_id_and_scheduled_time(late_ms: int) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

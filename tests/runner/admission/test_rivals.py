@@ -25,7 +25,7 @@ async def answer_to(one: Voter, rival: FakeWorker) -> str:
         return refused.detail
 
 
-def test_who_holds_a_workers_credential_and_not_its_ledger_ends_none_of_its_attempts() -> None:
+def test_a_credential_without_the_ledger_cannot_finish_an_attempt() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -50,7 +50,7 @@ def test_who_holds_a_workers_credential_and_not_its_ledger_ends_none_of_its_atte
     simulate(story)
 
 
-def test_a_claim_names_its_ledger_to_that_ledger_alone() -> None:
+def test_a_claim_reveals_its_ledger_id_only_to_that_ledger() -> None:
     """A new owner has heard nobody yet, so that it takes the first who polls for the worker."""
 
     async def story() -> None:
@@ -74,7 +74,7 @@ def test_a_claim_names_its_ledger_to_that_ledger_alone() -> None:
     simulate(story)
 
 
-def test_the_word_of_a_real_ledger_about_anothers_attempt_does_not_show_it() -> None:
+def test_evidence_from_another_ledger_does_not_reveal_its_id() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -18,7 +18,7 @@ from tests.rigs.runner import running, voter
 @pytest.mark.parametrize(
     ("content_type", "codec"), [(JSON, msgspec.json), ("", msgspec.json), (MSGPACK, msgspec.msgpack)]
 )
-def test_the_answer_comes_in_the_form_of_the_question(content_type: str, codec: Any) -> None:
+def test_the_response_uses_the_content_type_of_the_request(content_type: str, codec: Any) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -32,7 +32,7 @@ def test_the_answer_comes_in_the_form_of_the_question(content_type: str, codec: 
     simulate(story)
 
 
-def test_who_does_not_own_answers_421_with_who_does() -> None:
+def test_a_non_owner_responds_421_with_the_owner() -> None:
     async def story() -> None:
         one = voter()
         one.node.leader = "node2"
@@ -61,7 +61,7 @@ def test_who_does_not_own_answers_421_with_who_does() -> None:
         (msgspec.json.encode(POLL), "text/plain", 415),
     ],
 )
-def test_a_body_that_is_no_message_is_refused_and_nothing_is_heard(body: bytes, content_type: str, status: int) -> None:
+def test_an_invalid_body_is_rejected_and_does_not_count_as_contact(body: bytes, content_type: str, status: int) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -84,14 +84,14 @@ def test_a_body_that_is_no_message_is_refused_and_nothing_is_heard(body: bytes, 
         (IncarnationRefused("i1"), 409, "not_done", "1"),
     ],
 )
-def test_every_fault_says_how_certain_it_is(
+def test_every_error_states_its_certainty(
     fault: NotApplied | OutcomeUnknown | IncarnationRefused, status: int, certainty: str, retry: str | None
 ) -> None:
     problem = problem_of(fault)
     assert (problem.status, problem.certainty, problem.headers.get("Retry-After")) == (status, certainty, retry)
 
 
-def test_faults_of_the_handlers_become_problems() -> None:
+def test_handler_errors_become_problem_responses() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -91,7 +91,7 @@ def drawn(draw: st.DrawFn) -> Drawn:
 @settings(max_examples=60)
 @given(drawn())
 @pytest.mark.slow
-def test_every_planned_instant_runs_or_is_skipped_once_and_for_the_right_reason(case: Drawn) -> None:
+def test_every_occurrence_runs_or_is_skipped_once_for_the_right_reason(case: Drawn) -> None:
     schedule, begin_ms = case.spec, ms(case.begin)
     timing = timing_of(schedule, begin_ms)
     end_ms = begin_ms + round(LENGTH.total_seconds() * 1000)

@@ -65,7 +65,7 @@ def test_leap_days_are_found_across_the_year_that_has_none(text: str, after: str
 @pytest.mark.parametrize(
     ("text", "months"), [("0 0 29 2 */7", 49), ("0 0 31 */11 */7", 2 * 49), ("0 0 29 * */7", MOST_MONTHS)]
 )
-def test_a_rare_date_costs_a_step_for_each_month_that_could_hold_it(
+def test_a_rare_date_costs_one_step_per_candidate_month(
     text: str, months: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looked_at: list[tuple[int, int]] = []
@@ -81,7 +81,7 @@ def test_a_rare_date_costs_a_step_for_each_month_that_could_hold_it(
 
 
 @pytest.mark.parametrize("text", ["* 2 31 3 */7", "* 2 25-31 3 */7"])
-def test_what_the_clock_always_jumps_over_is_given_up_after_48_years(
+def test_a_time_that_always_falls_in_a_dst_gap_is_given_up_after_48_years(
     text: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The last Sunday of March has no 02:xx in Berlin, and a wildcard job is not made up for: it never comes."""
@@ -99,7 +99,7 @@ def test_what_the_clock_always_jumps_over_is_given_up_after_48_years(
     assert planned is not None
 
 
-def test_reach_is_counted_from_the_last_instant_not_from_the_question() -> None:
+def test_the_search_horizon_restarts_at_each_occurrence() -> None:
     leap = fire_times.cron_fire_times(parse("0 0 29 2 */7"), ZoneInfo("UTC"), 0)
     found = [datetime.fromtimestamp(next(leap).at_s, UTC) for _ in range(10)]
     assert found[-1] - found[0] > timedelta(days=SEARCH_DAYS), "one walk goes on past 48 years"

@@ -23,7 +23,9 @@ COMMANDS = [
 
 
 @pytest.mark.parametrize(("command", "answer"), COMMANDS)
-def test_a_command_answers_what_the_page_says(command: str, answer: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_documented_commands_print_the_documented_output(
+    command: str, answer: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     words = shlex.split(command)
     assert words[0] == "fencepost"
     main(words[1:])
@@ -49,13 +51,13 @@ def test_the_catch_up_examples_match_the_planner() -> None:
         assert " to ".join(f"{ms // hour}:00" for ms in sorted({missed.first_ms, missed.last_ms})) == skipped.strip()
 
 
-def test_the_page_names_each_alias_and_what_it_stands_for() -> None:
+def test_the_page_lists_each_alias_and_its_expansion() -> None:
     rows = re.findall(r"^\| (`@.*?) \| `(.*?)` \|$", TEXT, re.MULTILINE)
     told = {name: meaning for names, meaning in rows for name in re.findall(r"`(@\w+)`", names)}
     assert told == dict(ALIASES)
 
 
-def test_what_the_table_of_expressions_writes_can_be_meant() -> None:
+def test_documented_expressions_are_valid() -> None:
     section = TEXT.partition("## Expressions")[2].partition("\n\nSpecial days")[0]
     for forms, meaning in re.findall(r"^\| (`[^@].*?) \| (.*?) \|$", section, re.MULTILINE):
         for form in re.findall(r"`(.*?)`", forms):
@@ -68,7 +70,7 @@ def _dated(form: str) -> str:
 
 
 @pytest.mark.parametrize("cron", ["0 12 LW * *", "*/20 * * * * *", "@Daily", "0 9 * * mon#2,friL"])
-def test_a_schedule_file_takes_every_expression_today(tmp_path: Path, cron: str) -> None:
+def test_a_schedule_file_accepts_extended_expressions(tmp_path: Path, cron: str) -> None:
     path = tmp_path / "schedules.toml"
     path.write_text(
         f'[[schedule]]\nnamespace = "a"\nname = "b"\ncron = "{cron}"\ncommand = {{ argv = ["/bin/true"] }}\n'
@@ -77,7 +79,7 @@ def test_a_schedule_file_takes_every_expression_today(tmp_path: Path, cron: str)
     assert schedule.cron == cron
 
 
-def test_limits_are_the_codes() -> None:
+def test_documented_limits_match_the_code() -> None:
     limits = TEXT.partition("## Limits")[2]
     assert f"at most {MAX_CHARS:,} characters" in limits
     assert f"at most {jitter.MAX_JITTER_MS // 3_600_000} h" in limits

@@ -36,7 +36,7 @@ HUNDREDS = tuple(NOON + HOUR * place for place in range(1, 502))
         (AnyOf((DAILY, At((10**18,)))), "at", "is outside the years"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_what_would_be_right(trigger: TriggerSpec, key: str, words: str) -> None:
+def test_invalid_timing_is_rejected_with_a_fix(trigger: TriggerSpec, key: str, words: str) -> None:
     with pytest.raises(BadExpression) as refused:
         check_timing(Timing(trigger, "UTC"), NOON)
     assert (refused.value.key, words in str(refused.value)) == (key, True), refused.value
@@ -56,19 +56,21 @@ def test_what_cannot_be_meant_is_refused_with_what_would_be_right(trigger: Trigg
         ((NOON, NOON + 20 * HOUR), "end", "within start 2026-01-10T12:00:00+00:00 and end 2026-01-11T08:00:00+00:00"),
     ],
 )
-def test_bounds_that_leave_nothing_are_refused(bounds: tuple[int | None, int | None], key: str, words: str) -> None:
+def test_bounds_without_any_occurrence_are_rejected(
+    bounds: tuple[int | None, int | None], key: str, words: str
+) -> None:
     with pytest.raises(BadExpression) as refused:
         check_timing(Timing(DAILY, "UTC", start_ms=bounds[0], end_ms=bounds[1]), NOON)
     assert (refused.value.key, words in str(refused.value)) == (key, True), refused.value
 
 
-def test_a_start_after_the_last_instant_names_the_start() -> None:
+def test_a_start_after_the_last_occurrence_is_blamed_on_start() -> None:
     with pytest.raises(BadExpression, match="move start") as refused:
         check_timing(Timing(At((NOON + HOUR,)), "UTC", start_ms=NOON + 2 * HOUR), NOON)
     assert refused.value.key == "start"
 
 
-def test_bounds_that_hold_one_instant_are_enough_at_either_end() -> None:
+def test_start_and_end_bounds_are_inclusive() -> None:
     nine = ms("2026-01-11T09:00:00Z")
     check_timing(Timing(DAILY, "UTC", start_ms=nine, end_ms=nine), NOON)
     for start_ms, end_ms in ((nine + 1, nine + HOUR), (NOON, nine - 1)):
@@ -76,12 +78,12 @@ def test_bounds_that_hold_one_instant_are_enough_at_either_end() -> None:
             check_timing(Timing(DAILY, "UTC", start_ms=start_ms, end_ms=end_ms), NOON)
 
 
-def test_the_most_that_may_be_written_is_taken() -> None:
+def test_triggers_at_the_size_limits_are_accepted() -> None:
     check_timing(Timing(AnyOf((*(DAILY,) * 14, At(HUNDREDS[:500]), At(HUNDREDS[1:501]))), "UTC"), NOON)
     check_timing(Timing(At(tuple(range(NOON, NOON + 1_000))), "UTC"), NOON)
 
 
-def test_an_end_before_which_all_is_skipped_leaves_nothing() -> None:
+def test_timing_with_only_skipped_occurrences_before_its_end_is_rejected() -> None:
     only = Timing(Cron("30 2 29 3 *"), "Europe/Berlin", policy=DstPolicy(gap="skip"), end_ms=ms("2026-03-30T00:00:00Z"))
     with pytest.raises(BadExpression, match="dst_gap"):
         check_timing(only, NOON)

@@ -44,7 +44,7 @@ def told(expression: str, policy: DstPolicy, span: tuple[str, str], zone: str = 
         ("30 4 * * *", "skip", ["29T02:30", "30T02:30"]),
     ],
 )
-def test_a_reading_that_is_jumped_over(expression: str, gap: str, expected: list[str]) -> None:
+def test_dst_gap_policies(expression: str, gap: str, expected: list[str]) -> None:
     assert told(expression, parse_dst_policy(gap, "first"), SPRING) == expected
 
 
@@ -64,11 +64,11 @@ def test_a_reading_that_is_jumped_over(expression: str, gap: str, expected: list
         ("15 30 2 25 * *", "last", ["25T01:30:15 fold"]),
     ],
 )
-def test_a_reading_that_comes_twice(expression: str, fold: str, expected: list[str]) -> None:
+def test_dst_fold_policies(expression: str, fold: str, expected: list[str]) -> None:
     assert told(expression, parse_dst_policy("next", fold), AUTUMN) == expected
 
 
-def test_the_last_pass_is_found_across_midnight_and_from_anywhere() -> None:
+def test_the_last_pass_of_a_fold_is_found_across_midnight_from_any_start() -> None:
     span = ("2010-11-06T12:00Z", "2010-11-08T02:00Z")  # St John's: 00:01 of the 7th is 23:01 of the 6th again
     assert told("30 23 * * *", parse_dst_policy("next", "last"), span, "America/St_Johns") == ["07T03:00 fold"]
     timing = Timing(Cron("30 23 * * *"), "America/St_Johns", policy=parse_dst_policy("next", "last"))
@@ -79,7 +79,7 @@ def test_the_last_pass_is_found_across_midnight_and_from_anywhere() -> None:
 
 
 @pytest.mark.parametrize("fold", ["first", "last", "both"])
-def test_where_one_asks_from_makes_no_difference(fold: str) -> None:
+def test_fold_results_do_not_depend_on_the_query_start(fold: str) -> None:
     """Whole days are looked at from where one asks; their edges fall everywhere about the change."""
     timing = Timing(Cron("10,50 2 * * *"), "Europe/Berlin", policy=parse_dst_policy("next", fold))
     asked = range(ms("2026-10-24T01:05Z"), ms("2026-10-26T00:00Z"), 13 * 60_000)
@@ -90,13 +90,13 @@ def test_where_one_asks_from_makes_no_difference(fold: str) -> None:
         assert found.at_ms == next(at for at in whole if at > after_ms)
 
 
-def test_a_jump_of_three_hours_is_a_correction_that_neither_makes_up_nor_skips() -> None:
+def test_a_three_hour_jump_is_a_correction_and_ignores_the_gap_policy() -> None:
     span = ("2011-12-29T20:00Z", "2011-12-31T20:00Z")  # Apia left out the whole 30 December
     for gap in ("next", "skip"):
         assert told("30 9 * * *", parse_dst_policy(gap, "first"), span, "Pacific/Apia") == ["30T19:30", "31T19:30"]
 
 
-def test_elapsed_time_knows_no_policy() -> None:
+def test_intervals_ignore_dst_policies() -> None:
     timing = Timing(Every(3_600), "Europe/Berlin", ms("2026-03-28T00:00Z"), policy=parse_dst_policy("skip", "last"))
     walked = list(takewhile(lambda each: each.at_ms < ms(SPRING[1]), occurrences(timing, ms(SPRING[0]))))
     assert len(walked) == 47
@@ -110,7 +110,7 @@ def test_elapsed_time_knows_no_policy() -> None:
         ("next", "second", "dst_fold", "'second' is not a policy; write first, last, both"),
     ],
 )
-def test_other_words_are_refused(gap: str, fold: str, key: str, words: str) -> None:
+def test_an_invalid_dst_policy_is_rejected(gap: str, fold: str, key: str, words: str) -> None:
     with pytest.raises(BadExpression, match=words) as caught:
         parse_dst_policy(gap, fold)
     assert caught.value.key == key

@@ -33,18 +33,18 @@ def test_a_number_and_a_unit(text: str, right: int) -> None:
         "9" * 40 + "s",
     ],
 )
-def test_any_other_form_is_refused_with_the_right_one(text: str) -> None:
+def test_an_invalid_duration_is_rejected_with_the_expected_form(text: str) -> None:
     with pytest.raises(BadDuration, match="30s"):
         parse_duration_ms(text)
 
 
 @pytest.mark.parametrize("text", ["0s", "0ms", "3651d", "999999999999999d"])
-def test_nothing_and_more_than_ten_years_are_refused(text: str) -> None:
+def test_zero_and_more_than_ten_years_are_rejected(text: str) -> None:
     with pytest.raises(BadDuration, match="at most 3650d"):
         parse_duration_ms(text)
 
 
-def test_nothing_is_a_length_where_it_may_be() -> None:
+def test_zero_is_accepted_where_allowed() -> None:
     assert parse_duration_ms("0s", min_ms=0) == 0
 
 

@@ -67,7 +67,7 @@ def runs(when: Timing, after: str, until: str) -> list[str]:
         ("calendar:holidays", CalendarRef("holidays")),
     ],
 )
-def test_what_may_be_written(text: str, expected: object) -> None:
+def test_valid_exclusions(text: str, expected: object) -> None:
     assert parse_exclusion(text) == expected
 
 
@@ -91,7 +91,7 @@ def test_what_may_be_written(text: str, expected: object) -> None:
         ("x" * 10_000, "…"),
     ],
 )
-def test_what_may_not_be_written_is_refused_with_what_is_right(text: str, words: str) -> None:
+def test_an_invalid_exclusion_is_rejected_with_a_fix(text: str, words: str) -> None:
     with pytest.raises(BadExpression) as caught:
         parse_exclusion(text)
     assert words in str(caught.value)
@@ -108,18 +108,18 @@ def test_what_may_not_be_written_is_refused_with_what_is_right(text: str, words:
         (("2026-01-01",) * (MAX_ENTRIES + 1), "more than 1000 entries"),
     ],
 )
-def test_lists_that_cannot_be_meant(texts: tuple[str, ...], words: str) -> None:
+def test_invalid_exclusion_lists_are_rejected(texts: tuple[str, ...], words: str) -> None:
     with pytest.raises(BadExpression, match="exclude") as caught:
         compile_exclusions((parse_exclusion(text) for text in texts), {"holidays": ()})
     assert words in str(caught.value)
 
 
-def test_dates_are_whole_days_on_the_schedules_own_clock() -> None:
+def test_dates_are_whole_days_in_the_schedules_time_zone() -> None:
     when = timing("0 */6 * * *", "2026-12-25", zone="America/New_York")
     assert runs(when, "2026-12-25T00:00Z", "2026-12-26T12:00Z") == ["26T05:00", "26T11:00"]
 
 
-def test_a_window_holds_its_first_minute_and_not_its_last_and_may_cross_midnight() -> None:
+def test_a_window_is_half_open_and_may_cross_midnight() -> None:
     when = timing("0 * * * *", "fri 22:00-02:00")  # 25 December 2026 is a Friday
     assert runs(when, "2026-12-25T19:00Z", "2026-12-26T04:00Z") == ["25T20:00", "25T21:00", "26T02:00", "26T03:00"]
     weeks_end = timing("0 * * * *", "sat 23:00-01:00")
@@ -136,7 +136,7 @@ def test_windows_follow_the_wall_clock_through_its_changes() -> None:
     assert spring == ["29T01:00", "30T00:30"], "what is made up runs at 03:00, which no window holds"
 
 
-def test_a_named_calendar_is_its_dates() -> None:
+def test_a_named_calendar_expands_to_its_dates() -> None:
     found = compile_exclusions(
         [CalendarRef("shut"), parse_exclusion("2026-12-28")],
         {"shut": (DateRange(day("2026-12-24"), day("2026-12-26")),)},
@@ -145,7 +145,7 @@ def test_a_named_calendar_is_its_dates() -> None:
     assert runs(when, "2026-12-23T00:00Z", "2026-12-30T00:00Z") == ["23T09:00", "27T09:00", "29T09:00"]
 
 
-def test_what_is_excluded_is_told_and_not_lost() -> None:
+def test_excluded_occurrences_are_reported_as_skipped() -> None:
     when = timing("0 12 * * *", "2026-12-24..2026-12-26")
     found = list(islice(occurrences(when, NOON), 4))
     assert [(each.rule, each.skipped) for each in found] == [("excluded", "excluded")] * 3 + [(None, None)]
@@ -155,7 +155,7 @@ def test_what_is_excluded_is_told_and_not_lost() -> None:
     assert run == found[3]
 
 
-def test_elapsed_time_is_excluded_by_the_wall_clock_too() -> None:
+def test_intervals_are_excluded_by_the_wall_clock_too() -> None:
     when = Timing(Every(6 * 3600), "UTC", NOON, exclusions=parse_exclusions(("2026-12-24", "fri 00:00-12:00")))
     assert runs(when, "2026-12-23T12:00Z", "2026-12-26T00:00Z") == ["23T18:00", "25T12:00", "25T18:00"]
 
@@ -270,7 +270,7 @@ def test_a_schedule_that_would_never_run_is_refused(when: Timing, key: str) -> N
     assert caught.value.key == key
 
 
-def test_what_runs_is_accepted() -> None:
+def test_exclusions_that_leave_a_run_are_accepted() -> None:
     check_timing(timing("0 23 * * *", "sat"), NOON)
     check_timing(timing("0 23 * * *"), NOON)
     check_timing(Timing(Every(1), "UTC"), 253_300_000_000_000)  # no more of it, but nothing that is skipped

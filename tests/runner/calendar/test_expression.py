@@ -27,7 +27,7 @@ from fencepost.runner.schedule_spec import Cron, Every
         ("  0\t0 *  * * ", "0 0 * * *"),
     ],
 )
-def test_two_ways_to_write_one_thing(field: str, same: str) -> None:
+def test_equivalent_expressions_parse_alike(field: str, same: str) -> None:
     assert replace(parse(field), wildcard=False) == replace(parse(same), wildcard=False)
 
 
@@ -97,11 +97,11 @@ def test_days_that_depend_on_the_month(day: str, weekday: str, month: str, expec
         (" @Daily ", "0 0 * * *"),
     ],
 )
-def test_a_name_stands_for_five_fields(name: str, same: str) -> None:
+def test_an_alias_expands_to_five_fields(name: str, same: str) -> None:
     assert parse(name) == parse(same)
 
 
-def test_six_fields_begin_with_the_second_and_the_second_makes_no_wildcard() -> None:
+def test_a_sixth_field_is_seconds_and_does_not_set_the_wildcard_flag() -> None:
     assert parse("0 5 4 * * *") == parse("5 4 * * *")
     assert parse("*/20 30 2 * * *").seconds == (0, 20, 40)
     assert not parse("* 30 2 * * *").wildcard
@@ -162,7 +162,7 @@ def test_six_fields_begin_with_the_second_and_the_second_makes_no_wildcard() -> 
         ("1," * MAX_CHARS + "1 * * * *", "characters; the maximum is 1000"),
     ],
 )
-def test_errors_name_the_field_the_value_and_what_is_right(expression: str, words: str) -> None:
+def test_errors_name_the_field_the_value_and_the_fix(expression: str, words: str) -> None:
     with pytest.raises(BadExpression) as caught:
         parse(expression)
     assert words in str(caught.value)
@@ -193,7 +193,7 @@ def test_zones_are_names_and_never_paths(zone: str, words: str) -> None:
     assert caught.value.key == "timezone"
 
 
-def test_no_abbreviation_leads_to_a_clock_that_is_hours_off() -> None:
+def test_ambiguous_zone_abbreviations_are_rejected() -> None:
     months = [datetime(2026, month, 1, tzinfo=UTC) for month in (1, 7)]
     shown = {str(month.astimezone(zone(name)).tzname()) for name in names() for month in months}
     unknown = {each for each in shown if each.isalpha()} - names()

@@ -84,7 +84,7 @@ def test_agrees_with_cronsim(expression: str, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(names())[::23])
-def test_starting_anywhere_gives_the_same_instants(name: str) -> None:
+def test_any_starting_point_gives_the_same_occurrences(name: str) -> None:
     for text in ("30 2 * * *", "*/30 * * * *", "15 0 */3 * *"):
         start_s = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp())
         walked = list(islice(cron_fire_times(parse(text), zone(name), start_s), 60))
@@ -122,7 +122,7 @@ def test_every_counts_elapsed_time_from_its_anchor(interval_s: int, anchor_ms: i
 
 @pytest.mark.parametrize("after_s", [-62_135_596_800, -(10**11), 253_299_999_999, 253_402_300_799, 10**12])
 @pytest.mark.parametrize("name", ["UTC", "Pacific/Apia", "America/New_York"])
-def test_the_ends_of_time_are_an_answer(after_s: int, name: str) -> None:
+def test_extreme_timestamps_do_not_raise(after_s: int, name: str) -> None:
     for trigger in (Cron("0 0 29 2 *"), Cron("* * * * *"), Every(86_400)):
         planned = next_after(trigger, name, 0, after_s * 1000)
         assert planned is None or planned.at_ms > after_s * 1000
@@ -145,7 +145,7 @@ def test_the_ends_of_time_are_an_answer(after_s: int, name: str) -> None:
         ("45 23 30 3 *", "America/Toronto", "1919-03-30T12:00Z", ["1919-03-31T04:30Z", "1920-03-31T04:45Z"]),
     ],
 )
-def test_the_corners_that_chance_seldom_finds(expression: str, name: str, after: str, expected: list[str]) -> None:
+def test_rare_corner_cases(expression: str, name: str, after: str, expected: list[str]) -> None:
     after_s = int(datetime.fromisoformat(after).timestamp())
     found = islice(cron_fire_times(parse(expression), zone(name), after_s), len(expected))
     assert [each.at_s for each in found] == [int(datetime.fromisoformat(at).timestamp()) for at in expected]

@@ -39,7 +39,7 @@ def test_c26_a_thousand_hourly_occurrences_start_once_each_within_their_jitter()
     assert max(start - planned for planned, start in found) > 110_000, "it uses the length that it was given"
 
 
-def test_c28_no_drift_and_each_schedule_its_own_offsets_whoever_asks() -> None:
+def test_c28_offsets_do_not_drift_and_are_deterministic_per_schedule() -> None:
     minutely = Timing(Every(60), "UTC")
     one, other = starts(ONE, minutely, 20_000, 1_000), starts(OTHER, minutely, 20_000, 1_000)
     assert all(0 <= start - planned <= 20_000 for planned, start in one + other)
@@ -49,7 +49,7 @@ def test_c28_no_drift_and_each_schedule_its_own_offsets_whoever_asks() -> None:
     assert 9_000 < mean < 11_000, "spread over the whole length"
 
 
-def test_the_offset_is_what_the_page_says() -> None:
+def test_the_offset_matches_the_documentation() -> None:
     text = f"jitter/{ONE}/2026-12-25T09:00:00Z"
     drawn = int(hashlib.sha256(text.encode()).hexdigest(), 16) % 600_001
     assert start_ms(ONE, 1_798_189_200_000, 600_000, next_ms=None, window_ms=HOUR) == 1_798_189_200_000 + drawn
@@ -61,7 +61,7 @@ def test_the_offset_is_what_the_page_says() -> None:
     st.one_of(st.none(), st.integers(1, 2 * 86_400_000)),
     st.integers(0, 86_400_000),
 )
-def test_never_before_its_instant_nor_past_any_edge(
+def test_the_jittered_start_stays_within_its_bounds(
     planned_ms: int, longest_ms: int, until_next_ms: int | None, window_ms: int
 ) -> None:
     next_ms = None if until_next_ms is None else planned_ms + until_next_ms
@@ -70,17 +70,17 @@ def test_never_before_its_instant_nor_past_any_edge(
     assert next_ms is None or start < next_ms
 
 
-def test_occurrences_keep_their_order_where_the_jitter_is_longer_than_the_interval() -> None:
+def test_occurrences_keep_their_order_when_jitter_exceeds_the_interval() -> None:
     found = starts(ONE, Timing(Every(1), "UTC"), 60_000, 300)
     assert all(before[1] < after[0] for before, after in pairwise(found))
 
 
-def test_no_jitter_is_none() -> None:
+def test_zero_jitter_adds_no_delay() -> None:
     assert start_ms(ONE, HOUR, 0, next_ms=None, window_ms=HOUR) == HOUR
 
 
 @pytest.mark.parametrize("longest_ms", [-1, 86_400_001])
-def test_a_length_has_bounds(longest_ms: int) -> None:
+def test_jitter_duration_is_bounded(longest_ms: int) -> None:
     with pytest.raises(BadExpression, match="write 0 s to 24 h") as caught:
         check_jitter(longest_ms)
     assert caught.value.key == "jitter"

@@ -23,7 +23,7 @@ def ms(text: str) -> int:
         ("1970-01-01T00:00:00Z", "UTC", "1970-01-01T00:00:00+00:00"),
     ],
 )
-def test_an_instant_with_an_offset_or_read_in_the_timezone(text: str, timezone: str, instant: str) -> None:
+def test_a_timestamp_uses_its_offset_or_the_given_time_zone(text: str, timezone: str, instant: str) -> None:
     assert parse_timestamp_ms(text, timezone) == ms(instant)
 
 
@@ -65,7 +65,7 @@ def test_an_instant_with_an_offset_or_read_in_the_timezone(text: str, timezone: 
         ("2011-12-30T12:00:00", "Pacific/Apia", "does not exist"),  # a day that never was
     ],
 )
-def test_what_names_no_one_instant_is_refused_in_words(text: str, timezone: str, words: str) -> None:
+def test_an_invalid_or_ambiguous_timestamp_is_rejected(text: str, timezone: str, words: str) -> None:
     with pytest.raises(BadExpression) as caught:
         parse_timestamp_ms(text, timezone)
     assert words in str(caught.value)

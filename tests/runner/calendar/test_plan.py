@@ -25,26 +25,26 @@ def missed(first_ms: int, last_ms: int, count: int) -> Missed:
 NOON = ms("2026-01-10T12:00:00Z")
 
 
-def test_nothing_is_due_between_two_instants() -> None:
+def test_nothing_is_due_between_two_occurrences() -> None:
     assert plan(MINUTELY, "UTC", 0, NOON, NOON + MINUTE - 1) == Plan(NOON + MINUTE - 1, (), ())
     assert plan(Every(10), "UTC", NOON, NOON, NOON + 9_999) == Plan(NOON + 9_999, (), ())
 
 
-def test_an_instant_is_due_at_its_millisecond_and_not_again() -> None:
+def test_an_occurrence_is_due_once_at_its_exact_millisecond() -> None:
     for trigger in (MINUTELY, Every(60)):
         assert plan(trigger, "UTC", NOON, NOON, NOON + MINUTE).due == (NOON + MINUTE,)
         assert plan(trigger, "UTC", NOON, NOON + MINUTE, NOON + MINUTE).due == ()
 
 
 @pytest.mark.parametrize("trigger", [MINUTELY, Every(60)])
-def test_sixty_seconds_late_is_lateness_and_a_millisecond_more_is_catch_up(trigger: Cron | Every) -> None:
+def test_catch_up_applies_only_beyond_sixty_seconds_late(trigger: Cron | Every) -> None:
     on_time = plan(trigger, "UTC", NOON, NOON, NOON + 2 * MINUTE)
     assert on_time == Plan(NOON + 2 * MINUTE, (), (NOON + MINUTE, NOON + 2 * MINUTE))
     late = plan(trigger, "UTC", NOON, NOON, NOON + 2 * MINUTE + 1)
     assert late == Plan(NOON + 2 * MINUTE + 1, (missed(NOON + MINUTE, NOON + MINUTE, 1),), (NOON + 2 * MINUTE,))
 
 
-def test_a_lone_late_instant_runs_within_the_window_of_one_hour() -> None:
+def test_a_single_late_occurrence_runs_within_the_one_hour_window() -> None:
     hourly = Cron("0 13 * * *")
     due_ms = NOON + HOUR
     assert plan(hourly, "UTC", 0, NOON, due_ms + HOUR) == Plan(due_ms + HOUR, (), (due_ms,), 1)
@@ -62,7 +62,7 @@ def test_a_one_shot_is_due_once_and_within_its_window() -> None:
     assert plan(once, "UTC", 0, NOON + HOUR, late_ms) == Plan(late_ms, (), ())
 
 
-def test_of_many_late_instants_only_the_latest_runs() -> None:
+def test_only_the_latest_of_many_late_occurrences_runs() -> None:
     ten_minutely = Cron("*/10 * * * *")
     now_ms = NOON + 45 * MINUTE
     assert plan(ten_minutely, "UTC", 0, NOON, now_ms) == Plan(
@@ -70,7 +70,7 @@ def test_of_many_late_instants_only_the_latest_runs() -> None:
     )
 
 
-def test_c21_what_a_downtime_leaves_runs_as_the_policy_says() -> None:
+def test_c21_occurrences_missed_in_downtime_follow_the_catch_up_policy() -> None:
     """Minutely, down from 14:57 to 15:00: four instants, all more than a minute late when they are seen."""
     down_ms = ms("2026-01-10T14:56:00Z")
     now_ms = ms("2026-01-10T15:01:30Z")
@@ -86,7 +86,7 @@ def test_c21_what_a_downtime_leaves_runs_as_the_policy_says() -> None:
     assert within == Plan(now_ms, (missed(four[0], four[1], 2),), four[2:], 2)
 
 
-def test_the_newest_are_counted_across_what_is_excluded() -> None:
+def test_the_catch_up_limit_does_not_count_excluded_occurrences() -> None:
     """Every ten minutes but not from 12:20 to 12:40: of 12:10, 12:40 and 12:50 two run; 12:20 and 12:30 say why not."""
     ten = Timing(Cron("*/10 * * * *"), "UTC", exclusions=parse_exclusions(("sat 12:20-12:40",)))
     now_ms = NOON + 55 * MINUTE
@@ -101,7 +101,7 @@ def test_the_newest_are_counted_across_what_is_excluded() -> None:
     assert one.missed == (found.missed[0], excluded, missed(NOON + 40 * MINUTE, NOON + 40 * MINUTE, 1))
 
 
-def test_what_is_newer_than_one_call_can_count_takes_the_place_of_what_it_counted() -> None:
+def test_catch_up_across_several_calls_runs_only_the_newest_occurrences() -> None:
     """A union is walked over: of two weeks of minutes within the window, only the last ones run."""
     union = Timing(AnyOf((MINUTELY, Cron("*/2 * * * *"))), "UTC")
     now_ms = NOON + 14 * DAY
@@ -122,7 +122,7 @@ def test_c19_an_edit_starts_nothing_that_was_due_before_it() -> None:
     assert plan(Cron("0 5 * * *"), "UTC", 0, edited_ms, ms("2026-01-12T05:00:00Z")).due == (ms("2026-01-12T05:00:00Z"),)
 
 
-def test_c37_a_takeover_just_after_the_instant_still_runs_it() -> None:
+def test_c37_a_takeover_just_after_an_occurrence_still_runs_it() -> None:
     instant_ms = ms("2026-01-12T10:00:00Z")
     for now_ms in (instant_ms, instant_ms + 1, instant_ms + 740):
         assert plan(Cron("0 10 * * *"), "UTC", 0, instant_ms - 2_600, now_ms).due == (instant_ms,)
@@ -152,7 +152,7 @@ def test_a_clock_that_went_back_plans_nothing() -> None:
     assert plan(MINUTELY, "UTC", 0, NOON, NOON - HOUR) == Plan(NOON, (), ())
 
 
-def test_a_long_absence_of_cron_is_counted_in_one_call() -> None:
+def test_long_cron_downtime_is_counted_in_one_call() -> None:
     now_ms = NOON + 30 * DAY + 5_000
     found = plan(MINUTELY, "UTC", 0, NOON, now_ms)
     assert found.due == (now_ms - 5_000,)
@@ -168,7 +168,7 @@ TRIGGERS = st.one_of(
 
 @given(TRIGGERS, st.lists(st.integers(0, 40 * HOUR), min_size=2, max_size=6), st.integers(0, 10**7))
 @pytest.mark.slow
-def test_every_planned_instant_is_accounted_for_once_however_often_one_looks(
+def test_every_occurrence_is_accounted_for_once_at_any_planning_frequency(
     trigger: Cron | Every, looks: list[int], anchor_ms: int
 ) -> None:
     start_ms = ms("2026-03-28T00:00:00Z")

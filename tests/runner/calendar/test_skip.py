@@ -17,14 +17,14 @@ def skip(trigger: TriggerSpec, zone: str, anchor_ms: int, watermark_ms: int, unt
     return skip_of(Timing(trigger, zone, anchor_ms), watermark_ms, until_ms, reason)
 
 
-def test_every_instant_of_an_interval_is_counted_without_walking_it() -> None:
+def test_interval_occurrences_are_counted_without_iteration() -> None:
     found = skip(Every(1), "UTC", 0, 10_000, 30 * 24 * HOUR_MS, "restored")
     assert found.until_ms == 30 * 24 * HOUR_MS
     assert found.missed == (Missed(11_000, 30 * 24 * HOUR_MS, 30 * 24 * 3_600 - 10, "restored"),)
     assert found.due == ()
 
 
-def test_the_same_instants_as_plan_sees_and_none_twice() -> None:
+def test_skip_covers_the_same_occurrences_as_plan_once_each() -> None:
     trigger = Cron("*/7 * * * *")
     planned = plan(trigger, "UTC", 0, 0, 10 * HOUR_MS)
     instants = sum(missed.count for missed in planned.missed) + len(planned.due)
@@ -35,7 +35,7 @@ def test_the_same_instants_as_plan_sees_and_none_twice() -> None:
     assert missed.last_ms < after.due[0]
 
 
-def test_what_has_to_be_walked_over_is_taken_in_bounded_steps() -> None:
+def test_a_union_is_skipped_in_bounded_steps() -> None:
     union = AnyOf((Cron("* * * * *"), Cron("*/2 * * * *")))
     until_ms = (MAX_COUNTED + 10) * MINUTE_MS
     first = skip(union, "UTC", 0, 0, until_ms, "restored")
@@ -50,13 +50,13 @@ def test_years_are_counted_in_bounded_steps() -> None:
 
 
 @pytest.mark.parametrize("trigger", [Every(60), Cron("* * * * *")])
-def test_where_nothing_fell_due_the_watermark_moves_alone(trigger: Cron | Every) -> None:
+def test_only_the_watermark_moves_when_nothing_was_due(trigger: Cron | Every) -> None:
     assert skip(trigger, "UTC", 0, 1_000, 59_000, "restored").missed == ()
     assert skip(trigger, "UTC", 0, 1_000, 59_000, "restored").until_ms == 59_000
     assert skip(trigger, "UTC", 0, 59_000, 1_000, "restored").until_ms == 59_000
 
 
-def test_skips_of_many_reasons_in_turn_are_taken_in_bounded_steps() -> None:
+def test_alternating_skip_reasons_are_handled_in_bounded_steps() -> None:
     odd_hours = parse_exclusions(tuple(f"mon-sun {hour:02d}:00-{hour:02d}:30" for hour in range(1, 24, 2)))
     timing = Timing(Cron("0 * * * *"), "UTC", exclusions=odd_hours)
     watermark_ms, ranges = 0, []

@@ -83,7 +83,7 @@ def test_thirty_days_of_seconds_are_counted_without_a_walk(
 
 
 @pytest.mark.parametrize(("month", "left_out"), [(3, 0), (10, 3_600)])
-def test_a_fixed_time_job_is_walked_over_only_where_the_clock_is_moved(
+def test_a_fixed_time_job_is_iterated_only_around_dst_transitions(
     month: int, left_out: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen = 0
@@ -120,7 +120,7 @@ def test_intervals_end_at_the_millisecond_and_begin_after_their_anchor(texts: tu
     assert list(tallies(timing, 12_250, 14_250)) == [Tally(13_250, 14_250, 2, None)]
 
 
-def test_an_empty_time_and_one_beyond_the_calendar_hold_nothing() -> None:
+def test_empty_and_out_of_range_spans_count_nothing() -> None:
     for trigger in (Cron("* * * * *"), Every(1)):
         timing = Timing(trigger, "UTC", exclusions=parse_exclusions(("sat",)))
         assert list(tallies(timing, 5_000, 5_000)) == []
@@ -128,7 +128,7 @@ def test_an_empty_time_and_one_beyond_the_calendar_hold_nothing() -> None:
         assert list(tallies(timing, 253_399_999_000_000, 253_400_000_000_000)) == []
 
 
-def test_a_day_that_ends_shortly_before_a_reading_comes_again_counts_its_last_passes() -> None:
+def test_a_day_ending_just_before_a_fold_counts_its_last_passes() -> None:
     changed_ms = ms("2026-10-25T01:00Z")
     timing = Timing(Cron("0-59 0-23 * * *"), "Europe/Berlin", policy=DstPolicy(fold="last"))
     after_ms, until_ms = changed_ms - DAY_MS - 1_800_001, changed_ms + 7_200_000

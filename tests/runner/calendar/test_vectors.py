@@ -24,13 +24,13 @@ def text(at_ms: int) -> str:
     return datetime.fromtimestamp(at_ms / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def test_the_file_is_all_there() -> None:
+def test_the_vector_file_is_complete() -> None:
     assert {case["class"] for case in CASES} == {"core", "policy", "ext"}
     assert len(REFUSED) + len(EXPECTED) == len(CASES) == 75
 
 
 @pytest.mark.parametrize("case", EXPECTED, ids=lambda case: case["id"])
-def test_expected_instants(case: dict[str, Any]) -> None:
+def test_expected_occurrences(case: dict[str, Any]) -> None:
     trigger, found, after_ms = Cron(case["expr"]), [], ms(case["after"])
     check_trigger(trigger, case["tz"])
     for _ in case["expect"]:

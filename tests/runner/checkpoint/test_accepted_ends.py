@@ -39,7 +39,7 @@ BEFORE: dict[str, Callable[[CheckpointDriver, str], object]] = {
 
 @pytest.mark.parametrize("end", [FINISHED, FAILED, STOPPED], ids=["succeeded", "failed", "stopped"])
 @pytest.mark.parametrize("before", BEFORE)
-def test_it_counts_as_said_first(before: str, end: Finish | ConfirmStopped) -> None:
+def test_a_finish_with_an_acceptance_equals_two_separate_reports(before: str, end: Finish | ConfirmStopped) -> None:
     def told(*, together: bool) -> list[str]:
         driver = owned_checkpoint()
         run_id = driver.admitted()

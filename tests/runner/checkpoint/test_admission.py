@@ -27,7 +27,7 @@ def test_claim_admit_accept_finish() -> None:
     assert queries.open_attempts(driver.db) == []
 
 
-def test_a_permit_s_token_grows_with_every_permit() -> None:
+def test_the_fencing_token_grows_with_every_permit() -> None:
     driver = owned_checkpoint()
     tokens = []
     for at in range(1, 4):
@@ -37,7 +37,7 @@ def test_a_permit_s_token_grows_with_every_permit() -> None:
     assert tokens == [1 << 40 | at for at in (1, 2, 3)]
 
 
-def test_a_lost_permit_reply_is_given_again_after_a_takeover_and_to_nobody_else() -> None:
+def test_a_permit_is_regranted_after_a_takeover_only_to_its_holder() -> None:
     driver = owned_checkpoint()
     run_id = driver.create_run()
     driver.claim(run_id)
@@ -56,7 +56,7 @@ def test_a_lost_permit_reply_is_given_again_after_a_takeover_and_to_nobody_else(
     assert queries.head(driver.db).token_counter == 1
 
 
-def test_another_worker_s_credential_gets_no_permit() -> None:
+def test_another_workers_credential_gets_no_permit() -> None:
     driver = owned_checkpoint()
     run_id = driver.create_run()
     driver.claim(run_id)
@@ -83,12 +83,12 @@ def test_a_repeated_claim_is_the_same_claim() -> None:
 
 
 @pytest.mark.parametrize("n", [-1, 0, 2, 3])
-def test_attempts_come_one_after_the_other(n: int) -> None:
+def test_attempts_are_sequential(n: int) -> None:
     driver = owned_checkpoint()
     assert driver.claim(driver.create_run(), n=n).reason == "attempt_differs"
 
 
-def test_a_fenced_attempt_is_tried_again_after_a_growing_pause() -> None:
+def test_a_fenced_attempt_is_retried_with_growing_backoff() -> None:
     driver = owned_checkpoint()
     run_id = driver.create_run()
     pauses = []
@@ -113,7 +113,7 @@ def test_a_claim_fenced_after_the_window_is_missed_in_the_same_commit() -> None:
     assert queries.schedules(driver.db)[0].slot_run_id is None
 
 
-def test_a_fence_never_meets_a_permit() -> None:
+def test_fence_and_permit_are_mutually_exclusive() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     result = driver.do(FenceOp(run_id=run_id, attempt=1, why="drain", worker="w1"))
@@ -130,7 +130,7 @@ def test_a_worker_fences_its_own_claim_only() -> None:
     assert driver.do(FenceOp(run_id=run_id, attempt=2, why="drain", worker="w1")).kind == "no_such_run"
 
 
-def test_a_pool_s_capacity_is_held_until_the_outcome_is_definite_or_attested() -> None:
+def test_pool_capacity_is_held_until_the_outcome_is_known_or_attested() -> None:
     driver = owned_checkpoint(spec(), spec("other"))
     driver.apply(pools=(schedule_spec.PoolSpec(name="default", limit=1),))
     first = driver.admitted()
@@ -176,7 +176,7 @@ def test_forfeit_gives_the_permit_back() -> None:
     assert driver.admit(run_id, n=2, worker="w2").token == 1 << 40 | 2
 
 
-def test_every_report_is_answered_finally() -> None:
+def test_every_report_gets_a_final_answer() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     assert driver.report(Finish, run_id, **_finish(driver.now_ms), ledger="other").kind == "evidence"
@@ -193,7 +193,7 @@ def _finish(ended_ms: int) -> dict[str, object]:
     return {"succeeded": True, "reason": None, "exit_code": 0, "ended_ms": ended_ms}
 
 
-def test_lost_then_a_late_result_of_the_same_ledger() -> None:
+def test_a_late_result_from_the_same_ledger_resolves_a_lost_attempt() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     assert driver.lose(run_id).kind == "recorded"
@@ -208,7 +208,7 @@ def test_lost_then_a_late_result_of_the_same_ledger() -> None:
     assert queries.open_attempts(driver.db) == []
 
 
-def test_attesting_one_attempt_says_nothing_of_its_worker() -> None:
+def test_attesting_one_attempt_does_not_retire_its_worker() -> None:
     driver = owned_checkpoint(spec(), spec("other"))
     run_id = driver.admitted()
     driver.lose(run_id)
@@ -227,7 +227,7 @@ def test_attesting_one_attempt_says_nothing_of_its_worker() -> None:
     assert driver.finish(run_id).kind == "evidence"
 
 
-def test_a_refusal_names_the_processes_that_a_worker_saw_whatever_the_owner_noted_since() -> None:
+def test_a_still_alive_refusal_names_the_processes_the_worker_saw() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     driver.report(CannotTell, run_id, alive=True, evidence="alive now: process(es) 17687")
@@ -237,7 +237,7 @@ def test_a_refusal_names_the_processes_that_a_worker_saw_whatever_the_owner_note
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
-def test_a_worker_that_cannot_tell_may_see_the_work_later_and_see_it_gone(cancelled: bool) -> None:
+def test_later_cannot_tell_reports_update_whether_the_work_is_alive(cancelled: bool) -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     if cancelled:
@@ -251,7 +251,7 @@ def test_a_worker_that_cannot_tell_may_see_the_work_later_and_see_it_gone(cancel
     assert driver.attest(run_id).kind == "done"
 
 
-def test_why_a_statement_holds_against_what_was_heard_stands_on_the_trail() -> None:
+def test_the_reason_for_overriding_evidence_is_in_the_audit_log() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     driver.lose(run_id)
@@ -304,7 +304,7 @@ def test_cancel_after_the_permit_waits_for_proof() -> None:
     assert queries.open_attempts(driver.db) == []
 
 
-def test_cancel_and_attest_of_nothing() -> None:
+def test_cancel_and_attest_of_a_missing_run_or_attempt_are_rejected() -> None:
     driver = owned_checkpoint()
     assert driver.cancel("nobody").reason == "no_such_run"
     run_id = driver.admitted()
@@ -313,7 +313,7 @@ def test_cancel_and_attest_of_nothing() -> None:
     assert driver.do(attest).reason == "no_such_attempt"
 
 
-def test_a_manual_run_has_an_occurrence_of_its_own_and_overlap_holds_for_it() -> None:
+def test_a_manual_run_has_its_own_occurrence_and_obeys_overlap() -> None:
     driver = owned_checkpoint()
     key = "0190a0a0-1111-7000-8000-000000000001"
     driver.now_ms = 1_500

@@ -42,7 +42,7 @@ def new_driver() -> CheckpointDriver:
         (2 * HOUR_MS, 7_200, True),
     ],
 )
-def test_a_late_at_is_armed_within_the_window_of_its_schedule(late_ms: int, window_s: int, armed: bool) -> None:
+def test_a_late_at_is_armed_within_the_catch_up_window(late_ms: int, window_s: int, armed: bool) -> None:
     late, window = schedule_spec.At((NOW_MS - late_ms,)), schedule_spec.CatchUp(window_s=window_s)
     driver = new_driver()
     result = applied(driver, late, catch_up=window)
@@ -57,7 +57,7 @@ def test_a_late_at_is_armed_within_the_window_of_its_schedule(late_ms: int, wind
     assert row(driver).defined_ms == NOW_MS
 
 
-def test_of_several_instants_those_within_the_window_are_armed_and_all_past_is_refused() -> None:
+def test_only_at_times_within_the_window_are_armed_and_all_past_is_rejected() -> None:
     driver = new_driver()
     assert applied(driver, schedule_spec.At((1_000, NOW_MS - 5_000, NOW_MS - 3_000, NOW_MS + 1))).kind == "done"
     assert row(driver).watermark_ms == NOW_MS - 5_001
@@ -71,7 +71,7 @@ def test_of_several_instants_those_within_the_window_are_armed_and_all_past_is_r
         assert applied(new_driver(), gone).reason == "at_has_passed"
 
 
-def test_no_definition_names_more_instants_than_one_look_may_find_due() -> None:
+def test_the_number_of_at_times_is_limited() -> None:
     many = tuple(range(NOW_MS + 1, NOW_MS + MAX_WAITING + 1))
     assert applied(new_driver(), schedule_spec.At(many)).kind == "done"
     assert (
@@ -80,7 +80,7 @@ def test_no_definition_names_more_instants_than_one_look_may_find_due() -> None:
     )
 
 
-def test_only_what_a_definition_is_the_first_to_name_is_armed() -> None:
+def test_only_newly_added_at_times_are_armed() -> None:
     first, second = NOW_MS - 5_000, NOW_MS - 3_000
     driver = new_driver()
     applied(driver, schedule_spec.At((first, NOW_MS + HOUR_MS)))

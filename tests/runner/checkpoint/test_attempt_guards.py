@@ -77,7 +77,7 @@ def test_every_guard_of_the_table_is_tested_here() -> None:
     assert named == claimed | others
 
 
-def test_a_host_s_proof_does_not_stand_for_a_human_s_word_unless_the_schedule_says_so() -> None:
+def test_host_proof_quiesces_an_attempt_only_if_the_schedule_allows_it() -> None:
     unknown = pairs.in_state(AttemptState.UNKNOWN)
     assert kept(unknown, pairs.quiet()) is Reason.HELD
     after, _ = step(unknown, pairs.quiet(), replace(pairs.facts(), accepts_host_proof=True), now_ms=pairs.NOW_MS)
@@ -85,7 +85,7 @@ def test_a_host_s_proof_does_not_stand_for_a_human_s_word_unless_the_schedule_sa
     assert (after.state, after.reason) == (AttemptState.QUIESCED, "proved_quiet")
 
 
-def test_what_a_worker_watches_is_active_again_unless_it_has_said_that_it_cannot_tell() -> None:
+def test_resume_reactivates_an_attempt_unless_cannot_tell_was_reported() -> None:
     lost, watched = words.Lose("worker_out_of_contact"), words.Resume("b", "disk")
     unknown = pairs.attempt_after(pairs.admit(), pairs.accept(), lost)
     back = moved(unknown, watched)
@@ -104,7 +104,7 @@ INSIDE = {"pools": frozenset({"default", "gpu"}), "namespaces": frozenset({"demo
 
 
 @pytest.mark.parametrize("credential", OUTSIDE)
-def test_no_permit_is_granted_or_told_of_outside_a_credential_whatever_it_was_at_the_claim(
+def test_no_permit_is_granted_or_regranted_outside_the_credential_scope(
     credential: dict[str, frozenset[str]],
 ) -> None:
     claimed, admitted = pairs.in_state(AttemptState.CLAIMED), pairs.in_state(AttemptState.ADMITTED)
@@ -120,7 +120,7 @@ def test_claim(reason: Reason, facts: Facts, command: words.Claim) -> None:
     assert refusal(None, command, facts) is reason
 
 
-def test_a_claim_is_due_at_its_instant_and_open_until_just_before_its_closing() -> None:
+def test_a_claim_is_allowed_from_its_due_time_until_just_before_closing() -> None:
     facts = pairs.facts(due_ms=pairs.NOW_MS, closing_ms=pairs.NOW_MS + 1)
     _, decision = step(None, pairs.claim(), facts, now_ms=pairs.NOW_MS)
     assert decision == Moved()
@@ -162,12 +162,12 @@ def test_admission_is_idempotent_per_reservation() -> None:
     assert refusal(admitted, pairs.admit(reservation="x2")) is Reason.ALREADY_PERMITTED
 
 
-def test_a_retired_incarnation_is_not_told_of_its_permit_again() -> None:
+def test_a_retired_incarnation_is_not_regranted_its_permit() -> None:
     admitted = pairs.in_state(AttemptState.ADMITTED)
     assert refusal(admitted, pairs.admit(), pairs.facts(retired=True)) is Reason.INCARNATION_RETIRED
 
 
-def test_only_the_owner_or_its_own_worker_fences_or_loses() -> None:
+def test_only_the_owner_or_the_attempts_worker_may_fence_or_lose_it() -> None:
     claimed, admitted = pairs.in_state(AttemptState.CLAIMED), pairs.in_state(AttemptState.ADMITTED)
     assert refusal(claimed, words.Fence(why="drain", worker="w2")) is Reason.WORKER_DIFFERS
     assert moved(claimed, words.Fence(why="drain", worker="w1")).fenced
@@ -176,7 +176,7 @@ def test_only_the_owner_or_its_own_worker_fences_or_loses() -> None:
 
 
 @pytest.mark.parametrize("state", [AttemptState.ADMITTED, AttemptState.ACCEPTED, AttemptState.CANCELLING])
-def test_a_ledger_that_never_knew_an_attempt_does_not_lose_it(state: AttemptState) -> None:
+def test_cannot_tell_from_another_ledger_is_only_evidence(state: AttemptState) -> None:
     """A second host under the name, or a wiped disk, says that it cannot tell: that is no news of the first one."""
     attempt = pairs.in_state(state)
     after, decision = step(attempt, pairs.cannot_tell(ledger="other"), pairs.facts(), now_ms=1)
@@ -197,7 +197,7 @@ def test_reports_come_from_the_same_worker_and_ledger(report: AnyReport, worker:
 
 
 @pytest.mark.parametrize("report", REPORTS)
-def test_what_is_reported_of_an_attempt_of_an_earlier_generation_is_evidence(report: AnyReport) -> None:
+def test_a_report_for_an_earlier_generation_is_only_evidence(report: AnyReport) -> None:
     cancelling = pairs.in_state(AttemptState.CANCELLING)
     kept_as_it_was, decision = step(cancelling, report, pairs.facts(generation=2), now_ms=pairs.NOW_MS)
     assert decision == Kept(Reason.GENERATION_DIFFERS)
@@ -213,7 +213,7 @@ def test_only_the_same_incarnation_forfeits(state: AttemptState) -> None:
     assert kept(pairs.in_state(state), pairs.forfeit(incarnation="b")) is Reason.INCARNATION_DIFFERS
 
 
-def test_a_later_incarnation_confirms_the_stop_only_of_what_was_consumed() -> None:
+def test_a_later_incarnation_confirms_a_stop_only_for_a_consumed_permit() -> None:
     cancelling = pairs.in_state(AttemptState.CANCELLING)
     assert kept(cancelling, pairs.stopped(consumed=False, incarnation="b")) is Reason.INCARNATION_DIFFERS
     assert moved(cancelling, pairs.stopped(incarnation="b")).state is AttemptState.CANCELLED
@@ -234,7 +234,7 @@ def test_an_execution_id_is_kept_once() -> None:
         assert decision == Moved(again=True)
 
 
-def test_attest_needs_words_the_row_it_was_about_and_an_end_of_waiting() -> None:
+def test_attest_needs_a_statement_the_row_revision_and_a_lapsed_stop_deadline() -> None:
     unknown = pairs.in_state(AttemptState.UNKNOWN)
     assert refusal(pairs.in_state(AttemptState.CANCELLING), pairs.attest()) is Reason.STILL_STOPPING
     assert refusal(unknown, pairs.attest(row_revision=5)) is Reason.ROW_CHANGED
@@ -242,7 +242,7 @@ def test_attest_needs_words_the_row_it_was_about_and_an_end_of_waiting() -> None
         assert refusal(unknown, pairs.attest(**{part: " \n"})) is Reason.INCOMPLETE
 
 
-def test_a_permit_that_may_still_be_used_bars_a_statement() -> None:
+def test_a_permit_that_may_still_be_used_blocks_attestation() -> None:
     lost = pairs.in_state(AttemptState.UNKNOWN)
     _, decision = step(lost, pairs.attest(), pairs.facts(), now_ms=pairs.EXPIRED_MS - 1)
     assert decision == Denied(Reason.PERMIT_UNUSED, AttemptState.UNKNOWN)
@@ -250,7 +250,7 @@ def test_a_permit_that_may_still_be_used_bars_a_statement() -> None:
     assert step(used, pairs.attest(), pairs.facts(), now_ms=pairs.NOW_MS)[1] == Moved()
 
 
-def test_the_last_word_heard_decides_unless_a_human_says_why_it_is_wrong() -> None:
+def test_a_last_report_of_alive_blocks_attestation_unless_overridden() -> None:
     lost = pairs.in_state(AttemptState.UNKNOWN)
     lives = kept_as(lost, pairs.cannot_tell(evidence="alive now: process(es) 17687", alive=True))
     assert refusal(lives, pairs.attest(row_revision=lives.revision)) is Reason.STILL_ALIVE
@@ -275,7 +275,7 @@ def test_cancel_of_an_unknown_attempt_is_unresolved_at_once() -> None:
     assert not moved(pairs.in_state(AttemptState.ADMITTED), words.Cancel()).unresolved
 
 
-def test_completion_that_beats_a_cancellation_has_won() -> None:
+def test_completion_wins_a_race_with_cancellation() -> None:
     finished = moved(pairs.unresolved(), pairs.finish(succeeded=False, tail="boom"))
     assert (finished.state, finished.won, finished.unresolved) == (AttemptState.FAILED, True, False)
     assert not moved(pairs.in_state(AttemptState.ACCEPTED), pairs.finish()).won
@@ -305,20 +305,20 @@ def test_the_same_command_again_gets_the_same_answer(attempt: Attempt, command: 
     assert after is attempt
 
 
-def test_a_failure_never_passes_for_a_forfeit() -> None:
+def test_a_failure_cannot_pose_as_a_forfeit() -> None:
     failed = moved(pairs.in_state(AttemptState.ADMITTED), pairs.finish(succeeded=False, reason=None))
     assert failed.reason == "exit"
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert(msgspec.to_builtins(pairs.finish(succeeded=False, reason="not_consumed")), AnyReport)
 
 
-def test_a_reason_that_only_a_later_program_knows_fails_it_all_the_same() -> None:
+def test_an_unknown_failure_reason_still_fails_the_attempt() -> None:
     admitted = pairs.in_state(AttemptState.ADMITTED)
     failed = moved(admitted, pairs.finish(succeeded=False, reason="made up"))
     assert (failed.state, failed.reason, was_launched(failed)) == (AttemptState.FAILED, "made up", True)
 
 
-def test_of_output_a_short_tail_is_kept_and_only_without_success() -> None:
+def test_a_bounded_output_tail_is_kept_only_on_failure() -> None:
     admitted = pairs.in_state(AttemptState.ADMITTED)
     text = "x" * 5_000 + "é" * 600
     assert moved(admitted, pairs.finish(tail=text)).tail == ""

@@ -99,7 +99,7 @@ def test_pair(state: str, command: str, cell: str) -> None:
 
 
 @pytest.mark.parametrize(("state", "command", "cell"), cells())
-def test_an_attempt_has_an_end_once_it_is_terminal(state: str, command: str, cell: str) -> None:
+def test_a_terminal_attempt_has_a_finish_time(state: str, command: str, cell: str) -> None:
     after, _ = step(attempt_in(state), FITTING[command], pairs.facts(), now_ms=pairs.now_for(FITTING[command]))
     assert after is None or (after.ended_ms is not None) == (after.state in TERMINAL), cell
 
@@ -122,7 +122,7 @@ def test_no_command_leads_to_a_second_permit(state: AttemptState) -> None:
         assert after.token == before.token
 
 
-def test_a_permit_and_a_fence_never_meet() -> None:
+def test_permit_and_fence_are_mutually_exclusive() -> None:
     for state, command, _ in cells():
         after, _decision = step(
             attempt_in(state), FITTING[command], pairs.facts(), now_ms=pairs.now_for(FITTING[command])
@@ -130,7 +130,7 @@ def test_a_permit_and_a_fence_never_meet() -> None:
         assert after is None or after.token is None or not after.fenced
 
 
-def test_what_holds_capacity_and_what_was_launched() -> None:
+def test_holds_capacity_and_was_launched_by_state() -> None:
     holding = {state for state in AttemptState if holds_capacity(pairs.in_state(state))}
     assert holding == {AttemptState.CLAIMED, *UNCERTAIN}
     launched = {state for state in AttemptState if was_launched(pairs.in_state(state))}

@@ -48,7 +48,7 @@ def lost_host() -> tuple[CheckpointDriver, str, str]:
     return driver, unknown, cancelling
 
 
-def test_all_of_a_lost_incarnation_is_quiesced_by_one_statement_and_told_run_by_run() -> None:
+def test_one_attestation_quiesces_a_lost_incarnation_and_audits_each_run() -> None:
     driver, unknown, cancelling = lost_host()
     done = attest_all(driver)
     assert done.kind == "done"
@@ -68,7 +68,7 @@ def test_all_of_a_lost_incarnation_is_quiesced_by_one_statement_and_told_run_by_
     assert "incarnation:w1/a" in done.changed
 
 
-def test_an_attested_incarnation_that_returns_gets_nothing_and_is_still_answered() -> None:
+def test_a_returning_attested_incarnation_gets_answers_but_no_claims() -> None:
     driver, unknown, _ = lost_host()
     driver.now_ms = 2_000
     waiting = driver.do(Trigger(driver.operation("t2"), "demo", "tick")).detail["run_id"]
@@ -93,7 +93,7 @@ def test_a_claim_of_an_attested_incarnation_gets_no_permit() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["one is missing", "one too many", "another incarnation's", "named twice", "none"])
-def test_another_list_than_there_is_changes_nothing_and_is_told_the_right_one(wrong: str) -> None:
+def test_a_mismatched_attempt_list_is_rejected_with_the_current_one(wrong: str) -> None:
     driver, unknown, cancelling = lost_host()
     right = listed(driver)
     rows = {
@@ -112,7 +112,7 @@ def test_another_list_than_there_is_changes_nothing_and_is_told_the_right_one(wr
     assert not queries.is_retired(driver.db, "w1", "a")
 
 
-def test_a_row_that_changed_since_it_was_read_spoils_the_whole_statement() -> None:
+def test_one_changed_row_rejects_the_whole_attestation() -> None:
     driver, unknown, cancelling = lost_host()
     read = listed(driver)
     driver.report(Accept, unknown, execution_id="e1", started_ms=1_500)
@@ -122,7 +122,7 @@ def test_a_row_that_changed_since_it_was_read_spoils_the_whole_statement() -> No
     assert attest_all(driver).kind == "done"
 
 
-def test_an_incarnation_is_not_lost_while_anything_of_it_is_awaited() -> None:
+def test_an_incarnation_with_open_attempts_cannot_be_attested() -> None:
     driver = owned_checkpoint(spec(), spec("other"))
     unknown = driver.admitted(1_000)
     (running,) = driver.materialise(1_000, name="other").detail["runs"]
@@ -137,7 +137,7 @@ def test_an_incarnation_is_not_lost_while_anything_of_it_is_awaited() -> None:
     assert attest_all(driver).kind == "done"
 
 
-def test_what_a_process_that_only_hangs_may_still_launch_bars_the_statement() -> None:
+def test_an_unused_permit_blocks_incarnation_attestation() -> None:
     driver, unknown, _ = lost_host()
     read = listed(driver)
     said = (driver.operation(principal="rita"), "w1", "a", "Rita", "it must be dead", "no answer to ping", read)
@@ -147,13 +147,13 @@ def test_what_a_process_that_only_hangs_may_still_launch_bars_the_statement() ->
     assert attest_all(driver).kind == "done", "after that instant"
 
 
-def test_nothing_is_left_of_an_incarnation_that_nobody_knows_and_of_none() -> None:
+def test_an_unknown_or_empty_incarnation_has_nothing_to_attest() -> None:
     driver, _, _ = lost_host()
     for whose in ({"incarnation": "z"}, {"worker": "w2"}, {"worker": "", "incarnation": ""}):
         assert attest_all(driver, **whose, attempts=()).reason == "nothing_to_attest"
 
 
-def test_a_statement_needs_words_and_has_bounds() -> None:
+def test_attestation_text_is_required_and_bounded() -> None:
     driver, _, _ = lost_host()
     assert attest_all(driver, statement=" ").reason == "incomplete"
     assert attest_all(driver, evidence="x" * 5_000).reason == "attestation_too_long"
@@ -161,7 +161,7 @@ def test_a_statement_needs_words_and_has_bounds() -> None:
     assert attest_all(driver, attempts=many).reason == "too_many_attempts"
 
 
-def test_the_same_key_hears_the_same_answer() -> None:
+def test_the_same_key_returns_the_same_result() -> None:
     driver, _, _ = lost_host()
     rows, operation = listed(driver), driver.operation("k", principal="rita")
     first = attest_all(driver, operation=operation, attempts=rows)
@@ -169,7 +169,7 @@ def test_the_same_key_hears_the_same_answer() -> None:
     assert (again.again, again.detail, again.changed) == (True, first.detail, ())
 
 
-def test_what_sql_lists_is_what_the_table_lets_attest() -> None:
+def test_the_attestable_query_agrees_with_the_attempt_table() -> None:
     driver = owned_checkpoint(spec(), spec("other"))
     for at, attempt in enumerate([*(pairs.in_state(state) for state in AttemptState), pairs.unresolved()]):
         run_id = f"r{at}"

@@ -37,7 +37,7 @@ def switch(driver: CheckpointDriver, *, enabled: bool, catch_up: bool = False) -
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
-def test_backfilled_runs_wait_in_line_behind_what_holds_the_slot_oldest_first(overlap: str) -> None:
+def test_backfilled_runs_queue_oldest_first_behind_the_slot_holder(overlap: str) -> None:
     driver = driver_of(overlap=overlap, queue_limit=1, max_runs=1, max_concurrent=1)
     operation = Trigger(driver.operation(), "demo", "tick")
     holder = driver.do(operation).detail["run_id"]
@@ -61,7 +61,7 @@ def test_backfilled_runs_wait_in_line_behind_what_holds_the_slot_oldest_first(ov
         driver.finish(run_id)
 
 
-def test_what_is_on_record_or_must_not_come_back_is_left_alone_and_listed() -> None:
+def test_recorded_pruned_and_restored_occurrences_are_left_alone_and_listed() -> None:
     driver = driver_of()
     driver.now_ms += 5_000
     excluded = schedule_spec.Missed(CREATED_MS + 2_000, CREATED_MS + 3_000, 2, "excluded")
@@ -99,7 +99,7 @@ def test_a_disabled_schedule_can_be_backfilled_up_to_where_it_was_disabled() -> 
         ((-1, 1_000), {}, "out_of_range"),
     ],
 )
-def test_a_backfill_that_does_not_fit_changes_nothing(
+def test_an_invalid_backfill_changes_nothing(
     instants: tuple[int, ...], changes: dict[str, object], reason: str
 ) -> None:
     driver = driver_of()
@@ -107,7 +107,7 @@ def test_a_backfill_that_does_not_fit_changes_nothing(
     assert (result.kind, result.reason, result.changed) == ("refused", reason, ())
 
 
-def test_neither_frozen_nor_deleted_is_anything_backfilled() -> None:
+def test_backfill_is_rejected_when_frozen_or_deleted() -> None:
     driver = driver_of()
     driver.do(SetFrozen(driver.operation(), frozen=True))
     assert backfill(driver, 1_000).reason == "frozen"
@@ -116,7 +116,7 @@ def test_neither_frozen_nor_deleted_is_anything_backfilled() -> None:
     assert backfill(driver, 1_000).reason == "schedule_deleted"
 
 
-def test_the_same_backfill_again_is_told_the_same() -> None:
+def test_a_repeated_backfill_returns_the_same_result() -> None:
     driver = driver_of()
     op = Backfill(driver.operation("k"), "demo", "tick", row(driver).definition_revision, (1_000,))
     first, second = driver.do(op), driver.do(op)
@@ -143,7 +143,7 @@ def test_enabling_with_catch_up_plans_from_where_it_was_disabled() -> None:
     assert row(driver).watermark_ms == CREATED_MS + 1_000, "nor does pruning"
 
 
-def test_accepting_the_clock_changes_no_row_and_stands_on_the_trail() -> None:
+def test_accepting_the_clock_changes_no_row_and_is_audited() -> None:
     driver = driver_of()
     result = driver.do(AcceptClock(driver.operation()))
     assert (result.kind, result.changed) == ("done", ())

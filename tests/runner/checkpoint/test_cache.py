@@ -32,11 +32,11 @@ def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
 @pytest.mark.parametrize("path", SCENARIO_FILES, ids=lambda path: path.stem)
 @pytest.mark.slow
-def test_a_story_goes_alike_however_memory_is_treated(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scenario_results_do_not_depend_on_the_cache(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert find_divergence(CLUSTER, commands_of(path, monkeypatch)) is None
 
 
-def test_memory_is_bounded_and_a_bound_makes_no_difference(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cache_is_bounded_without_affecting_results(monkeypatch: pytest.MonkeyPatch) -> None:
     stories = [commands_of(path, monkeypatch) for path in SCENARIO_FILES[-3:]]
     monkeypatch.setattr(cache, "MAX_CACHED", 2)
     assert [find_divergence(CLUSTER, each) for each in stories] == [None] * 3
@@ -49,7 +49,7 @@ def test_memory_is_bounded_and_a_bound_makes_no_difference(monkeypatch: pytest.M
         assert known._cached.size <= 2
 
 
-def test_nobody_is_told_of_a_claim_that_may_still_be_taken_back(tmp_path: Path) -> None:
+def test_an_uncommitted_claim_is_not_published(tmp_path: Path) -> None:
     path = tmp_path / "checkpoint.db"
     with closing(open_writer(path, "NORMAL", create=True)) as db, closing(open_reader(path)) as reader:
         driver = CheckpointDriver(db=db)

@@ -46,7 +46,7 @@ def test_the_running_one_is_cancelled_and_the_next_waits_for_its_confirmed_end()
     assert driver.claim(second).kind == "claimed"
 
 
-def test_a_claim_without_a_permit_ends_at_once_and_its_worker_gets_none() -> None:
+def test_a_claim_without_a_permit_is_cancelled_at_once_and_denied() -> None:
     driver = replacing()
     first = driver.create_run(1_000)
     driver.claim(first)
@@ -57,7 +57,7 @@ def test_a_claim_without_a_permit_ends_at_once_and_its_worker_gets_none() -> Non
     assert driver.claim(second).kind == "claimed"
 
 
-def test_one_that_only_waits_is_displaced() -> None:
+def test_a_pending_run_is_displaced() -> None:
     driver = replacing()
     first = driver.create_run(1_000)
     result = due(driver, 2_000)
@@ -68,7 +68,7 @@ def test_one_that_only_waits_is_displaced() -> None:
     assert why(driver, first) == [("displace", "Skipped", "cancel_previous: 1970-01-01T00:00:02Z fell due")]
 
 
-def test_one_that_waits_for_a_retry_fails_with_its_failure() -> None:
+def test_a_run_waiting_for_a_retry_fails_with_its_last_failure() -> None:
     driver = replacing(retry=schedule_spec.Retry(attempts=3))
     first = driver.admitted(1_000)
     driver.finish(first, succeeded=False)
@@ -77,7 +77,7 @@ def test_one_that_waits_for_a_retry_fails_with_its_failure() -> None:
     assert slot(driver) == second
 
 
-def test_an_unknown_one_becomes_cancelling_unresolved_and_holds_the_slot_until_it_is_attested() -> None:
+def test_an_unknown_run_becomes_unresolved_and_holds_the_slot_until_attested() -> None:
     driver = replacing()
     first = driver.admitted(1_000)
     driver.lose(first)
@@ -92,7 +92,7 @@ def test_an_unknown_one_becomes_cancelling_unresolved_and_holds_the_slot_until_i
     assert (driver.states(first)[0], slot(driver)) == ("Quiesced", third.detail["runs"][0])
 
 
-def test_a_batch_waits_in_line_and_the_next_batch_takes_the_place_of_all_of_it() -> None:
+def test_a_newer_batch_displaces_a_whole_queued_batch() -> None:
     driver = replacing()
     first = driver.admitted(1_000)
     earlier = due(driver, 2_000, 3_000).detail["runs"]
@@ -106,14 +106,14 @@ def test_a_batch_waits_in_line_and_the_next_batch_takes_the_place_of_all_of_it()
     assert slot(driver) == result.detail["runs"][0]
 
 
-def test_instants_of_one_batch_never_replace_each_other() -> None:
+def test_occurrences_of_one_batch_never_replace_each_other() -> None:
     driver = replacing()
     made = due(driver, 1_000, 2_000, 3_000).detail
     assert [driver.states(run_id) for run_id in made["runs"]] == [("Pending",)] * 3
     assert "displaced" not in made
 
 
-def test_what_is_missed_or_on_record_already_cancels_nothing() -> None:
+def test_missed_or_already_recorded_occurrences_cancel_nothing() -> None:
     driver = replacing()
     first = driver.admitted(1_000)
     driver.now_ms = 9_000
@@ -123,7 +123,7 @@ def test_what_is_missed_or_on_record_already_cancels_nothing() -> None:
     assert driver.states(first) == ("Active", "Admitted")
 
 
-def test_a_trigger_replaces_what_runs_too_and_is_replaced_by_the_next_instant() -> None:
+def test_a_trigger_supersedes_the_active_run_and_is_superseded_in_turn() -> None:
     driver = replacing()
     first = driver.admitted(1_000)
     driver.now_ms = 1_500
@@ -138,7 +138,7 @@ def test_a_trigger_replaces_what_runs_too_and_is_replaced_by_the_next_instant() 
 
 
 @pytest.mark.parametrize("held", [True, False])
-def test_a_trigger_under_skip_is_skipped_behind_an_open_run_as_ever(held: bool) -> None:
+def test_a_trigger_under_skip_is_skipped_behind_an_open_run(held: bool) -> None:
     driver = owned_checkpoint()
     if held:
         driver.admitted(1_000)
@@ -146,7 +146,7 @@ def test_a_trigger_under_skip_is_skipped_behind_an_open_run_as_ever(held: bool) 
     assert result.detail["state"] == ("Skipped" if held else "Pending")
 
 
-def test_an_edit_of_the_policy_is_for_the_next_instant() -> None:
+def test_a_policy_edit_applies_from_the_next_occurrence() -> None:
     driver = owned_checkpoint()
     first = driver.admitted(1_000)
     assert due(driver, 2_000).detail["overlap"] == 1

@@ -81,7 +81,7 @@ def test_the_first_host_with_an_invitation_holds_the_credential(driver: Checkpoi
     assert trail(driver) == [("alice", "add", "invited"), ("web3", "join", "joined"), ("web3", "join", "contested")]
 
 
-def test_an_invitation_ends_after_an_hour(driver: CheckpointDriver) -> None:
+def test_an_invitation_expires_after_an_hour(driver: CheckpointDriver) -> None:
     add(driver)
     driver.now_ms += HOUR_MS
     assert join(driver).reason == "invitation_ended"
@@ -90,7 +90,7 @@ def test_an_invitation_ends_after_an_hour(driver: CheckpointDriver) -> None:
     assert join(driver, invitation="2" * 64).kind == "done"
 
 
-def test_a_renewed_value_leaves_the_one_before_for_a_day(driver: CheckpointDriver) -> None:
+def test_the_previous_token_stays_valid_for_a_day_after_rotation(driver: CheckpointDriver) -> None:
     add(driver)
     join(driver)
     rotate(driver)
@@ -104,7 +104,7 @@ def test_a_renewed_value_leaves_the_one_before_for_a_day(driver: CheckpointDrive
     assert accepted(driver) == {THIRD}
 
 
-def test_the_older_value_can_be_ended_alone(driver: CheckpointDriver) -> None:
+def test_the_previous_token_can_be_revoked_alone(driver: CheckpointDriver) -> None:
     add(driver)
     join(driver)
     rotate(driver)
@@ -124,7 +124,7 @@ def test_a_revoked_credential_is_gone_with_its_invitation(driver: CheckpointDriv
     assert add(driver).kind == "done", "the name is free again"
 
 
-def test_whoever_is_revoked_does_not_come_back_through_what_they_handed_out(driver: CheckpointDriver) -> None:
+def test_revoking_a_credential_cancels_its_pending_invitations(driver: CheckpointDriver) -> None:
     add(driver, "boss", OTHERS, role="operator", pools=None)
     add(driver, "web3")
     join(driver)
@@ -149,13 +149,13 @@ def test_whoever_is_revoked_does_not_come_back_through_what_they_handed_out(driv
     ]
 
 
-def test_nobody_takes_away_or_renews_what_they_could_not_hand_out(driver: CheckpointDriver) -> None:
+def test_rotate_and_revoke_require_the_right_to_grant_the_role(driver: CheckpointDriver) -> None:
     add(driver, "rita", role="recovery", pools=None)
     assert rotate(driver, name="rita").reason == revoke(driver, "rita").reason == "role_not_yours"
     assert revoke(driver, "rita", by=("recovery",)).kind == "done"
 
 
-def test_nobody_takes_the_value_of_somebody_else(driver: CheckpointDriver) -> None:
+def test_a_token_of_another_credential_cannot_be_reused(driver: CheckpointDriver) -> None:
     add(driver)
     join(driver)
     add(driver, "web4", OTHERS)
@@ -164,7 +164,7 @@ def test_nobody_takes_the_value_of_somebody_else(driver: CheckpointDriver) -> No
     assert row(driver, "web4").digest is None
 
 
-def test_what_cannot_be_added(driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_credentials_cannot_be_added(driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     assert add(driver, "no name").reason == add(driver, pools=("no name",)).reason == "bad_name"
     assert add(driver).kind == "done"
     assert add(driver).reason == "credential_exists"
@@ -172,7 +172,7 @@ def test_what_cannot_be_added(driver: CheckpointDriver, monkeypatch: pytest.Monk
     assert add(driver, "web4").reason == "too_many_credentials"
 
 
-def test_what_the_worker_of_a_revoked_credential_has_open_is_told(driver: CheckpointDriver) -> None:
+def test_revoke_reports_the_workers_open_attempts(driver: CheckpointDriver) -> None:
     add(driver, "w1")
     driver.admitted()
     assert revoke(driver, "w1").detail["open_attempts"] == 1

@@ -22,7 +22,7 @@ def failing(runs: int = 8, status: int = 503) -> tuple[CheckpointDriver, list[st
     return driver, made
 
 
-def test_one_that_does_not_answer_leaves_room_for_the_others() -> None:
+def test_an_unresponsive_endpoint_leaves_slots_for_others() -> None:
     driver = webhook_checkpoint()
     runs = due(driver, *(n * 1_000 for n in range(1, 20)))
 
@@ -39,7 +39,7 @@ def test_one_that_does_not_answer_leaves_room_for_the_others() -> None:
     assert next_of(6) == [runs[4]]
 
 
-def test_after_five_failures_in_a_row_of_several_runs_one_run_a_minute_probes() -> None:
+def test_five_failures_across_runs_open_the_breaker_to_one_probe_a_minute() -> None:
     driver, runs = failing()
     assert driver.claimable() == []
     assert driver.claim(runs[5]).reason == "endpoint_rests"
@@ -53,7 +53,7 @@ def test_after_five_failures_in_a_row_of_several_runs_one_run_a_minute_probes() 
     assert driver.claimable() == [runs[6]]
 
 
-def test_the_one_whose_last_try_is_oldest_probes() -> None:
+def test_the_run_with_the_oldest_attempt_is_the_probe() -> None:
     driver, runs = failing(5)
     order = []
     for _ in range(10):
@@ -66,7 +66,7 @@ def test_the_one_whose_last_try_is_oldest_probes() -> None:
     assert order == [0, 1, 2, 3, 4] * 2
 
 
-def test_the_first_2xx_makes_all_that_wait_due_once() -> None:
+def test_the_first_2xx_makes_all_waiting_deliveries_due_once() -> None:
     driver, runs = failing()
     for run_id in runs[:5]:
         assert driver.run(run_id).not_before_ms > driver.now_ms
@@ -84,7 +84,7 @@ def test_the_first_2xx_makes_all_that_wait_due_once() -> None:
     assert driver.claimable() == waiting[1:], "once: from now on its own pauses count"
 
 
-def test_one_run_alone_never_makes_its_endpoint_rest() -> None:
+def test_a_single_run_never_opens_the_circuit_breaker() -> None:
     driver = webhook_checkpoint()
     (run_id,) = due(driver, 1_000)
     for n in range(1, 10):
@@ -95,7 +95,7 @@ def test_one_run_alone_never_makes_its_endpoint_rest() -> None:
     assert row(driver).failures == 0
 
 
-def test_others_are_not_delayed() -> None:
+def test_other_endpoints_are_not_delayed() -> None:
     driver, _ = failing()
     driver.apply(webhook_spec("other", to="spare"), endpoints=(endpoint("spare"),))
     schedule = queries.schedule_named(driver.db, "demo", "other")
@@ -105,7 +105,7 @@ def test_others_are_not_delayed() -> None:
     assert driver.claimable() == [healthy]
 
 
-def test_410_of_two_runs_in_a_row_switches_it_off_until_somebody_enables_it() -> None:
+def test_consecutive_410s_from_two_runs_disable_the_endpoint() -> None:
     driver = webhook_checkpoint()
     first, second, third = due(driver, 1_000, 2_000, 3_000)
     tried(driver, first, 410)
@@ -124,7 +124,7 @@ def test_410_of_two_runs_in_a_row_switches_it_off_until_somebody_enables_it() ->
     assert driver.do(EnableEndpoint(driver.operation(), "demo", "absent")).reason == "no_such_endpoint"
 
 
-def test_the_trail_says_when_an_endpoint_fails_and_is_back() -> None:
+def test_endpoint_failure_and_recovery_are_audited() -> None:
     driver, _ = failing()
     driver.now_ms += MINUTE_MS
     (probe,) = driver.claimable()

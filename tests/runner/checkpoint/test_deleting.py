@@ -30,7 +30,7 @@ def targets(driver: CheckpointDriver) -> list[str]:
     )
 
 
-def test_open_runs_go_on_with_the_target_that_they_froze_and_nothing_more_is_planned() -> None:
+def test_open_runs_keep_their_target_and_nothing_more_is_planned() -> None:
     driver = owned_checkpoint(spec(target=OLD, retry=schedule_spec.Retry(attempts=2)))
     driver.now_ms = 2_000
     first, second = driver.materialise(1_000, 2_000).detail["runs"]
@@ -65,7 +65,7 @@ def test_a_tombstone_keeps_no_command() -> None:
     assert not any(b"shared" in blob or b'"old"' in blob for blob in specs)
 
 
-def test_an_edit_drops_the_target_that_nothing_names_any_more() -> None:
+def test_an_edit_drops_an_unreferenced_target() -> None:
     driver = owned_checkpoint(spec(target=OLD))
     driver.create_run(1_000)
     for argv in ("b", "c"):
@@ -73,7 +73,7 @@ def test_an_edit_drops_the_target_that_nothing_names_any_more() -> None:
     assert targets(driver) == ["c", "old"], "a run still names the first"
 
 
-def test_what_changes_planning_is_refused_in_words_of_its_own() -> None:
+def test_planning_changes_to_a_deleted_schedule_are_rejected() -> None:
     driver = owned_checkpoint()
     delete(driver)
     for change in (
@@ -98,7 +98,7 @@ def test_deleting_twice_answers_the_same_and_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("enabled", [True, False])
-def test_an_apply_revives_the_same_id_enabled_and_never_plans_what_is_past(enabled: bool) -> None:
+def test_reapplying_revives_the_same_id_enabled_without_planning_the_past(enabled: bool) -> None:
     driver = owned_checkpoint()
     run_id = driver.create_run(1_000)
     if not enabled:
@@ -127,7 +127,7 @@ def test_a_watermark_ahead_of_now_is_kept_over_a_revival() -> None:
     assert row(driver).watermark_ms == 90_000
 
 
-def test_it_leaves_a_line_in_the_trail() -> None:
+def test_deletion_is_audited() -> None:
     driver = owned_checkpoint()
     delete(driver)
     event = queries.events(driver.db, run_id=None, limit=1)[0]

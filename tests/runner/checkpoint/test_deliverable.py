@@ -39,7 +39,7 @@ def seen(driver: CheckpointDriver, served: ServedScopes) -> list[str]:
 
 
 @pytest.mark.parametrize("most", [1, 200])
-def test_what_somebody_serves_is_found_however_little_one_look_sees(most: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bounded_scans_eventually_find_every_served_delivery(most: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(looks, "MAX_ENDPOINTS", most)
     driver = waiting()
     assert seen(driver, dict.fromkeys(POOLS)) == ["ax", "ay", "bx", "by", "cx", "cy"]
@@ -48,7 +48,7 @@ def test_what_somebody_serves_is_found_however_little_one_look_sees(most: int, m
     assert seen(driver, {}) == []
 
 
-def test_where_nothing_waits_a_look_is_one_statement() -> None:
+def test_an_empty_scan_is_one_statement() -> None:
     driver = waiting()
     driver.execute_sql("UPDATE runs SET state = 'Succeeded'")
     ran: list[str] = []
@@ -57,7 +57,7 @@ def test_where_nothing_waits_a_look_is_one_statement() -> None:
     assert len(ran) == 1
 
 
-def test_a_look_costs_the_same_however_much_waits() -> None:
+def test_scan_cost_does_not_depend_on_the_backlog() -> None:
     def steps(waiting: int) -> int:
         driver, counted = webhook_checkpoint(), [0]
         driver.now_ms = waiting * 1_000

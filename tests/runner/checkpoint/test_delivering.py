@@ -48,7 +48,7 @@ def row(driver: CheckpointDriver, name: str = "ledger") -> Endpoint:
     return found
 
 
-def test_instants_are_delivered_beside_each_other_and_hold_no_slot() -> None:
+def test_deliveries_run_concurrently_and_hold_no_overlap_slot() -> None:
     driver = webhook_checkpoint()
     runs = due(driver, 1_000, 2_000, 3_000)
     assert (len(runs), driver.claimable()) == (3, sorted(runs))
@@ -60,7 +60,7 @@ def test_instants_are_delivered_beside_each_other_and_hold_no_slot() -> None:
     assert schedule.slot_run_id is None
 
 
-def test_a_delivery_is_tried_until_its_deadline_with_pauses_that_grow_and_spread() -> None:
+def test_a_delivery_is_retried_until_its_deadline_with_jittered_backoff() -> None:
     driver = webhook_checkpoint()
     (run_id,) = due(driver, 1_000)
     pauses = []
@@ -86,7 +86,7 @@ def test_retry_after_is_respected_where_it_is_longer() -> None:
     assert driver.run(second).not_before_ms >= driver.now_ms + 500
 
 
-def test_a_waiting_delivery_holds_no_place() -> None:
+def test_a_waiting_delivery_holds_no_capacity() -> None:
     driver = webhook_checkpoint(places=1)
     first, second = due(driver, 1_000, 2_000)
     sent(driver, first)
@@ -96,7 +96,7 @@ def test_a_waiting_delivery_holds_no_place() -> None:
     assert (row(driver).held, driver.claim(second).kind) == (0, "claimed")
 
 
-def test_a_lost_try_is_active_until_its_time_is_over_and_then_the_next_one_comes() -> None:
+def test_a_lost_attempt_stays_active_until_its_timeout_then_is_retried() -> None:
     driver = webhook_checkpoint()
     (run_id,) = due(driver, 1_000)
     sent(driver, run_id)
@@ -111,7 +111,7 @@ def test_a_lost_try_is_active_until_its_time_is_over_and_then_the_next_one_comes
     assert driver.states(run_id) == ("Succeeded", "Succeeded")
 
 
-def test_a_late_answer_is_evidence_once_another_try_is_under_way() -> None:
+def test_a_late_response_is_only_evidence_once_another_attempt_has_started() -> None:
     driver = webhook_checkpoint()
     (run_id,) = due(driver, 1_000)
     sent(driver, run_id)
@@ -124,7 +124,7 @@ def test_a_late_answer_is_evidence_once_another_try_is_under_way() -> None:
     assert "finish Succeeded http_status=200" in evidence_lines(driver.attempt(run_id))
 
 
-def test_a_cancelled_try_that_is_lost_is_cancelled_without_anybody() -> None:
+def test_a_lost_cancelled_attempt_is_cancelled_without_attestation() -> None:
     driver = webhook_checkpoint()
     (run_id,) = due(driver, 1_000)
     sent(driver, run_id)
@@ -135,7 +135,7 @@ def test_a_cancelled_try_that_is_lost_is_cancelled_without_anybody() -> None:
     assert answered(driver, run_id, 200).reason is None, "evidence"
 
 
-def test_a_limit_of_attempts_counts_if_it_is_given() -> None:
+def test_an_explicit_attempt_limit_applies() -> None:
     driver = webhook_checkpoint(webhook_spec(retry=schedule_spec.Retry(attempts=2)))
     (run_id,) = due(driver, 1_000)
     tried(driver, run_id, 500)
@@ -144,7 +144,7 @@ def test_a_limit_of_attempts_counts_if_it_is_given() -> None:
     assert (run.state.value, run.reason, driver.attempt(run_id, 2).http_status) == ("Failed", "http", 502)
 
 
-def test_a_trigger_and_a_backfill_are_deliveries_like_others() -> None:
+def test_triggered_and_backfilled_runs_are_ordinary_deliveries() -> None:
     driver = webhook_checkpoint()
     (waits,) = due(driver, 5_000)
     triggered = driver.do(Trigger(driver.operation(), "demo", "tick")).detail
@@ -173,7 +173,7 @@ def test_an_endpoint_has_to_exist_and_stays_while_it_is_used() -> None:
     assert [each.name for each in queries.endpoints(driver.db)] == ["spare"]
 
 
-def test_an_edited_endpoint_is_what_the_next_try_meets_and_the_one_under_way_keeps_its_time() -> None:
+def test_an_endpoint_edit_applies_only_to_later_attempts() -> None:
     driver = webhook_checkpoint()
     first, second = due(driver, 1_000, 2_000)
     sent(driver, first)
@@ -185,7 +185,7 @@ def test_an_edited_endpoint_is_what_the_next_try_meets_and_the_one_under_way_kee
 
 
 @pytest.mark.parametrize("name", ["Bad Name", ""])
-def test_an_endpoint_that_cannot_be_named_is_refused(name: str) -> None:
+def test_an_invalid_endpoint_name_is_rejected(name: str) -> None:
     assert webhook_checkpoint().apply(endpoints=(endpoint(name),)).reason == "bad_name"
     twice = webhook_checkpoint().apply(endpoints=(endpoint(), endpoint()))
     assert (twice.reason, twice.detail) == ("named_twice", {"endpoint": "demo/ledger"})

@@ -58,7 +58,7 @@ def succeed(driver: CheckpointDriver, run_id: str, n: int = 1) -> OpResult:
     return driver.finish(run_id, n)
 
 
-def test_the_command_in_which_a_run_succeeds_makes_the_instant_once() -> None:
+def test_an_upstream_success_creates_the_dependant_run_in_the_same_command() -> None:
     driver = owned_checkpoint(spec(), after("b", catch_up=CatchUp(window_s=600)))
     run_id = driver.admitted(1_000)
     assert record(driver) == []
@@ -72,7 +72,7 @@ def test_the_command_in_which_a_run_succeeds_makes_the_instant_once() -> None:
     assert len(record(driver)) == 1, "a repeated report makes no second one"
 
 
-def test_a_run_that_somebody_triggered_makes_none() -> None:
+def test_a_manual_upstream_run_creates_no_dependant_run() -> None:
     driver = owned_checkpoint(spec(), after("b"))
     run_id = driver.do(Trigger(driver.operation(), "demo", "tick")).detail["run_id"]
     succeed(driver, run_id)
@@ -97,7 +97,9 @@ def cancelled(driver: CheckpointDriver, run_id: str) -> None:
 
 
 @pytest.mark.parametrize("end", [failed, attested, cancelled])
-def test_any_other_end_skips_the_instant_and_names_the_run(end: Callable[[CheckpointDriver, str], None]) -> None:
+def test_any_other_upstream_outcome_skips_the_occurrence_and_names_the_run(
+    end: Callable[[CheckpointDriver, str], None],
+) -> None:
     driver = owned_checkpoint(spec(), after("b"))
     run_id = driver.admitted(1_000)
     end(driver, run_id)
@@ -106,7 +108,7 @@ def test_any_other_end_skips_the_instant_and_names_the_run(end: Callable[[Checkp
     assert (skip.first_ms, skip.count, skip.reason, skip.blocked_by) == (1_000, 1, "not_succeeded", run_id)
 
 
-def test_a_run_that_was_never_launched_in_time_skips_the_instant_too() -> None:
+def test_a_missed_upstream_run_skips_the_occurrence() -> None:
     driver = owned_checkpoint(spec(), after("b"))
     run_id = driver.create_run(1_000)
     driver.now_ms = 2 * HOUR_MS
@@ -114,7 +116,7 @@ def test_a_run_that_was_never_launched_in_time_skips_the_instant_too() -> None:
     assert record(driver) == [(1_000, "Skipped", "not_succeeded")]
 
 
-def test_a_result_that_comes_late_out_of_unknown_runs_the_instant() -> None:
+def test_a_late_success_of_an_unknown_run_starts_the_dependant() -> None:
     driver = owned_checkpoint(spec(), after("b"))
     run_id = driver.admitted(1_000)
     driver.lose(run_id)
@@ -123,7 +125,7 @@ def test_a_result_that_comes_late_out_of_unknown_runs_the_instant() -> None:
     assert record(driver) == [(1_000, "Pending", None)]
 
 
-def test_a_rerun_that_succeeds_takes_the_skip_back_and_no_rerun_makes_a_second_run() -> None:
+def test_a_successful_rerun_replaces_the_skip_and_never_duplicates_the_run() -> None:
     driver = owned_checkpoint(spec(), after("b"))
     run_id = driver.admitted(1_000)
     driver.finish(run_id, succeeded=False)
@@ -141,7 +143,7 @@ def test_a_rerun_that_succeeds_takes_the_skip_back_and_no_rerun_makes_a_second_r
     assert queries.counts_by_state(driver.db)["Skipped"] == 0
 
 
-def test_it_follows_only_instants_since_it_was_created_or_last_enabled() -> None:
+def test_a_dependant_follows_only_occurrences_since_it_was_created_or_enabled() -> None:
     driver = owned_checkpoint(spec())
     first = driver.admitted(1_000)
     driver.apply(after("b"))
@@ -159,7 +161,7 @@ def test_it_follows_only_instants_since_it_was_created_or_last_enabled() -> None
     assert [at_ms for at_ms, *_ in record(driver)] == [5_000]
 
 
-def test_an_edit_loses_no_instant_that_still_waits() -> None:
+def test_an_edit_loses_no_waiting_occurrence() -> None:
     driver = owned_checkpoint(spec(), after("b"))
     run_id = driver.admitted(1_000)
     driver.now_ms = 2_000
@@ -168,7 +170,7 @@ def test_an_edit_loses_no_instant_that_still_waits() -> None:
     assert record(driver) == [(1_000, "Pending", None)]
 
 
-def test_a_schedule_that_had_a_calendar_follows_from_the_edit_on() -> None:
+def test_a_calendar_schedule_edited_to_after_follows_from_the_edit_on() -> None:
     plain = spec("b", schedule_id="id of b", trigger=Cron("* * * * *"))
     driver = owned_checkpoint(spec(), plain)
     run_id = driver.admitted(MINUTE_MS)
@@ -191,7 +193,7 @@ def test_a_backfilled_run_is_followed() -> None:
     assert record(driver) == [(1_000, "Pending", None)]
 
 
-def test_a_chain_goes_on_link_by_link() -> None:
+def test_a_chain_advances_link_by_link() -> None:
     driver = owned_checkpoint(spec(), after("b"), after("c", "b"))
     first, second = driver.admitted(1_000), "to come"
     succeed(driver, first)
@@ -205,7 +207,7 @@ def test_a_chain_goes_on_link_by_link() -> None:
     assert record(driver, "c")[1:] == [], "what b skipped has no run that c could follow"
 
 
-def test_its_overlap_policy_decides_what_meets_an_earlier_run() -> None:
+def test_a_dependant_obeys_its_overlap_policy() -> None:
     for overlap, states in (
         ("skip", ["Pending", "Skipped"]),
         ("queue_all", ["Pending", "Pending"]),
@@ -218,7 +220,7 @@ def test_its_overlap_policy_decides_what_meets_an_earlier_run() -> None:
         assert [reason for *_, reason in record(driver, "c")] == ["not_succeeded"] * (overlap == "cancel_previous")
 
 
-def test_a_run_that_is_cancelled_for_the_next_is_named_so_that_its_worker_is_told() -> None:
+def test_a_superseded_dependant_run_is_listed_as_cancelled_in_the_result() -> None:
     driver = owned_checkpoint(spec(), after("b", overlap="cancel_previous"))
     succeed(driver, driver.create_run(1_000))
     ((earlier,),) = driver.db.execute("SELECT run_id FROM runs WHERE schedule = 'b'").fetchall()
@@ -233,7 +235,7 @@ def runs_of(driver: CheckpointDriver, name: str = "b") -> list[str]:
 
 
 @pytest.mark.parametrize("because", ["earlier", "frozen"])
-def test_a_run_goes_on_when_an_earlier_instant_or_one_of_a_freeze_comes(because: str) -> None:
+def test_an_earlier_or_frozen_occurrence_does_not_cancel_the_active_run(because: str) -> None:
     driver = owned_checkpoint(spec(overlap="allow"), after("b", overlap="cancel_previous"))
     first, second = driver.admitted(1_000), driver.admitted(2_000)
     late, early = (first, second) if because == "earlier" else (second, first)
@@ -252,7 +254,7 @@ def test_a_run_goes_on_when_an_earlier_instant_or_one_of_a_freeze_comes(because:
     assert row(driver).slot_run_id == waited, "it waited for its turn"
 
 
-def test_one_command_ends_no_more_instants_than_it_may_and_the_next_ones_the_rest() -> None:
+def test_cascading_cancellations_are_bounded_per_command() -> None:
     first, second = [f"b{n}" for n in range(4)], [f"c{n}" for n in range(MAX_DEPENDANTS)]
     follow = [after(name, "b0") for name in second]
     driver = owned_checkpoint(spec(), *(after(name, overlap="queue_all", queue_limit=1_000) for name in first), *follow)
@@ -270,14 +272,14 @@ def test_one_command_ends_no_more_instants_than_it_may_and_the_next_ones_the_res
     assert queries.counts_by_state(driver.db)["Pending"] == len(first), "the newest of each is left"
 
 
-def test_it_has_no_more_runs_than_it_may() -> None:
+def test_a_dependant_obeys_max_runs() -> None:
     driver = owned_checkpoint(spec(), after("b", max_runs=1, overlap="queue_all"))
     for at_ms in (1_000, 2_000):
         succeed(driver, driver.create_run(at_ms))
     assert [at_ms for at_ms, *_ in record(driver)] == [1_000]
 
 
-def test_in_shadow_it_records_what_it_would_have_run() -> None:
+def test_a_shadow_dependant_records_skips() -> None:
     driver = owned_checkpoint(spec(), after("b", shadow=True))
     succeed(driver, driver.create_run(1_000))
     assert record(driver) == [(1_000, "Skipped", "shadow")]
@@ -288,7 +290,7 @@ def failed_before(driver: CheckpointDriver, run_id: str) -> None:
 
 
 @pytest.mark.parametrize("stands", [CheckpointDriver.lose, failed_before])
-def test_what_another_scheduler_ran_does_not_run_once_the_shadow_ends(
+def test_shadow_occurrences_do_not_run_after_shadow_mode_ends(
     stands: Callable[[CheckpointDriver, str], object],
 ) -> None:
     driver = owned_checkpoint(spec(), after("b", shadow=True))
@@ -305,7 +307,7 @@ def test_what_another_scheduler_ran_does_not_run_once_the_shadow_ends(
 
 
 @pytest.mark.parametrize("edited", [after("b", "load"), spec("b", schedule_id="id of b", trigger=Cron("* * * * *"))])
-def test_what_it_waits_for_when_it_is_told_to_run_after_another_one_is_on_record(edited: ScheduleSpec) -> None:
+def test_changing_the_upstream_records_waiting_occurrences_as_skipped(edited: ScheduleSpec) -> None:
     driver = owned_checkpoint(spec(overlap="allow"), after("b"))
     over, run_id = driver.admitted(1_000), driver.admitted(2_000)
     succeed(driver, over)
@@ -329,7 +331,7 @@ def test_a_webhook_may_follow_and_be_followed() -> None:
     assert record(driver, "c") == [(1_000, "Pending", None)]
 
 
-def test_an_instant_that_may_have_run_before_a_restore_does_not_run_again() -> None:
+def test_an_occurrence_that_may_have_run_before_a_restore_does_not_run_again() -> None:
     driver = owned_checkpoint(spec(), after("b"))
     run_id = driver.admitted(1_000)
     driver.finish(run_id, succeeded=False)
@@ -340,7 +342,7 @@ def test_an_instant_that_may_have_run_before_a_restore_does_not_run_again() -> N
     assert record(driver) == [(1_000, "Skipped", "restored")]
 
 
-def test_an_instant_that_was_forgotten_does_not_run_again() -> None:
+def test_a_pruned_occurrence_does_not_run_again() -> None:
     driver = owned_checkpoint(spec(), after("b", retention_s=60))
     run_id = driver.admitted(1_000)
     succeed(driver, run_id)
@@ -354,7 +356,7 @@ def test_an_instant_that_was_forgotten_does_not_run_again() -> None:
     assert record(driver) == [(1_000, "Skipped", "pruned")]
 
 
-def test_an_instant_that_comes_when_later_ones_are_forgotten_is_on_record_as_pruned() -> None:
+def test_an_occurrence_behind_the_prune_bound_is_recorded_as_pruned() -> None:
     driver = owned_checkpoint(spec(on_unknown="release", overlap="allow"), after("b", keep=1))
     late = driver.admitted(1_000)
     driver.lose(late)
@@ -367,7 +369,7 @@ def test_an_instant_that_comes_when_later_ones_are_forgotten_is_on_record_as_pru
     assert record(driver) == [(1_000, "Skipped", "pruned"), (3_000, "Succeeded", None)]
 
 
-def test_an_instant_stops_waiting_when_the_other_run_is_forgotten() -> None:
+def test_an_occurrence_is_skipped_when_its_upstream_run_is_pruned() -> None:
     driver = owned_checkpoint(spec(on_unknown="release", retention_s=60), after("b"))
     run_id = driver.admitted(1_000)
     driver.lose(run_id)
@@ -377,7 +379,7 @@ def test_an_instant_stops_waiting_when_the_other_run_is_forgotten() -> None:
     assert record(driver) == [(1_000, "Skipped", "not_succeeded")]
 
 
-def test_a_schedule_stays_while_another_one_runs_after_it() -> None:
+def test_a_schedule_with_dependants_cannot_be_deleted() -> None:
     driver = owned_checkpoint(spec(), after("b"))
     refused = driver.do(Delete(driver.operation(), "demo", "tick"))
     assert (refused.reason, refused.detail) == ("has_dependants", {"schedule": "demo/b"})
@@ -387,7 +389,7 @@ def test_a_schedule_stays_while_another_one_runs_after_it() -> None:
     assert driver.apply(after("b"), spec()).kind == "done"
 
 
-def test_the_order_in_a_file_is_of_no_account() -> None:
+def test_definition_order_does_not_matter() -> None:
     links = [spec(), after("b"), after("c", "b")]
     for order in ((0, 1, 2), (2, 1, 0), (1, 2, 0)):
         driver = CheckpointDriver()
@@ -414,21 +416,21 @@ def line(count: int) -> list[ScheduleSpec]:
         ([after(f"s{n}") for n in range(MAX_DEPENDANTS + 1)], "too_many_dependants"),
     ],
 )
-def test_what_cannot_follow_is_refused_whole(specs: list[ScheduleSpec], reason: str) -> None:
+def test_an_invalid_dependency_rejects_the_whole_apply(specs: list[ScheduleSpec], reason: str) -> None:
     driver = webhook_checkpoint(spec(), rows.rule("on-call", "failed"))
     refused = driver.apply(*specs)
     assert (refused.reason, refused.changed) == (reason, ())
     assert len(queries.schedules(driver.db)) == 1
 
 
-def test_a_circle_is_seen_whichever_link_closes_it() -> None:
+def test_a_cycle_is_detected_whichever_link_closes_it() -> None:
     driver = owned_checkpoint(*line(MAX_CHAIN))
     for last in (0, 1, MAX_CHAIN - 1):
         assert driver.apply(spec(trigger=After(f"s{last}"))).reason == "runs_after_itself"
     assert driver.apply(*line(MAX_CHAIN)).kind == "done", "what stands is not refused"
 
 
-def test_a_line_is_as_long_whichever_link_joins_its_parts() -> None:
+def test_the_chain_limit_applies_whichever_link_joins_the_parts() -> None:
     def part(name: str, count: int, first: ScheduleSpec) -> list[ScheduleSpec]:
         return [first, *(after(f"{name}{n}", f"{name}{n - 1}") for n in range(1, count))]
 
@@ -438,7 +440,7 @@ def test_a_line_is_as_long_whichever_link_joins_its_parts() -> None:
         assert driver.apply(after("a0", f"b{MAX_CHAIN - 9}")).reason == reason
 
 
-def test_an_apply_that_changes_nothing_reads_no_more_for_what_runs_after_another_one() -> None:
+def test_a_no_op_apply_reads_no_extra_rows_for_dependants() -> None:
     counts = []
     for specs in ([spec(f"s{n}", schedule_id=f"id of s{n}") for n in range(MAX_CHAIN + 1)], line(MAX_CHAIN)):
         driver, ran = owned_checkpoint(*specs), list[str]()
@@ -448,7 +450,7 @@ def test_an_apply_that_changes_nothing_reads_no_more_for_what_runs_after_another
     assert counts[0] == counts[1]
 
 
-def test_dependants_that_stand_count_with_those_that_come() -> None:
+def test_existing_and_new_dependants_count_toward_the_limit() -> None:
     driver = owned_checkpoint(spec(), *(after(f"s{n}") for n in range(MAX_DEPENDANTS)))
     assert driver.apply(after("one-more")).reason == "too_many_dependants"
     assert driver.apply(after("s0", "s1"), after("one-more")).kind == "done"
@@ -456,7 +458,7 @@ def test_dependants_that_stand_count_with_those_that_come() -> None:
     assert sum(key.startswith("run:") for key in result.changed) == 1 + MAX_DEPENDANTS
 
 
-def test_it_has_nothing_to_catch_up_or_backfill() -> None:
+def test_a_dependant_cannot_catch_up_or_be_backfilled() -> None:
     driver = owned_checkpoint(spec(), after("b"))
     revision = row(driver).definition_revision
     assert driver.do(Backfill(driver.operation(), "demo", "b", revision, (1_000,))).reason == "runs_after"

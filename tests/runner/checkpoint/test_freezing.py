@@ -18,7 +18,7 @@ def freeze(driver: CheckpointDriver, *, frozen: bool = True) -> OpResult:
     return driver.do(SetFrozen(driver.operation(principal="olga"), frozen))
 
 
-def test_a_freeze_is_on_record_with_who_and_since_when_and_ends_so() -> None:
+def test_freeze_and_unfreeze_record_who_and_when() -> None:
     driver = owned_checkpoint()
     driver.admitted(1_000)
     driver.now_ms = 5_000
@@ -36,7 +36,7 @@ def test_a_freeze_is_on_record_with_who_and_since_when_and_ends_so() -> None:
     assert freezing.current_freeze(driver.db) == freezing.Freeze(6_000, "olga")
 
 
-def test_a_freeze_keeps_why_somebody_wanted_it() -> None:
+def test_a_freeze_keeps_its_reason() -> None:
     driver = owned_checkpoint()
     driver.do(SetFrozen(replace(driver.operation(principal="olga"), because="the database moves"), True))
     assert freezing.current_freeze(driver.db) == freezing.Freeze(driver.now_ms, "olga", "the database moves")
@@ -60,7 +60,7 @@ def test_nothing_starts_while_frozen() -> None:
     assert driver.admit(claimed, 2).kind == "granted"
 
 
-def test_the_permit_that_was_granted_is_told_again_and_its_work_is_reported_and_ended() -> None:
+def test_granted_permits_and_their_reports_still_work_during_a_freeze() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted(1_000)
     freeze(driver)
@@ -74,7 +74,7 @@ def test_the_permit_that_was_granted_is_told_again_and_its_work_is_reported_and_
 
 
 @pytest.mark.parametrize("frozen", [True, False])
-def test_edits_go_on_and_may_put_on_record_what_they_keep_from_running(frozen: bool) -> None:
+def test_edits_during_a_freeze_may_record_skips(frozen: bool) -> None:
     driver = owned_checkpoint()
     freeze(driver, frozen=frozen)
     driver.now_ms = 3_000

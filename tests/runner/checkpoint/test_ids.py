@@ -12,7 +12,7 @@ from tests.rigs.checkpoint import CLUSTER, SCHEDULE
 AT_MS = 1_772_323_200_000
 
 
-def test_run_id_is_a_version_8_uuid_of_the_instant_and_74_bits_of_the_hash() -> None:
+def test_run_id_is_a_version_8_uuid_of_the_timestamp_and_74_hash_bits() -> None:
     occurrence = ids.format_timestamp(AT_MS)
     made = uuid.UUID(ids.run_id(CLUSTER, SCHEDULE, occurrence, AT_MS))
     assert occurrence == "2026-03-01T00:00:00Z"
@@ -23,7 +23,7 @@ def test_run_id_is_a_version_8_uuid_of_the_instant_and_74_bits_of_the_hash() -> 
     assert str(made) == "019ca6b1-dc00-8d52-b3d3-4cbeaccb96c4"
 
 
-def test_run_ids_sort_by_instant() -> None:
+def test_run_ids_sort_by_scheduled_time() -> None:
     made = [ids.run_id(CLUSTER, SCHEDULE, "x", at_ms) for at_ms in (0, 1, 999, 1_000, AT_MS, ids.MAX_TIMESTAMP_MS)]
     assert made == sorted(made)
 
@@ -38,11 +38,11 @@ def test_run_ids_sort_by_instant() -> None:
         (ids.MIN_TIMESTAMP_MS, "0001-01-01T00:00:00Z"),
     ],
 )
-def test_an_instant_has_one_text(ms: int, text: str) -> None:
+def test_timestamps_have_one_canonical_format(ms: int, text: str) -> None:
     assert ids.format_timestamp(ms) == text
 
 
-def test_the_idempotency_key_is_of_the_occurrence_alone() -> None:
+def test_the_idempotency_key_depends_only_on_the_occurrence() -> None:
     expected = hashlib.sha256(f"{SCHEDULE}2026-03-01T00:00:00Z".encode()).hexdigest()
     assert ids.idempotency_key(SCHEDULE, ids.format_timestamp(AT_MS)) == expected
     assert ids.manual_occurrence("k") == "manual/k"
@@ -80,7 +80,7 @@ FROZEN: list[tuple[Target, str]] = [
 
 
 @pytest.mark.parametrize(("target", "spelled"), FROZEN)
-def test_a_target_is_spelled_for_ever_as_in_the_first_version(target: Target, spelled: str) -> None:
+def test_target_encoding_never_changes_from_the_first_version(target: Target, spelled: str) -> None:
     """Claims bind the hash of it, and voters and workers of other versions work it out themselves: a later field has the
     default UNSET, which leaves no trace (cluster/DESIGN.md, Versions)."""
     assert target_bytes(target).decode() == spelled

@@ -44,7 +44,7 @@ def counted(driver: CheckpointDriver) -> bool:
     return all(rows.get(each, 0) == n for each, n in driver.db.execute("SELECT schedule_id, kept_runs FROM schedules"))
 
 
-def test_the_newest_runs_stay_and_older_ones_go_whole() -> None:
+def test_the_newest_runs_are_kept_and_older_ones_pruned_completely() -> None:
     driver = keeping(3)
     runs = ran_each_second(driver, 5)
     result = prune(driver)
@@ -56,7 +56,7 @@ def test_the_newest_runs_stay_and_older_ones_go_whole() -> None:
 
 
 @pytest.mark.parametrize(("keep", "retention_s", "left"), [(3, 3_600, 3), (3, 2, 2), (None, 2, 2), (9, 3_600, 6)])
-def test_whichever_bound_is_reached_first_decides(keep: int | None, retention_s: int, left: int) -> None:
+def test_the_stricter_of_keep_and_retention_applies(keep: int | None, retention_s: int, left: int) -> None:
     driver = keeping(keep, retention_s=retention_s)
     runs = ran_each_second(driver, 6)
     prune(driver)
@@ -65,7 +65,7 @@ def test_whichever_bound_is_reached_first_decides(keep: int | None, retention_s:
 
 
 @pytest.mark.parametrize("held_as", ["pending", "active", "unknown", "cancelling", "unresolved"])
-def test_what_is_open_stays_and_takes_nobody_s_place(held_as: str) -> None:
+def test_open_runs_are_kept_and_do_not_count_toward_keep(held_as: str) -> None:
     driver = keeping(2, overlap="allow", max_concurrent=9)
     held = driver.create_run(START_MS + 1_000) if held_as == "pending" else driver.admitted(START_MS + 1_000)
     if held_as in {"unknown", "unresolved"}:
@@ -84,7 +84,7 @@ def test_what_is_open_stays_and_takes_nobody_s_place(held_as: str) -> None:
         assert stored_run_ids(driver) == runs[2:]
 
 
-def test_a_run_beside_whose_end_an_attempt_is_uncertain_stays_and_hides_no_other() -> None:
+def test_a_run_with_an_uncertain_attempt_is_kept_without_blocking_pruning() -> None:
     driver = keeping(1)
     uncertain, *_, newest = ran_each_second(driver, 5)
     driver.execute_sql(f"UPDATE attempts SET state = 'Unknown' WHERE run_id = '{uncertain}'")
@@ -93,7 +93,7 @@ def test_a_run_beside_whose_end_an_attempt_is_uncertain_stays_and_hides_no_other
     assert stored_run_ids(driver) == [uncertain, newest]
 
 
-def test_what_ended_after_the_bound_of_the_command_stays() -> None:
+def test_a_run_that_finished_after_the_prune_bound_is_kept() -> None:
     driver = keeping(1, overlap="allow", max_concurrent=9)
     long = driver.admitted(START_MS + 1_000)
     ran_each_second(driver, 3)
@@ -104,7 +104,7 @@ def test_what_ended_after_the_bound_of_the_command_stays() -> None:
     assert long not in stored_run_ids(driver)
 
 
-def test_nothing_that_went_is_planned_or_backfilled_again() -> None:
+def test_pruned_occurrences_are_never_planned_or_backfilled_again() -> None:
     driver = keeping(1)
     ran_each_second(driver, 3)
     prune(driver)
@@ -122,7 +122,7 @@ def test_nothing_that_went_is_planned_or_backfilled_again() -> None:
         assert schedule_row(driver).watermark_ms >= gone_ms
 
 
-def test_backfilled_runs_count_by_their_instant() -> None:
+def test_backfilled_runs_count_by_scheduled_time() -> None:
     driver = keeping(2)
     driver.do(SetEnabled(driver.operation(), "demo", "tick", enabled=False))
     driver.now_ms += 10_000
@@ -157,7 +157,7 @@ def test_a_manual_run_does_not_count_and_is_kept_by_age() -> None:
     assert counted(driver)
 
 
-def test_skips_before_the_bound_go_with_their_lines_of_the_trail() -> None:
+def test_skips_before_the_bound_are_pruned_with_their_audit_events() -> None:
     driver = keeping(2)
     for _ in range(5):  # a run that takes a second too long, each time
         run_id = driver.admitted(driver.now_ms + 1_000)
@@ -175,7 +175,7 @@ def skips(driver: CheckpointDriver) -> list[int]:
     return sorted(each.first_ms for each in rows if isinstance(each, SkipRange))
 
 
-def test_the_schedule_goes_on_counting_for_max_runs() -> None:
+def test_pruned_runs_still_count_toward_max_runs() -> None:
     driver = keeping(1, max_runs=4)
     ran_each_second(driver, 3)
     prune(driver)
@@ -184,7 +184,7 @@ def test_the_schedule_goes_on_counting_for_max_runs() -> None:
     assert driver.materialise(driver.now_ms).detail["runs"] == []
 
 
-def test_who_waits_in_line_stays_in_line() -> None:
+def test_queued_runs_stay_queued() -> None:
     driver = keeping(1, overlap="queue_all")
     ran_each_second(driver, 3)
     driver.now_ms += 5_000
@@ -199,7 +199,7 @@ def test_who_waits_in_line_stays_in_line() -> None:
     assert stored_run_ids(driver) == waiting[-1:]
 
 
-def test_a_lower_number_forgets_more_and_a_higher_one_brings_nothing_back() -> None:
+def test_lowering_keep_prunes_more_and_raising_it_restores_nothing() -> None:
     driver = keeping(4)
     runs = ran_each_second(driver, 6)
     prune(driver)
@@ -210,7 +210,7 @@ def test_a_lower_number_forgets_more_and_a_higher_one_brings_nothing_back() -> N
     assert stored_run_ids(driver) == runs[-2:]
 
 
-def test_a_restored_checkpoint_forgets_as_before() -> None:
+def test_a_restored_checkpoint_prunes_as_before() -> None:
     driver = keeping(2)
     runs = ran_each_second(driver, 3)
     open_one = driver.admitted(driver.now_ms + 1_000)
@@ -231,7 +231,7 @@ def run_times(driver: CheckpointDriver, count: int) -> None:
 
 @pytest.mark.parametrize("retention_s", [3_600, 30 * 86_400])
 @pytest.mark.slow
-def test_what_forgetting_costs_depends_on_what_goes_and_never_on_what_stays(retention_s: int) -> None:
+def test_pruning_cost_depends_only_on_the_pruned_runs(retention_s: int) -> None:
     costs = set()
     for keep in (20, 400):
         driver = keeping(keep, overlap="queue_all", retention_s=retention_s)
@@ -242,7 +242,7 @@ def test_what_forgetting_costs_depends_on_what_goes_and_never_on_what_stays(rete
     assert len(costs) == 1, costs
 
 
-def test_many_old_runs_that_ended_lately_hide_the_others_for_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_recently_finished_old_runs_only_delay_pruning(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(expired, "MAX_PASSED_OVER", 3)
     driver = keeping(None, retention_s=10, overlap="allow", max_concurrent=9)
     long = [driver.admitted(driver.now_ms + 1_000) for _ in range(3)]

@@ -24,7 +24,7 @@ def missed(first_ms: int, last_ms: int, count: int) -> schedule_spec.Missed:
     return schedule_spec.Missed(first_ms=first_ms, last_ms=last_ms, count=count, reason="missed_window")
 
 
-def test_the_first_of_a_batch_takes_the_slot_and_the_others_wait_in_line() -> None:
+def test_the_first_run_of_a_batch_takes_the_slot_and_the_others_queue() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 3_000
     first, second, third = driver.materialise(1_000, 2_000, 3_000).detail["runs"]
@@ -41,7 +41,7 @@ def test_the_first_of_a_batch_takes_the_slot_and_the_others_wait_in_line() -> No
     assert slot(driver) is None
 
 
-def test_a_cancelled_run_in_line_leaves_the_slot_where_it_is() -> None:
+def test_cancelling_a_queued_run_does_not_move_the_slot() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 2_000
     first, second = driver.materialise(1_000, 2_000).detail["runs"]
@@ -49,7 +49,7 @@ def test_a_cancelled_run_in_line_leaves_the_slot_where_it_is() -> None:
     assert slot(driver) == first
 
 
-def test_a_slot_held_by_an_earlier_batch_skips_each_instant() -> None:
+def test_a_slot_held_by_an_earlier_batch_skips_each_occurrence() -> None:
     driver = owned_checkpoint()
     driver.create_run(1_000)
     driver.now_ms = 4_000
@@ -60,7 +60,7 @@ def test_a_slot_held_by_an_earlier_batch_skips_each_instant() -> None:
 
 
 @pytest.mark.parametrize("state", ["retry", "Unknown", "Cancelling"])
-def test_the_slot_is_kept_while_anything_may_follow(state: str) -> None:
+def test_the_slot_is_held_while_a_run_is_retrying_unknown_or_cancelling(state: str) -> None:
     driver = owned_checkpoint(spec(retry=schedule_spec.Retry(attempts=2)))
     run_id = driver.admitted()
     {"retry": lambda: driver.finish(run_id, succeeded=False), "Unknown": lambda: driver.lose(run_id)}.get(
@@ -71,7 +71,7 @@ def test_the_slot_is_kept_while_anything_may_follow(state: str) -> None:
     assert slot(driver) == run_id
 
 
-def test_skips_coalesce_only_with_the_instant_just_before() -> None:
+def test_skips_coalesce_only_with_the_preceding_occurrence() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     for now_ms in (2_000, 3_000):
@@ -135,7 +135,7 @@ def test_skips_do_not_coalesce_across_an_edit_or_a_pause() -> None:
         ({"due": (1_000,), "starts_ms": (1_501,)}, "malformed_plan"),
     ],
 )
-def test_a_plan_that_does_not_fit_changes_nothing(changes: dict[str, object], reason: str) -> None:
+def test_an_invalid_plan_changes_nothing(changes: dict[str, object], reason: str) -> None:
     driver = owned_checkpoint(spec(jitter_ms=500))
     driver.now_ms = 10_000
     result = driver.materialise(**changes)  # type: ignore[arg-type]  # each case is its own mixture
@@ -146,7 +146,7 @@ def test_a_plan_that_does_not_fit_changes_nothing(changes: dict[str, object], re
     assert sum(queries.counts_by_state(driver.db).values()) == 0
 
 
-def test_what_is_skipped_may_lie_between_what_runs() -> None:
+def test_skips_may_be_interleaved_with_runs() -> None:
     driver = owned_checkpoint(spec(jitter_ms=500, catch_up=schedule_spec.CatchUp(window_s=1, policy="all")))
     driver.now_ms = 70_000
     excluded = schedule_spec.Missed(2_000, 2_000, 1, "excluded")
@@ -181,7 +181,7 @@ def test_a_run_starts_when_its_jitter_says_and_closes_when_its_window_does() -> 
     assert driver.claim(run_id).reason == "window_passed"
 
 
-def test_the_same_batch_from_two_owners_is_made_once() -> None:
+def test_the_same_batch_from_two_owners_is_materialised_once() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 1_000
     schedule = queries.schedule_named(driver.db, "demo", "tick")
@@ -201,7 +201,7 @@ def test_an_occurrence_that_has_a_row_is_not_made_again_even_behind_a_wrong_wate
     assert driver.states(run_id) == ("Pending",)
 
 
-def test_a_run_freezes_what_it_was_made_from() -> None:
+def test_a_run_keeps_the_definition_it_was_created_from() -> None:
     driver = owned_checkpoint()
     run_id = driver.create_run(1_000)
     before = driver.run(run_id)
@@ -220,7 +220,7 @@ def test_a_disabled_schedule_plans_nothing() -> None:
     assert driver.materialise(1_000).reason == "disabled"
 
 
-def test_what_closes_in_line_is_missed_and_the_slot_goes_on() -> None:
+def test_a_queued_run_whose_window_closes_is_missed_and_the_slot_moves_on() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 3_000
     first, second, third = driver.materialise(1_000, 2_000, 3_000).detail["runs"]

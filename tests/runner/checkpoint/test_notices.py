@@ -58,7 +58,7 @@ def ended(driver: CheckpointDriver, due_ms: int, *, succeeded: bool) -> str:
     return run_id
 
 
-def test_a_failure_is_told_once_until_it_is_well_again() -> None:
+def test_a_failure_is_notified_once_until_recovery() -> None:
     driver = told()
     first = ended(driver, 1_000, succeeded=False)
     (notice,) = notices(driver)
@@ -78,14 +78,14 @@ def test_a_failure_is_told_once_until_it_is_well_again() -> None:
     assert len(notices(driver)) == 3
 
 
-def test_a_timeout_is_told_as_that_and_not_as_the_signal_that_ended_it() -> None:
+def test_a_timeout_is_notified_as_a_timeout_not_as_its_signal() -> None:
     driver = told()
     driver.finish(driver.admitted(1_000), succeeded=False, reason="timeout", exit_code=-9)
     (notice,) = notices(driver)
     assert str(sent(driver, notice)["text"]).startswith("demo/tick failed (timeout): run scheduled for ")
 
 
-def test_what_nobody_can_tell_names_the_command_that_helps() -> None:
+def test_an_unknown_outcome_notification_suggests_a_command() -> None:
     driver = told()
     run_id = driver.admitted(1_000)
     driver.lose(run_id)
@@ -95,7 +95,7 @@ def test_what_nobody_can_tell_names_the_command_that_helps() -> None:
     assert f"fencepost show {run_id}" in text
 
 
-def test_missed_instants_are_told_with_their_number() -> None:
+def test_missed_occurrences_are_notified_with_their_count() -> None:
     driver = told()
     driver.now_ms = 10 * HOUR_MS
     driver.materialise(missed=(schedule_spec.Missed(1_000, 5_000, 5, "missed_window"),))
@@ -118,7 +118,7 @@ def set_frozen(driver: CheckpointDriver, at_ms: int, *, frozen: bool) -> None:
         (41_000, 50_000, "the catch-up policy did not allow a late start. See `fencepost why demo/tick`"),
     ],
 )
-def test_what_fell_into_a_freeze_is_told_as_that(first_ms: int, last_ms: int, why: str) -> None:
+def test_occurrences_missed_in_a_freeze_cite_the_freeze(first_ms: int, last_ms: int, why: str) -> None:
     driver = told("missed")
     set_frozen(driver, 20_000, frozen=True)
     set_frozen(driver, 40_000, frozen=False)
@@ -129,7 +129,7 @@ def test_what_fell_into_a_freeze_is_told_as_that(first_ms: int, last_ms: int, wh
     assert str(sent(driver, notice)["text"]).endswith(f": {why}.")
 
 
-def test_a_run_whose_time_ends_in_a_freeze_is_told_as_that() -> None:
+def test_a_run_whose_window_closes_in_a_freeze_cites_the_freeze() -> None:
     driver = told("missed", body="events")
     run_id = driver.create_run(1_000)
     set_frozen(driver, 2_000, frozen=True)
@@ -142,7 +142,7 @@ def test_a_run_whose_time_ends_in_a_freeze_is_told_as_that() -> None:
     assert event["text"] == "demo/tick missed its run at 1970-01-01T00:00:01Z: the cluster was frozen."
 
 
-def test_what_happens_while_a_notice_waits_is_in_it_and_what_comes_after_waits_for_the_next_one() -> None:
+def test_events_join_a_pending_notification_until_it_is_claimed() -> None:
     driver = told("succeeded", body="events")
     for n in range(1, 31):
         ended(driver, n * 10, succeeded=True)
@@ -162,7 +162,7 @@ def test_what_happens_while_a_notice_waits_is_in_it_and_what_comes_after_waits_f
     assert queries.run(driver.db, first.run_id) != queries.run(driver.db, second.run_id)
 
 
-def test_a_rule_hears_only_what_it_asked_for() -> None:
+def test_a_rule_gets_only_its_subscribed_events() -> None:
     driver = told("failed", schedules="backup-*")
     ended(driver, 1_000, succeeded=False)
     assert notices(driver) == []
@@ -172,7 +172,7 @@ def test_a_rule_hears_only_what_it_asked_for() -> None:
     assert queries.runs(driver.db, schedule_id=other.schedule_id, state=None, limit=9) == []
 
 
-def test_a_rule_that_comes_later_hears_of_what_fails_already() -> None:
+def test_a_new_rule_is_notified_when_an_already_failing_schedule_fails_again() -> None:
     driver = webhook_checkpoint(spec())
     ended(driver, 1_000, succeeded=False)
     driver.apply(rows.rule())
@@ -180,7 +180,7 @@ def test_a_rule_that_comes_later_hears_of_what_fails_already() -> None:
     assert len(notices(driver)) == 1
 
 
-def test_a_notice_that_nobody_took_makes_no_notice_and_stands_on_its_rule() -> None:
+def test_an_undelivered_notification_marks_its_rule_without_notifying_again() -> None:
     driver = told()
     ended(driver, 1_000, succeeded=False)
     (notice,) = notices(driver)
@@ -194,7 +194,7 @@ def test_a_notice_that_nobody_took_makes_no_notice_and_stands_on_its_rule() -> N
     assert len(notices(driver)) == 2, "what is new gathers in a notice that can still go out"
 
 
-def test_status_names_a_rule_as_soon_as_one_of_its_notices_did_not_arrive() -> None:
+def test_status_reports_a_rule_with_an_undelivered_notification() -> None:
     driver = told()
     ended(driver, 1_000, succeeded=False)
     (notice,) = notices(driver)
@@ -209,7 +209,7 @@ def test_status_names_a_rule_as_soon_as_one_of_its_notices_did_not_arrive() -> N
     assert webhooks.undelivered_notifications(driver.db, elsewhere) == []
 
 
-def test_notices_go_out_while_the_cluster_is_frozen() -> None:
+def test_notifications_are_sent_while_the_cluster_is_frozen() -> None:
     driver = told()
     run_id = driver.admitted(1_000)
     driver.do(SetFrozen(driver.operation(), frozen=True))
@@ -218,7 +218,7 @@ def test_notices_go_out_while_the_cluster_is_frozen() -> None:
     assert "failed" in str(sent(driver, notice)["text"])
 
 
-def test_a_trigger_sends_a_test() -> None:
+def test_triggering_a_rule_sends_a_test() -> None:
     driver = told()
     made = driver.do(Trigger(driver.operation(), "demo", "on-call"))
     (notice,) = notices(driver)
@@ -226,7 +226,7 @@ def test_a_trigger_sends_a_test() -> None:
     assert sent(driver, notice) == {"text": "Test notification from demo/on-call. No action is needed."}
 
 
-def test_a_test_and_real_news_never_share_a_notice() -> None:
+def test_a_test_and_real_events_never_share_a_notification() -> None:
     driver = told()
     ended(driver, 1_000, succeeded=False)
     for _ in range(2):
@@ -247,7 +247,7 @@ def test_a_disabled_rule_is_silent() -> None:
 
 
 @pytest.mark.parametrize("status", [410])
-def test_an_endpoint_that_is_switched_off_is_told_elsewhere(status: int) -> None:
+def test_a_disabled_endpoint_is_notified_through_another_endpoint(status: int) -> None:
     gone = rows.endpoint(name="gone")
     hooked = rows.webhook("hooked", to="gone", schedule_id="0190a0a0-0000-7000-8000-0000000000ee")
     driver = webhook_checkpoint(rows.rule())
@@ -264,7 +264,7 @@ def test_an_endpoint_that_is_switched_off_is_told_elsewhere(status: int) -> None
     assert "Endpoint demo/gone was disabled after two 410" in str(sent(driver, notice)["text"])
 
 
-def test_a_success_that_stays_away_is_told_once_and_counts_from_the_last_one() -> None:
+def test_an_overdue_schedule_is_notified_once_from_its_last_success() -> None:
     driver = webhook_checkpoint(spec(expect_s=3_600), rows.rule("on-call", "overdue", "recovered"))
     schedule_id = spec().schedule_id
     ended(driver, 1_000, succeeded=True)
@@ -282,7 +282,7 @@ def test_a_success_that_stays_away_is_told_once_and_counts_from_the_last_one() -
     assert queries.overdue_schedule_ids(driver.db, driver.now_ms + HOUR_MS, 9) == [schedule_id]
 
 
-def test_nothing_is_expected_of_a_disabled_schedule() -> None:
+def test_a_disabled_schedule_is_never_overdue() -> None:
     driver = webhook_checkpoint(spec(expect_s=3_600))
     driver.do(SetEnabled(driver.operation(), "demo", "tick", enabled=False))
     assert queries.overdue_schedule_ids(driver.db, 100 * HOUR_MS, 9) == []
@@ -292,7 +292,7 @@ def test_nothing_is_expected_of_a_disabled_schedule() -> None:
     assert queries.overdue_schedule_ids(driver.db, 51 * HOUR_MS, 9) == [spec().schedule_id]
 
 
-def test_a_trouble_of_the_cluster_is_told_once_and_so_is_its_end() -> None:
+def test_a_cluster_problem_and_its_resolution_are_each_notified_once() -> None:
     driver = webhook_checkpoint(spec(), rows.rule("on-call", "no_worker"))
     gone = ClusterTrouble("no_worker", "reports", is_over=False)
     driver.do(gone)
@@ -307,7 +307,7 @@ def test_a_trouble_of_the_cluster_is_told_once_and_so_is_its_end() -> None:
     assert "recovered: it has a worker" in str(sent(driver, over)["text"])
 
 
-def test_a_command_is_told_in_its_environment_with_the_end_of_the_output() -> None:
+def test_a_command_rule_gets_the_event_and_output_tail_in_its_environment() -> None:
     mail = CommandTarget(argv=("sh", "-c", "mail"), env={"TO": "ops"})
     driver = told(target=mail, on_unknown="release")
     run_id = driver.admitted(1_000)
@@ -326,7 +326,7 @@ def test_a_command_is_told_in_its_environment_with_the_end_of_the_output() -> No
     }
 
 
-def test_what_a_deleted_rule_has_gathered_still_goes_out() -> None:
+def test_a_deleted_rules_pending_notification_is_still_sent() -> None:
     driver = told()
     ended(driver, 1_000, succeeded=False)
     driver.do(Delete(driver.operation(), "demo", "on-call"))

@@ -59,7 +59,7 @@ HELD = ("retry", "Unknown", "Cancelling")
 
 
 @pytest.mark.parametrize("state", HELD)
-def test_queue_one_keeps_the_one_that_waits_and_skips_what_comes_after_it(state: str) -> None:
+def test_queue_one_keeps_the_waiting_run_and_skips_later_ones(state: str) -> None:
     driver = policy("queue_one", retry=schedule_spec.Retry(attempts=2))
     (first,) = due(driver, 1_000)
     launched(driver, first)
@@ -71,7 +71,7 @@ def test_queue_one_keeps_the_one_that_waits_and_skips_what_comes_after_it(state:
     assert driver.claim(second).reason == "slot_held"
 
 
-def test_queue_one_has_room_again_once_the_waiting_one_has_its_turn() -> None:
+def test_queue_one_accepts_another_run_once_the_waiting_one_starts() -> None:
     driver = policy("queue_one")
     (first,) = due(driver, 1_000)
     launched(driver, first)
@@ -96,7 +96,7 @@ def test_queue_all_takes_as_many_as_its_limit_and_counts_the_overflow() -> None:
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous"])
-def test_a_batch_that_finds_the_slot_free_waits_in_line_whole(overlap: str) -> None:
+def test_a_batch_that_finds_the_slot_free_is_queued_whole(overlap: str) -> None:
     driver = policy(overlap, queue_limit=1)
     first, second, third = due(driver, 1_000, 2_000, 3_000)
     assert [driver.run(each).holds_slot for each in (first, second, third)] == [True, False, False]
@@ -114,7 +114,7 @@ def test_a_manual_run_obeys_overlap_as_a_planned_one_does(overlap: str) -> None:
     ]
 
 
-def test_allow_runs_side_by_side_up_to_its_limit_however_long_they_last() -> None:
+def test_allow_runs_concurrently_up_to_its_limit() -> None:
     driver = policy("allow", max_concurrent=2, retry=schedule_spec.Retry(attempts=2))
     first, second = due(driver, 1_000, 2_000, 3_000)
     assert driver.claimable() == sorted([first, second])
@@ -130,7 +130,7 @@ def test_allow_runs_side_by_side_up_to_its_limit_however_long_they_last() -> Non
     assert (driver.claimable(), row(driver)[0]) == ([third], None)
 
 
-def test_under_allow_what_is_caught_up_waits_for_each_other_beside_what_is_in_time() -> None:
+def test_under_allow_caught_up_runs_are_serial_and_on_time_runs_concurrent() -> None:
     driver = policy("allow", max_concurrent=3, catch_up=schedule_spec.CatchUp(policy="all"))
     late, later, in_time = due(driver, 1_000, 2_000, 100_000, caught_up=2)
     assert [driver.run(each).caught_up for each in (late, later, in_time)] == ["all", "all", None]
@@ -144,7 +144,7 @@ def test_under_allow_what_is_caught_up_waits_for_each_other_beside_what_is_in_ti
     assert driver.claim(later).kind == "claimed"
 
 
-def test_a_caught_up_run_waits_while_as_many_as_may_run_beside_the_slot() -> None:
+def test_a_caught_up_run_waits_while_max_concurrent_is_reached() -> None:
     driver = policy("allow", max_concurrent=1, catch_up=schedule_spec.CatchUp(policy="all"))
     (beside,) = due(driver, 100_000)
     driver.now_ms += 500_000
@@ -155,7 +155,7 @@ def test_a_caught_up_run_waits_while_as_many_as_may_run_beside_the_slot() -> Non
     assert driver.claimable() == [late]
 
 
-def test_what_was_triggered_to_run_whatever_else_is_open_counts_for_nothing() -> None:
+def test_a_run_triggered_with_overlap_allow_is_ignored_by_the_policy() -> None:
     driver = policy("allow", max_concurrent=1)
     (first,) = due(driver, 1_000)
     apart = [trigger(driver, beside=True).detail["run_id"] for _ in range(3)]
@@ -177,7 +177,7 @@ def test_what_was_triggered_to_run_whatever_else_is_open_counts_for_nothing() ->
 
 
 @pytest.mark.parametrize("state", HELD)
-def test_after_an_edit_what_allow_let_run_is_in_the_way(state: str) -> None:
+def test_runs_started_under_allow_still_block_after_a_policy_edit(state: str) -> None:
     driver = policy("allow", retry=schedule_spec.Retry(attempts=2))
     (open_run,) = due(driver, 1_000)
     launched(driver, open_run)
@@ -206,7 +206,7 @@ def test_after_an_edit_what_allow_let_run_is_in_the_way(state: str) -> None:
     assert driver.claim(behind).reason == "slot_held"
 
 
-def test_after_an_edit_to_cancel_previous_what_allow_let_run_is_stopped() -> None:
+def test_an_edit_to_cancel_previous_cancels_runs_started_under_allow() -> None:
     driver = policy("allow")
     running, claimed, waiting = due(driver, 1_000, 2_000, 3_000)
     launched(driver, running)
@@ -221,7 +221,7 @@ def test_after_an_edit_to_cancel_previous_what_allow_let_run_is_stopped() -> Non
     assert driver.claimable() == [newest]
 
 
-def test_max_runs_counts_what_became_a_run_and_then_nothing_is_planned_or_stopped() -> None:
+def test_max_runs_counts_created_runs_then_stops_planning() -> None:
     driver = policy("cancel_previous", max_runs=2)
     (first,) = due(driver, 1_000)
     trigger(driver)
@@ -243,7 +243,7 @@ def blockers(driver: CheckpointDriver) -> list[tuple[int, int, str | None]]:
     return [(one.first_ms, one.count, one.blocked_by) for one in reversed(found) if isinstance(one, SkipRange)]
 
 
-def test_a_skipped_range_names_the_one_run_that_was_in_its_way() -> None:
+def test_a_skip_range_names_the_blocking_run() -> None:
     driver = policy("skip")
     (first,) = due(driver, 1_000)
     launched(driver, first)
@@ -259,7 +259,7 @@ def test_a_skipped_range_names_the_one_run_that_was_in_its_way() -> None:
     assert event.evidence == f"run {second} is unfinished"
 
 
-def test_where_no_run_has_the_slot_the_oldest_beside_it_is_named() -> None:
+def test_without_a_slot_holder_the_oldest_concurrent_run_is_the_blocker() -> None:
     driver = policy("allow", max_concurrent=2)
     made = due(driver, 1_000, 2_000, 3_000)
     due(driver, 4_000)

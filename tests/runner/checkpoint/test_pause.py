@@ -49,11 +49,11 @@ def fenced(n: int = 1) -> Attempt:
         ((failed(), failed(2), *(forfeited(n) for n in range(3, 6))), 4_000),
     ],
 )
-def test_pause_of_the_default_policy(attempts: tuple[Attempt, ...], pause: int) -> None:
+def test_backoff_of_the_default_policy(attempts: tuple[Attempt, ...], pause: int) -> None:
     assert retry_delay_ms(run(), attempts) == pause
 
 
-def test_a_reopened_run_starts_anew() -> None:
+def test_a_reopened_run_resets_its_backoff() -> None:
     attempts = (failed(), failed(2), failed(3))
     assert retry_delay_ms(run(reopened_after=3), attempts) == 0
     assert retry_delay_ms(run(reopened_after=2), attempts) == 1_000
@@ -67,7 +67,9 @@ def test_a_reopened_run_starts_anew() -> None:
     failures=st.integers(1, 40),
     in_vain=st.integers(0, 3),
 )
-def test_the_formula(backoff_ms: int, factor_milli: int, max_ms: int, failures: int, in_vain: int) -> None:
+def test_backoff_follows_the_formula(
+    backoff_ms: int, factor_milli: int, max_ms: int, failures: int, in_vain: int
+) -> None:
     attempts = [FAILED] * failures
     attempts[failures // 2 : failures // 2] = [FORFEITED] * in_vain
     numbered = [pairs.replace(attempt, n=n) for n, attempt in enumerate(attempts, 1)]
@@ -78,7 +80,7 @@ def test_the_formula(backoff_ms: int, factor_milli: int, max_ms: int, failures: 
     assert retry_delay_ms(policy, numbered) == min(int(wanted), max_ms, 7 * DAY_MS)
 
 
-def test_a_factor_just_over_one_outgrows_every_pause_within_the_bound() -> None:
+def test_a_factor_just_over_one_reaches_any_maximum_within_the_bound() -> None:
     one = failed()
     many = tuple(pairs.replace(one, n=n) for n in range(1, 21_002))
     policy = run(backoff_ms=1, factor_milli=1_001, max_backoff_ms=7 * DAY_MS)
@@ -86,7 +88,7 @@ def test_a_factor_just_over_one_outgrows_every_pause_within_the_bound() -> None:
     assert retry_delay_ms(run(backoff_ms=1, factor_milli=1_000, max_backoff_ms=7 * DAY_MS), many) == 1
 
 
-def test_a_run_waits_by_the_policy_that_it_froze() -> None:
+def test_a_run_uses_the_retry_policy_it_was_created_with() -> None:
     retry = schedule_spec.Retry(attempts=4, backoff_ms=5_000, factor_milli=1_500, max_ms=9_000)
     driver = owned_checkpoint(spec(retry=retry))
     run_id = driver.admitted(1_000)
@@ -103,7 +105,7 @@ def test_a_run_waits_by_the_policy_that_it_froze() -> None:
     assert driver.states(run_id) == ("Failed", "Failed", "Failed", "Failed", "Failed")
 
 
-def test_a_run_keeps_the_exit_codes_that_it_froze() -> None:
+def test_a_run_uses_the_exit_codes_it_was_created_with() -> None:
     driver = owned_checkpoint(spec(retry=schedule_spec.Retry(attempts=3, on_exit_codes=(75, -9))))
     run_id = driver.admitted(1_000)
     driver.finish(run_id, succeeded=False, exit_code=-9)
@@ -115,7 +117,7 @@ def test_a_run_keeps_the_exit_codes_that_it_froze() -> None:
     assert driver.states(run_id) == ("Failed", "Failed", "Failed")
 
 
-def test_a_host_that_has_no_room_for_the_command_uses_up_no_retry() -> None:
+def test_a_host_without_capacity_does_not_use_up_a_retry() -> None:
     driver = owned_checkpoint(spec())
     run_id = driver.admitted(1_000)
     driver.finish(run_id, succeeded=False, reason="not_started", exit_code=None)

@@ -8,7 +8,7 @@ from tests.rigs.checkpoint import owned_checkpoint, spec
 
 @pytest.mark.parametrize(("on_unknown", "state"), [("hold", "Unknown"), ("prove", "Quiesced")])
 @pytest.mark.parametrize("lost_first", [True, False])
-def test_a_proof_ends_the_waiting_only_where_the_schedule_says_so(
+def test_host_proof_quiesces_an_attempt_only_if_the_schedule_allows_it(
     on_unknown: str, state: str, *, lost_first: bool
 ) -> None:
     driver = owned_checkpoint(spec(on_unknown=on_unknown))

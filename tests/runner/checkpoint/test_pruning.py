@@ -25,7 +25,7 @@ from tests.rigs.retention import (
 )
 
 
-def test_a_run_goes_whole_once_it_ended_long_enough_ago() -> None:
+def test_a_run_is_pruned_completely_after_its_retention() -> None:
     driver = checkpoint_with_retention()
     first = finished_run(driver, START_MS + 1_000)
     driver.now_ms = START_MS + 5_000
@@ -41,7 +41,7 @@ def test_a_run_goes_whole_once_it_ended_long_enough_ago() -> None:
     assert driver.db.execute("SELECT COUNT(*) FROM attempts").fetchone() == (0,)
 
 
-def test_a_run_that_took_long_is_kept_from_its_end_on() -> None:
+def test_retention_counts_from_the_finish() -> None:
     driver = checkpoint_with_retention()
     run_id = driver.admitted(START_MS + 1_000)
     driver.now_ms = START_MS + 10 * HOUR_MS
@@ -51,7 +51,7 @@ def test_a_run_that_took_long_is_kept_from_its_end_on() -> None:
     assert prune(driver).detail["runs"] == 1
 
 
-def test_the_bound_is_the_proposers_within_the_retention() -> None:
+def test_the_proposed_prune_bound_is_capped_by_retention() -> None:
     driver = checkpoint_with_retention()
     first, second = finished_run(driver, START_MS + 1_000), finished_run(driver, START_MS + 2_000)
     driver.now_ms = START_MS + DAY_MS
@@ -62,7 +62,7 @@ def test_the_bound_is_the_proposers_within_the_retention() -> None:
 
 
 @pytest.mark.parametrize("end", ["pending", "active", "unknown", "cancelling", "unresolved"])
-def test_an_open_run_is_never_forgotten(end: str) -> None:
+def test_an_open_run_is_never_pruned(end: str) -> None:
     driver = checkpoint_with_retention()
     run_id = driver.create_run(START_MS + 1_000) if end == "pending" else driver.admitted(START_MS + 1_000)
     if end in {"unknown", "unresolved"}:
@@ -75,7 +75,7 @@ def test_an_open_run_is_never_forgotten(end: str) -> None:
     assert count_run_rows(driver, run_id) == before
 
 
-def test_reports_about_a_run_that_is_gone_are_finally_answered() -> None:
+def test_reports_about_a_pruned_run_get_a_final_answer() -> None:
     driver = checkpoint_with_retention()
     run_id = driver.admitted(START_MS + 1_000)
     of = {"run_id": run_id, "attempt": 1, "incarnation": "a", "ledger": "w1-disk"}
@@ -89,7 +89,7 @@ def test_reports_about_a_run_that_is_gone_are_finally_answered() -> None:
     assert (driver.do(admit).kind, driver.do(admit).reason) == ("denied", "no_such_run")
 
 
-def test_skips_wholly_before_the_bound_go_and_the_newest_range_can_go_on() -> None:
+def test_skips_before_the_bound_are_pruned_and_the_newest_range_can_grow() -> None:
     driver = checkpoint_with_retention()
     holder = driver.admitted(START_MS + 1_000)
     for at_ms in (2_000, 3_000):
@@ -119,7 +119,7 @@ def test_skips_wholly_before_the_bound_go_and_the_newest_range_can_go_on() -> No
     assert queries.counts_by_state(driver.db)["Skipped"] == 1
 
 
-def test_nothing_at_or_before_the_mark_is_ever_planned_again() -> None:
+def test_nothing_at_or_before_the_prune_bound_is_planned_again() -> None:
     driver = checkpoint_with_retention()
     finished_run(driver, START_MS + 1_000)
     driver.now_ms = START_MS + DAY_MS
@@ -133,7 +133,7 @@ def test_nothing_at_or_before_the_mark_is_ever_planned_again() -> None:
     assert schedule_row(driver).watermark_ms == driver.now_ms
 
 
-def test_the_mark_never_passes_instants_that_are_not_planned_yet() -> None:
+def test_the_prune_bound_never_passes_the_watermark() -> None:
     driver = checkpoint_with_retention()
     driver.now_ms = START_MS + DAY_MS  # nobody owned for a day
     prune(driver)
@@ -142,7 +142,7 @@ def test_the_mark_never_passes_instants_that_are_not_planned_yet() -> None:
 
 
 @pytest.mark.parametrize("how", ["disabled", "deleted"])
-def test_time_that_was_never_planned_does_not_count_as_pruned(how: str) -> None:
+def test_disabled_or_deleted_time_does_not_count_as_pruned(how: str) -> None:
     driver = checkpoint_with_retention()
     finished_run(driver, START_MS + 1_000)
     off = SetEnabled(driver.operation(), "demo", "tick", enabled=False)
@@ -152,7 +152,7 @@ def test_time_that_was_never_planned_does_not_count_as_pruned(how: str) -> None:
     assert schedule_row(driver).pruned_before_ms == schedule_row(driver).watermark_ms == START_MS + 1_000
 
 
-def test_the_answer_of_an_operation_key_outlives_its_run() -> None:
+def test_an_operation_keys_result_outlives_its_run() -> None:
     driver = checkpoint_with_retention()
     key = key_at(START_MS)
     first = trigger(driver, key)
@@ -170,7 +170,7 @@ def test_the_answer_of_an_operation_key_outlives_its_run() -> None:
     assert stored_run_ids(driver) == []
 
 
-def test_a_key_minted_ahead_keeps_its_run_for_as_long_as_it_is_taken() -> None:
+def test_a_future_dated_key_keeps_its_run_until_the_key_expires() -> None:
     driver = checkpoint_with_retention()
     ahead = trigger(driver, key_at(START_MS + HOUR_MS))
     driver.cancel(ahead.detail["run_id"])
@@ -183,7 +183,7 @@ def test_a_key_minted_ahead_keeps_its_run_for_as_long_as_it_is_taken() -> None:
 @pytest.mark.parametrize(
     "key", ["k1", "0", "00000000-0001-4000-8000-000000000001", "00000000-000g-7000-8000-000000000001"]
 )
-def test_a_key_that_is_never_too_old_keeps_its_run(key: str) -> None:
+def test_a_key_that_never_expires_keeps_its_run(key: str) -> None:
     driver = checkpoint_with_retention()
     driver.cancel(trigger(driver, key).detail["run_id"])
     driver.now_ms = START_MS + 400 * DAY_MS
@@ -193,7 +193,7 @@ def test_a_key_that_is_never_too_old_keeps_its_run(key: str) -> None:
     assert trigger(driver, key).reason == "trigger_exists"
 
 
-def test_a_target_goes_with_the_last_row_that_names_it() -> None:
+def test_a_target_is_pruned_with_its_last_reference() -> None:
     driver = checkpoint_with_retention(
         spec("other", target=CommandTarget(argv=("shared",))), target=CommandTarget(argv=("old",))
     )
@@ -210,7 +210,7 @@ def test_a_target_goes_with_the_last_row_that_names_it() -> None:
     assert queries.target(driver.db, schedule_row(driver).digest).argv == ("new",)
 
 
-def test_a_command_forgets_no_more_rows_than_it_may_but_always_one_run() -> None:
+def test_a_prune_is_bounded_in_rows_but_removes_at_least_one_run() -> None:
     driver = checkpoint_with_retention()
     runs = [finished_run(driver, START_MS + n * 1_000) for n in range(1, 6)]
     driver.now_ms = START_MS + DAY_MS
@@ -238,7 +238,7 @@ def test_only_the_named_schedule_is_touched() -> None:
     assert (refused.kind, refused.reason) == ("refused", "no_such_schedule")
 
 
-def test_a_line_of_the_trail_about_a_skip_goes_with_it_and_others_stay() -> None:
+def test_only_a_skips_own_audit_event_is_pruned_with_it() -> None:
     driver = checkpoint_with_retention()
     driver.admitted(START_MS + 1_000)
     driver.now_ms = START_MS + 2_000

@@ -50,9 +50,7 @@ def held(driver: CheckpointDriver) -> tuple[int, int]:
     return living or 0, size or 0
 
 
-def test_a_namespace_takes_no_more_definitions_than_its_limit(
-    driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_namespace_is_limited_in_definitions(driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quota, "MAX_DEFINITIONS", 3)
     assert store(driver, named("a"), endpoints=(rows.endpoint(),)).kind == "done"
     refused = store(driver, named("b"), named("c"))
@@ -68,9 +66,7 @@ def test_a_namespace_takes_no_more_definitions_than_its_limit(
     assert held(driver)[0] == 3
 
 
-def test_a_namespace_takes_no_more_bytes_than_its_limit(
-    driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_namespace_is_limited_in_bytes(driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quota, "MAX_DEFINITION_BYTES", 1 << 20)
     assert store(driver, *(named(f"s{n}", target=LONG) for n in range(15))).kind == "done"
     refused = store(driver, *(named(f"t{n}", target=LONG) for n in range(5)))
@@ -84,13 +80,13 @@ def test_a_namespace_takes_no_more_bytes_than_its_limit(
     assert held(driver)[1] < before - 52_000
 
 
-def test_whoever_runs_the_cluster_is_not_bounded(driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unscoped_credentials_have_no_quota(driver: CheckpointDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quota, "MAX_DEFINITIONS", 0)
     assert store(driver, named("a")).reason == "namespace_full"
     assert store(driver, named("a"), bounded=False).kind == "done"
 
 
-def test_a_deleted_schedule_is_forgotten_once_nothing_could_name_its_instants_again() -> None:
+def test_a_deleted_schedule_is_pruned_after_the_longest_catch_up_window() -> None:
     driver = checkpoint_with_retention()
     run_id = finished_run(driver, START_MS + 1_000)
     delete(driver, "tick")
@@ -106,7 +102,7 @@ def test_a_deleted_schedule_is_forgotten_once_nothing_could_name_its_instants_ag
 
 
 @pytest.mark.parametrize("left", ["an open run", "a living schedule"])
-def test_what_somebody_may_ask_for_keeps_its_schedule(left: str) -> None:
+def test_a_live_schedule_or_one_with_an_open_run_is_never_pruned(left: str) -> None:
     driver = checkpoint_with_retention()
     if left == "an open run":
         driver.lose(driver.admitted(START_MS + 1_000))

@@ -23,7 +23,7 @@ def ended(*, succeeded: bool = False) -> tuple[CheckpointDriver, str]:
     return driver, run_id
 
 
-def test_a_failed_delivery_is_sent_again_under_the_same_key_and_has_a_whole_day() -> None:
+def test_a_failed_delivery_is_resent_with_the_same_key_and_a_new_day_long_deadline() -> None:
     driver, run_id = ended()
     before, driver.now_ms = driver.run(run_id), 30 * HOUR_MS
     assert redeliver(driver, run_id).detail == {"runs": [run_id], "left": []}
@@ -36,7 +36,7 @@ def test_a_failed_delivery_is_sent_again_under_the_same_key_and_has_a_whole_day(
     assert len(keys) == 1
 
 
-def test_its_retries_begin_anew() -> None:
+def test_redelivery_resets_retries() -> None:
     driver, run_id = ended()
     redeliver(driver, run_id)
     driver.claim(run_id, 2)
@@ -45,7 +45,7 @@ def test_its_retries_begin_anew() -> None:
     assert driver.states(run_id) == ("Failed", "Failed", "Failed")
 
 
-def test_one_that_was_never_sent_is_sent_after_all() -> None:
+def test_a_delivery_that_was_never_sent_can_be_redelivered() -> None:
     driver = webhook_checkpoint()
     run_id = driver.create_run(1_000)
     driver.now_ms = 25 * HOUR_MS
@@ -56,14 +56,14 @@ def test_one_that_was_never_sent_is_sent_after_all() -> None:
     assert driver.claim(run_id).kind == "claimed"
 
 
-def test_one_that_succeeded_is_sent_again_only_if_that_is_meant() -> None:
+def test_redelivering_a_success_must_be_explicit() -> None:
     driver, run_id = ended(succeeded=True)
     assert redeliver(driver, run_id).reason == "has_succeeded"
     assert redeliver(driver, run_id, succeeded=True).kind == "done"
     assert driver.run(run_id).state.value == "Pending"
 
 
-def test_what_cannot_be_sent_again_is_refused_and_nothing_changes() -> None:
+def test_an_invalid_redelivery_is_rejected_and_changes_nothing() -> None:
     driver = owned_checkpoint()
     command = driver.admitted(1_000)
     driver.finish(command, succeeded=False)
@@ -79,14 +79,14 @@ def test_what_cannot_be_sent_again_is_refused_and_nothing_changes() -> None:
     assert redeliver(driver, run_id).reason == "no_such_endpoint"
 
 
-def test_while_frozen_it_waits() -> None:
+def test_a_redelivery_waits_while_frozen() -> None:
     driver, run_id = ended()
     driver.do(SetFrozen(driver.operation(), True))
     assert redeliver(driver, run_id).kind == "done"
     assert driver.claim(run_id, 2).reason == "frozen"
 
 
-def test_what_came_of_it_before_it_was_asked_for_again_does_not_count() -> None:
+def test_a_late_result_from_before_the_redelivery_is_ignored() -> None:
     driver = webhook_checkpoint(webhook_spec(retry=schedule_spec.Retry(attempts=1)))
     run_id = driver.admitted(1_000)
     driver.now_ms += 61_000
@@ -119,7 +119,7 @@ def ranges(driver: CheckpointDriver) -> list[tuple[int, int, int]]:
     return driver.db.execute("SELECT first_ms, last_ms, count FROM skips ORDER BY first_ms").fetchall()
 
 
-def test_missed_instants_become_runs_of_their_own_and_leave_their_range() -> None:
+def test_missed_occurrences_become_runs_and_leave_their_skip_range() -> None:
     driver = webhook_checkpoint()
     missed(driver, 1_000, 9_000)
     made = made_up_for(driver, (4_000, 5_000), (1_000, 3_000), (6_000, 9_000)).detail["runs"]
@@ -135,7 +135,7 @@ def test_missed_instants_become_runs_of_their_own_and_leave_their_range() -> Non
     assert len(ranges(driver)) == 2
 
 
-def test_a_range_that_has_changed_or_is_told_wrong_stays_as_it_is() -> None:
+def test_a_stale_or_mismatched_skip_range_is_left_unchanged() -> None:
     driver = webhook_checkpoint()
     missed(driver, 1_000, 5_000)
     for instants, left in (
@@ -151,7 +151,7 @@ def test_a_range_that_has_changed_or_is_told_wrong_stays_as_it_is() -> None:
     assert ranges(driver) == [(1_000, 5_000, 5)]
 
 
-def test_what_cannot_be_sent_hinders_nothing_else() -> None:
+def test_one_invalid_run_does_not_block_the_other_redeliveries() -> None:
     driver, run_id = ended()
     result = driver.do(Redeliver(driver.operation(), ("absent", run_id)))
     assert (result.kind, result.detail["runs"]) == ("done", [run_id])

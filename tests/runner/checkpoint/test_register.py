@@ -44,7 +44,7 @@ def test_a_stale_epoch_or_another_revision_changes_nothing() -> None:
     assert dump(driver) == before
 
 
-def test_the_revision_grows_by_one_per_command_and_an_op_sees_those_before_it() -> None:
+def test_each_command_increments_the_revision_and_its_ops_see_earlier_ones() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 1_000
     plan = Materialise(SCHEDULE, tick(driver).definition_revision, 0, 1_000, (), (1_000,))
@@ -63,7 +63,7 @@ def test_now_never_goes_back() -> None:
     assert queries.head(driver.db).now_ms == result.now_ms < 253_402_300_800_000
 
 
-def test_nothing_is_done_before_somebody_owns() -> None:
+def test_nothing_is_applied_before_an_owner_acquires() -> None:
     driver = CheckpointDriver()
     assert driver.apply(spec()).reason == "no_owner"
     driver.acquire()
@@ -72,7 +72,7 @@ def test_nothing_is_done_before_somebody_owns() -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x00", b"\xc1", msgspec.msgpack.encode({"version": 1})])
-def test_bytes_that_are_no_command_stop_the_process(raw: bytes) -> None:
+def test_an_undecodable_command_stops_the_process(raw: bytes) -> None:
     driver = owned_checkpoint()
     with pytest.raises(FailStop):
         driver.machine.apply(driver.db, raw)
@@ -139,7 +139,7 @@ def test_only_an_edit_of_the_trigger_moves_the_watermark_and_the_anchor() -> Non
     assert tick(driver) == before
 
 
-def test_an_edit_touches_neither_slot_nor_switch() -> None:
+def test_an_edit_keeps_the_slot_holder_and_the_enabled_flag() -> None:
     driver = owned_checkpoint()
     run_id = driver.create_run()
     driver.do(SetEnabled(operation=driver.operation(), namespace="demo", name="tick", enabled=False))
@@ -164,7 +164,7 @@ def test_enable_and_disable() -> None:
     assert driver.do(nobody).reason == "no_such_schedule"
 
 
-def test_an_operation_key_stands_for_one_change_and_its_answer() -> None:
+def test_an_operation_key_identifies_one_change_and_its_result() -> None:
     driver = owned_checkpoint()
     first = Trigger(operation=driver.operation("k"), namespace="demo", name="tick")
     done = driver.do(first)
@@ -180,7 +180,7 @@ def test_an_operation_key_stands_for_one_change_and_its_answer() -> None:
     assert queries.counts_by_state(driver.db)["Pending"] == 1
 
 
-def test_a_refusal_is_kept_too() -> None:
+def test_a_refusal_is_stored_under_its_key_too() -> None:
     driver = owned_checkpoint()
     cancel = CancelOp(operation=driver.operation("k"), run_id="nobody")
     assert driver.do(cancel).reason == "no_such_run"
@@ -193,7 +193,7 @@ def key_at(ms: int) -> str:
     return f"{stamp[:8]}-{stamp[8:]}-7000-8000-000000000001"
 
 
-def test_a_kept_result_is_forgotten_only_when_its_key_is_refused() -> None:
+def test_a_stored_result_is_pruned_only_once_its_key_is_too_old() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 10 * RESULT_RETENTION_MS
     ahead_ms = driver.now_ms + HOUR_MS  # the client's clock runs an hour ahead
@@ -214,7 +214,7 @@ def test_a_kept_result_is_forgotten_only_when_its_key_is_refused() -> None:
     assert driver.do(CancelOp(operation=driver.operation("k" * 65), run_id="x")).reason == "bad_key"
 
 
-def test_integers_beyond_what_a_table_holds_are_refused() -> None:
+def test_integers_too_large_to_store_are_rejected() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     before = dump(driver)

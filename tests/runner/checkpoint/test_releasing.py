@@ -31,7 +31,7 @@ def next_run(driver: CheckpointDriver) -> str:
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "allow"])
-def test_the_next_run_starts_beside_one_that_was_released(overlap: str) -> None:
+def test_the_next_run_starts_despite_a_released_run(overlap: str) -> None:
     driver, _ = released(overlap=overlap, **({"max_concurrent": 1} if overlap == "allow" else {}))
     driver.now_ms = 2_000
     later = next_run(driver)
@@ -39,7 +39,7 @@ def test_the_next_run_starts_beside_one_that_was_released(overlap: str) -> None:
     assert driver.claim(later, authorities=("one",)).kind == "claimed", "its pool has room again"
 
 
-def test_its_real_result_still_gets_on_record() -> None:
+def test_a_released_runs_real_result_is_still_recorded() -> None:
     driver, run_id = released()
     driver.now_ms = 2_000
     driver.finish(run_id)
@@ -47,7 +47,7 @@ def test_its_real_result_still_gets_on_record() -> None:
     assert driver.run(run_id).ended_ms == 2_000
 
 
-def test_a_confirmed_failure_is_tried_again_in_its_turn() -> None:
+def test_a_released_runs_retry_waits_for_the_slot() -> None:
     driver, run_id = released(retry=Retry(attempts=2))
     driver.now_ms = 2_000
     later = next_run(driver)
@@ -61,13 +61,13 @@ def test_a_confirmed_failure_is_tried_again_in_its_turn() -> None:
     assert driver.claimable() == [run_id]
 
 
-def test_a_confirmed_failure_takes_the_slot_if_nothing_else_has_it() -> None:
+def test_a_released_runs_retry_takes_a_free_slot() -> None:
     driver, run_id = released(retry=Retry(attempts=2))
     driver.finish(run_id, succeeded=False)
     assert driver.run(run_id).holds_slot
 
 
-def test_a_cancel_or_another_word_of_its_worker_takes_nothing_back() -> None:
+def test_a_cancel_or_later_report_does_not_undo_a_release() -> None:
     driver, run_id = released()
     assert driver.report(CannotTell, run_id, alive=True).kind == "evidence"
     driver.cancel(run_id)
@@ -76,7 +76,7 @@ def test_a_cancel_or_another_word_of_its_worker_takes_nothing_back() -> None:
     assert driver.claim(next_run(driver), authorities=("one",)).kind == "claimed"
 
 
-def test_a_released_run_is_forgotten_in_its_time_and_no_other_unknown_one() -> None:
+def test_a_released_run_is_pruned_but_a_held_unknown_run_is_not() -> None:
     for on_unknown, stays in (("release", False), ("hold", True)):
         driver, run_id = released(on_unknown=on_unknown, retention_s=3_600)
         driver.now_ms = DAY_MS
@@ -86,7 +86,7 @@ def test_a_released_run_is_forgotten_in_its_time_and_no_other_unknown_one() -> N
         assert (queries.run(driver.db, run_id) is not None) is stays
 
 
-def test_a_run_that_is_being_stopped_keeps_its_places_until_that_is_confirmed() -> None:
+def test_a_cancelling_run_is_not_released() -> None:
     driver = owned_checkpoint(spec(on_unknown="release"))
     run_id = driver.admitted(1_000)
     driver.cancel(run_id)

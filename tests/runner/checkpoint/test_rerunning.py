@@ -50,7 +50,7 @@ def test_the_same_occurrence_runs_once_more_under_the_same_key_and_a_higher_toke
     assert len(keys) == 1
 
 
-def test_a_second_failure_is_a_failure_whatever_was_attested_before() -> None:
+def test_a_failed_rerun_is_failed_despite_an_earlier_attestation() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     attested(driver, run_id)
@@ -61,7 +61,7 @@ def test_a_second_failure_is_a_failure_whatever_was_attested_before() -> None:
     assert driver.states(run_id) == ("Failed", "Quiesced", "Failed")
 
 
-def test_what_succeeded_runs_again_only_if_that_is_said() -> None:
+def test_rerunning_a_success_must_be_explicit() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     driver.finish(run_id)
@@ -69,7 +69,7 @@ def test_what_succeeded_runs_again_only_if_that_is_said() -> None:
     assert rerun(driver, run_id, succeeded=True).kind == "done"
 
 
-def test_nothing_runs_beside_what_may_be_alive() -> None:
+def test_rerun_is_rejected_while_an_attempt_may_be_alive() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     assert rerun(driver, run_id).reason == "not_ended"
@@ -79,7 +79,7 @@ def test_nothing_runs_beside_what_may_be_alive() -> None:
     assert rerun(driver, "absent").reason == "no_such_run"
 
 
-def test_a_word_that_comes_after_the_attestation_counts() -> None:
+def test_an_alive_report_after_attestation_blocks_a_rerun() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     attested(driver, run_id)
@@ -91,7 +91,7 @@ def test_a_word_that_comes_after_the_attestation_counts() -> None:
     assert "20146 was ended" in (rendered_events(driver.db, run_id=run_id, limit=1)[0].why or "")
 
 
-def test_a_success_is_not_forgotten() -> None:
+def test_an_earlier_success_still_blocks_a_plain_rerun() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     driver.finish(run_id)
@@ -104,7 +104,7 @@ def test_a_success_is_not_forgotten() -> None:
     assert rerun(driver, late).reason == "has_succeeded"
 
 
-def test_a_deleted_schedule_runs_nothing() -> None:
+def test_a_deleted_schedule_cannot_be_rerun() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     driver.finish(run_id, succeeded=False)
@@ -112,7 +112,7 @@ def test_a_deleted_schedule_runs_nothing() -> None:
     assert rerun(driver, run_id).reason == "schedule_deleted"
 
 
-def test_it_waits_for_its_schedules_slot_like_any_other_run() -> None:
+def test_a_rerun_waits_for_the_overlap_slot() -> None:
     driver = owned_checkpoint()
     failed = driver.admitted(1_000)
     driver.finish(failed, succeeded=False)

@@ -52,7 +52,7 @@ def test_every_open_run_becomes_unknown_and_can_be_attested_or_cancelled(state: 
         assert not each.run(run_id).holds_slot
 
 
-def test_what_an_operator_cancelled_stays_cancelled_until_a_human_attests_it() -> None:
+def test_a_cancelled_run_stays_cancelling_until_attested() -> None:
     driver, run_id = in_state("Cancelling")
     assert driver.restore() == {"Cancelling": 1}
     run, (attempt,) = driver.run(run_id), queries.attempts(driver.db, run_id)
@@ -62,7 +62,7 @@ def test_what_an_operator_cancelled_stays_cancelled_until_a_human_attests_it() -
     assert driver.claimable() == []
 
 
-def test_ended_runs_stay_what_they_are() -> None:
+def test_finished_runs_are_unchanged() -> None:
     driver, run_id = in_state("Admitted")
     driver.finish(run_id)
     assert driver.restore() == {}
@@ -95,7 +95,7 @@ def test_reports_of_the_old_generation_are_evidence_and_those_of_the_new_one_cou
     assert driver.finish(later).kind == "recorded"
 
 
-def test_what_was_launched_after_the_image_is_kept_as_evidence_of_the_place_made_for_it() -> None:
+def test_a_launch_after_the_backup_is_evidence_on_the_placeholder_attempt() -> None:
     driver, run_id = in_state("Pending")
     driver.restore()
     told = driver.report(
@@ -105,7 +105,7 @@ def test_what_was_launched_after_the_image_is_kept_as_evidence_of_the_place_made
     assert "finish Succeeded exit_code=0 by w9/z from another ledger" in evidence_lines(driver.attempt(run_id))
 
 
-def test_permits_and_fences_of_the_old_generation_get_nothing() -> None:
+def test_permits_and_fences_of_the_old_generation_are_denied() -> None:
     driver, run_id = in_state("Claimed")
     asked = driver.binding(run_id)
     driver.restore()
@@ -133,7 +133,7 @@ def test_tokens_of_a_new_generation_are_higher_than_every_one_of_the_old() -> No
     assert new > old
 
 
-def test_no_instant_up_to_the_restore_becomes_a_run_any_more() -> None:
+def test_no_occurrence_before_the_restore_becomes_a_run() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 10_000
     driver.restore()
@@ -147,7 +147,7 @@ def test_no_instant_up_to_the_restore_becomes_a_run_any_more() -> None:
     assert driver.create_run(11_000)
 
 
-def test_a_restore_is_on_record_on_each_run_and_for_the_whole_and_can_follow_another() -> None:
+def test_a_restore_is_audited_per_run_and_overall_and_can_be_repeated() -> None:
     driver, run_id = in_state("Admitted")
     driver.now_ms = 7_000
     driver.restore()
@@ -165,7 +165,7 @@ def test_a_restore_is_on_record_on_each_run_and_for_the_whole_and_can_follow_ano
     assert queries.head(driver.db).restored_ms == 9_000
 
 
-def test_a_change_that_was_asked_for_before_the_restore_is_never_made_after_it() -> None:
+def test_a_change_requested_before_the_restore_is_not_applied_after_it() -> None:
     """Its reply was lost with the voters, and the person repeats it with the same key, as exit code 3 told them."""
     driver, answered, lost = owned_checkpoint(), uuid7(900, Random(1)), uuid7(1_500, Random(2))
     driver.now_ms = 1_000
@@ -195,7 +195,7 @@ def candidates(driver: CheckpointDriver) -> list[Claimable]:
     return [*find_claimable(driver.db, served, driver.now_ms, ScanCursor())[0], *sent]
 
 
-def test_no_number_of_an_attempt_comes_twice_however_often_the_same_image_is_restored() -> None:
+def test_attempt_numbers_are_unique_across_repeated_restores() -> None:
     """What each generation tries is lost with it, since the image was taken before."""
     given = []
     for generation in (1, 2, 3):
@@ -207,7 +207,7 @@ def test_no_number_of_an_attempt_comes_twice_however_often_the_same_image_is_res
     assert given == [[1, 2], [1_000_001, 1_000_002], [2_000_001, 2_000_002]]
 
 
-def test_a_run_of_an_instant_after_the_restore_begins_with_1() -> None:
+def test_a_run_scheduled_after_the_restore_starts_at_attempt_1() -> None:
     driver = webhook_checkpoint()
     driver.now_ms = 5_000
     driver.restore()
@@ -215,7 +215,7 @@ def test_a_run_of_an_instant_after_the_restore_begins_with_1() -> None:
     assert tried(driver, driver.create_run(driver.now_ms + 1_000)) == 1
 
 
-def test_an_occurrence_that_is_run_again_after_a_restore_takes_no_number_of_a_rerun_that_was_forgotten() -> None:
+def test_a_rerun_after_a_restore_does_not_reuse_a_lost_attempt_number() -> None:
     driver = owned_checkpoint()
     run_id = driver.create_run(1_000)
     assert tried(driver, run_id) == 1
@@ -227,7 +227,7 @@ def test_an_occurrence_that_is_run_again_after_a_restore_takes_no_number_of_a_re
     assert [tried(driver, run_id), driver.run(run_id).reopened_after] == [1_000_002, 1_000_001]
 
 
-def test_runs_in_line_are_restored_with_the_one_that_holds_the_slot() -> None:
+def test_queued_runs_are_restored_with_the_slot_holder() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 3_000
     runs = driver.materialise(1_000, 2_000, 3_000).detail["runs"]
@@ -239,7 +239,7 @@ def test_runs_in_line_are_restored_with_the_one_that_holds_the_slot() -> None:
     assert driver.create_run(2 * HOUR_MS)
 
 
-def test_the_slot_goes_to_what_is_uncertain_before_anything_new_is_launched() -> None:
+def test_uncertain_runs_hold_the_slot_before_new_launches() -> None:
     driver = owned_checkpoint()
     driver.now_ms = 3_000
     first, second, third = driver.materialise(1_000, 2_000, 3_000).detail["runs"]
@@ -256,7 +256,7 @@ def test_the_slot_goes_to_what_is_uncertain_before_anything_new_is_launched() ->
 
 
 @pytest.mark.parametrize("end", ["waits", "claimed", "sent", "cancelled"])
-def test_a_restore_leaves_no_delivery_to_a_human_and_gives_each_a_whole_day(end: str) -> None:
+def test_restored_deliveries_resume_with_a_day_long_deadline(end: str) -> None:
     driver = webhook_checkpoint()
     run_id = driver.create_run(1_000)
     if end != "waits":
@@ -280,7 +280,7 @@ def test_a_restore_leaves_no_delivery_to_a_human_and_gives_each_a_whole_day(end:
         assert driver.claimable() == [run_id]
 
 
-def test_an_instant_without_a_row_is_delivered_after_a_restore_and_its_deadline_counts_from_there() -> None:
+def test_an_unrecorded_occurrence_is_delivered_with_a_deadline_from_the_restore() -> None:
     driver = webhook_checkpoint()
     driver.now_ms = 30 * HOUR_MS
     driver.restore()

@@ -120,21 +120,21 @@ def test_a_state_is_a_function_of_attempts_and_decisions(stands: RunHistory, sta
     assert derive_status(stands) == RunStatus(state, reason)
 
 
-def test_pending_claim_active() -> None:
+def test_a_claim_moves_pending_to_active() -> None:
     assert moved(case(), runs.Start(pairs.in_state(A.CLAIMED)))[1].state is R.ACTIVE
 
 
 @pytest.mark.parametrize("attempts", [(), (failed(),), (pairs.in_state(A.NOT_LAUNCHED),)])
-def test_pending_cancel_with_every_attempt_definite(attempts: tuple[Attempt, ...]) -> None:
+def test_cancelling_a_pending_run_cancels_it_at_once(attempts: tuple[Attempt, ...]) -> None:
     assert moved(case(*attempts, attempts_allowed=2), runs.Cancel())[1].state is R.CANCELLED
 
 
-def test_active_cancel_fences_what_has_no_permit() -> None:
+def test_cancelling_an_active_run_fences_an_attempt_without_a_permit() -> None:
     after, standing = moved(case(pairs.in_state(A.CLAIMED)), runs.Cancel())
     assert (standing.state, after.attempts[0].state) == (R.CANCELLED, A.NOT_LAUNCHED)
 
 
-def test_unknown_cancel_then_completion_won() -> None:
+def test_a_cancelled_unknown_run_resolves_by_its_next_report() -> None:
     cancelling, standing = moved(case(UNKNOWN), runs.Cancel())
     assert standing.state is R.CANCELLING
     assert settled(cancelling, pairs.finish())[1].state is R.SUCCEEDED
@@ -147,7 +147,7 @@ def test_no_retry_follows_a_cancelled_run() -> None:
     assert settled(cancelling, pairs.finish(succeeded=False))[1] == RunStatus(R.FAILED, "exit")
 
 
-def test_closing_instant() -> None:
+def test_expiry_ms() -> None:
     assert expiry_ms(case()) == CLOSES_MS
     assert expiry_ms(case(pairs.in_state(A.NOT_LAUNCHED), forfeited(2))) == CLOSES_MS
     assert expiry_ms(case(failed())) is None
@@ -155,7 +155,7 @@ def test_closing_instant() -> None:
 
 
 @pytest.mark.parametrize("command", [words.Fence(why="claim_deadline", worker=None)])
-def test_what_was_never_launched_is_tried_again_until_its_window_closes(command: words.Command) -> None:
+def test_an_unlaunched_attempt_is_retried_until_the_window_closes(command: words.Command) -> None:
     active = case(pairs.in_state(A.CLAIMED))
     assert settled(active, command, now_ms=CLOSES_MS - 1)[1].state is R.PENDING
     assert settled(active, command, now_ms=CLOSES_MS)[1] == RunStatus(R.SKIPPED, "missed_window")
@@ -166,7 +166,7 @@ def test_a_forfeit_after_the_window_closed_is_a_miss() -> None:
     assert settled(case(ADMITTED), pairs.forfeit(), now_ms=CLOSES_MS)[1] == RunStatus(R.SKIPPED, "missed_window")
 
 
-def test_retries_after_a_launch_know_no_window() -> None:
+def test_retries_after_a_launch_ignore_the_window() -> None:
     active = case(ADMITTED, attempts_allowed=2)
     assert settled(active, pairs.finish(succeeded=False), now_ms=10 * CLOSES_MS)[1].state is R.PENDING
 
@@ -184,7 +184,7 @@ def test_unknown_is_never_retried_under_hold() -> None:
     assert (standing.state, len(after.attempts)) == (R.UNKNOWN, 1)
 
 
-def test_cancel_previous_takes_a_pending_place() -> None:
+def test_displacing_a_pending_run_skips_it_as_superseded() -> None:
     assert moved(case(), runs.Displace())[1] == RunStatus(R.SKIPPED, "superseded")
 
 
@@ -203,7 +203,7 @@ def test_restore_makes_the_open_attempt_unknown(state: A) -> None:
     assert moved(after, runs.Cancel())[1].state is R.CANCELLING
 
 
-def test_restore_takes_no_cancel_back() -> None:
+def test_restore_does_not_undo_a_cancel() -> None:
     after, standing = moved(case(pairs.in_state(A.CANCELLING), cancelled=True), RESTORE)
     assert standing == RunStatus(R.CANCELLING, "unresolved")
     assert (after.cancelled, after.attempts[0].reason) == (True, "restored")
@@ -211,7 +211,7 @@ def test_restore_takes_no_cancel_back() -> None:
 
 
 @pytest.mark.parametrize("attempts", [(), (failed(),)])
-def test_restore_of_a_waiting_run_makes_an_attempt_without_a_claim(attempts: tuple[Attempt, ...]) -> None:
+def test_restore_adds_an_unknown_placeholder_attempt_to_a_pending_run(attempts: tuple[Attempt, ...]) -> None:
     after, standing = moved(case(*attempts, attempts_allowed=2), RESTORE)
     assert standing == RunStatus(R.UNKNOWN, "restored")
     made = after.attempts[-1]
@@ -219,7 +219,7 @@ def test_restore_of_a_waiting_run_makes_an_attempt_without_a_claim(attempts: tup
 
 
 @pytest.mark.parametrize("state", [A.CLAIMED, A.ADMITTED, A.ACCEPTED, A.CANCELLING])
-def test_a_restore_lets_a_delivery_go_on_and_gives_it_time(state: A) -> None:
+def test_restore_resumes_a_delivery_with_a_new_deadline(state: A) -> None:
     before = delivery(pairs.delivery_attempt(state), cancelled=state is A.CANCELLING)
     after, standing = moved(before, RESTORE, now_ms=50_000)
     stays = {A.CANCELLING: (R.CANCELLING, A.CANCELLING)}.get(state, (R.ACTIVE, A.ADMITTED))
@@ -230,7 +230,7 @@ def test_a_restore_lets_a_delivery_go_on_and_gives_it_time(state: A) -> None:
     assert (standing.state, len(waiting.attempts)) == (R.PENDING, 1)
 
 
-def test_what_is_reopened_begins_anew_and_only_once_nothing_of_it_is_uncertain() -> None:
+def test_reopen_resets_a_run_only_if_no_attempt_is_uncertain() -> None:
     ended = delivery(won(succeeded=False), cancelled=True)
     after, standing = moved(ended, runs.Reopen(99 * CLOSES_MS))
     assert standing.state is R.PENDING
@@ -241,7 +241,7 @@ def test_what_is_reopened_begins_anew_and_only_once_nothing_of_it_is_uncertain()
     assert step(case(UNKNOWN), runs.Reopen(9), now_ms=0)[1] is None
 
 
-def test_only_a_delivery_that_was_never_sent_is_opened_again() -> None:
+def test_a_missed_run_can_be_reopened_only_if_it_is_a_delivery() -> None:
     assert moved(delivery(given_up="missed_window"), runs.Reopen(9))[1].state is R.PENDING
     assert step(case(given_up="missed_window"), runs.Reopen(9), now_ms=0)[1] is None
 
@@ -250,7 +250,7 @@ def test_only_a_delivery_that_was_never_sent_is_opened_again() -> None:
     ("reason", "exit_code", "retried"),
     [("exit", 75, True), ("exit", 1, False), ("exit", None, False), ("timeout", 75, False), ("refused", None, False)],
 )
-def test_only_a_named_exit_code_is_tried_again(reason: str, exit_code: int | None, retried: bool) -> None:
+def test_only_listed_exit_codes_are_retried(reason: str, exit_code: int | None, retried: bool) -> None:
     attempt = pairs.attempt_after(pairs.admit(), pairs.finish(succeeded=False, reason=reason, exit_code=exit_code))
     named = case(attempt, attempts_allowed=3, retried_codes=frozenset({75, -9}))
     assert derive_status(named) == (RunStatus(R.PENDING) if retried else RunStatus(R.FAILED, reason))
@@ -258,7 +258,7 @@ def test_only_a_named_exit_code_is_tried_again(reason: str, exit_code: int | Non
     assert derive_status(replace(named, retried_codes=frozenset())).state is R.FAILED
 
 
-def test_named_exit_codes_are_for_failures_of_the_work_alone() -> None:
+def test_listed_exit_codes_do_not_apply_to_unlaunched_attempts() -> None:
     assert derive_status(case(forfeited(), retried_codes=frozenset({75}))).state is R.PENDING
     assert derive_status(case(pairs.in_state(A.NOT_LAUNCHED), retried_codes=frozenset({75}))).state is R.PENDING
 

@@ -31,7 +31,7 @@ def test_every_table_is_named_and_strict_and_without_rowid() -> None:
     assert set(found.values()) == {(1, 1)}
 
 
-def test_create_leaves_the_caller_s_transaction_open() -> None:
+def test_create_leaves_the_callers_transaction_open() -> None:
     db = sqlite3.connect(":memory:", isolation_level=None)
     db.execute("BEGIN")
     CheckpointDriver(db=db)
@@ -77,7 +77,7 @@ def scans(plan: str) -> list[str]:
 
 
 @pytest.mark.parametrize("namespaces", [None, frozenset({"demo"})])
-def test_what_the_owner_asks_for_each_turn_is_found_by_index(namespaces: frozenset[str] | None) -> None:
+def test_owner_turn_queries_use_indexes(namespaces: frozenset[str] | None) -> None:
     driver = owned_checkpoint()
     driver.now_ms = 2_000
     first, _ = driver.materialise(1_000, 2_000).detail["runs"]
@@ -104,7 +104,7 @@ def test_what_the_owner_asks_for_each_turn_is_found_by_index(namespaces: frozens
         assert set(scans(plan)) <= by_partial_index, (statement, plan)
 
 
-def test_forgetting_is_found_by_index() -> None:
+def test_prune_queries_use_indexes() -> None:
     driver = owned_checkpoint(spec(retention_s=1))
     driver.finish(driver.admitted(1_000))
     driver.create_run(2_000)
@@ -136,7 +136,7 @@ def lists(driver: CheckpointDriver) -> None:
     queries.attempts(driver.db, "r")
 
 
-def test_what_people_ask_for_is_found_by_index_however_many_runs_are_kept() -> None:
+def test_api_queries_use_indexes() -> None:
     driver = owned_checkpoint()
     for statement, plan in plans(driver, lambda: lists(driver)).items():
         # A list of everything, newest first, reads as many rows as it returns, in the order of a key.
@@ -149,7 +149,7 @@ def test_what_people_ask_for_is_found_by_index_however_many_runs_are_kept() -> N
         assert "TEMP B-TREE" not in plan or "RIGHT PART" in plan or "LAST TERM" in plan, (statement, plan)
 
 
-def test_what_other_schedules_wait_for_is_found_by_index() -> None:
+def test_dependency_queries_use_indexes() -> None:
     driver = owned_checkpoint()
     waits = plans(driver, lambda: queries.open_scheduled_runs(driver.db, SCHEDULE, 0, 5))
     follows = plans(driver, lambda: queries.dependants(driver.db, "demo"))
@@ -161,7 +161,7 @@ def test_what_other_schedules_wait_for_is_found_by_index() -> None:
         assert "SCAN" not in plan
 
 
-def test_tallies_are_what_counting_says() -> None:
+def test_tallies_match_row_counts() -> None:
     driver = owned_checkpoint(spec(retention_s=1, overlap="cancel_previous"), spec("other"))
     for n in range(1, 8):
         driver.now_ms = n * 1_000
@@ -182,7 +182,7 @@ def test_tallies_are_what_counting_says() -> None:
     assert told == counted | {"Skipped": counted.get("Skipped", 0) + ranged}
 
 
-def test_a_walk_from_end_to_end_would_be_noticed() -> None:
+def test_the_plan_check_detects_a_full_scan() -> None:
     driver = owned_checkpoint()
     (plan,) = plans(driver, lambda: driver.db.execute("SELECT reason FROM runs WHERE reason = 'x'").fetchall()).values()
     assert scans(plan) == ["SCAN runs"]
@@ -199,7 +199,7 @@ def shapes(db: sqlite3.Connection) -> dict[str, object]:
     "missing",
     ["DROP INDEX attempts_open", "DROP TABLE drained", "ALTER TABLE endpoints ADD COLUMN later TEXT", "SELECT 1"],
 )
-def test_a_file_of_an_earlier_version_gets_what_this_program_knows_besides(missing: str) -> None:
+def test_an_older_schema_is_completed(missing: str) -> None:
     driver = owned_checkpoint()
     wanted = shapes(driver.db)
     driver.db.execute(missing)
@@ -207,7 +207,7 @@ def test_a_file_of_an_earlier_version_gets_what_this_program_knows_besides(missi
     assert shapes(driver.db) == wanted | ({"endpoints": shapes(driver.db)["endpoints"]} if "later" in missing else {})
 
 
-def test_a_column_that_is_missing_is_added_where_a_new_file_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_column_is_added_at_the_same_position_as_in_a_new_file(monkeypatch: pytest.MonkeyPatch) -> None:
     old = owned_checkpoint()
     last = "since_ms INTEGER NOT NULL, PRIMARY KEY"  # of the cluster's troubles
     later = [each.replace(last, last.replace("PRIMARY", "later INTEGER, PRIMARY")) for each in schema.STATEMENTS]
@@ -218,7 +218,7 @@ def test_a_column_that_is_missing_is_added_where_a_new_file_has_it(monkeypatch: 
     schema.expected_objects.cache_clear()
 
 
-def test_every_row_is_written_by_the_names_of_its_columns_since_a_later_program_may_have_added_some() -> None:
+def test_every_insert_names_its_columns() -> None:
     texts = {path: path.read_text() for path in (Path(schema.__file__).parents[1]).rglob("*.py")}
     assert sum("INSERT" in text for text in texts.values()) > 5
     nameless = {path.name: found for path, text in texts.items() if (found := re.findall(r"INTO \w+ VALUES", text))}

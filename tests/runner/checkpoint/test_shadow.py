@@ -28,14 +28,14 @@ def row(driver: CheckpointDriver) -> Schedule:
     return found
 
 
-def test_a_plan_that_would_run_is_refused() -> None:
+def test_a_shadow_plan_with_runs_is_rejected() -> None:
     driver = owned_checkpoint(spec(shadow=True))
     driver.now_ms = 1_000
     assert driver.materialise(1_000).reason == "malformed_plan"
     assert queries.runs(driver.db, schedule_id=None, state=None, limit=10) == []
 
 
-def test_a_run_that_was_open_goes_on_whatever_the_overlap_policy() -> None:
+def test_an_open_run_continues_under_any_overlap_policy() -> None:
     driver = owned_checkpoint(spec(overlap="cancel_previous"))
     run_id = driver.admitted(1_000)
     driver.apply(spec(overlap="cancel_previous", shadow=True))
@@ -44,14 +44,14 @@ def test_a_run_that_was_open_goes_on_whatever_the_overlap_policy() -> None:
     assert (row(driver).planned_runs, row(driver).slot_run_id) == (1, run_id)
 
 
-def test_nobody_is_told_of_an_instant_that_another_scheduler_runs() -> None:
+def test_shadow_occurrences_are_not_notified() -> None:
     driver = webhook_checkpoint(spec(shadow=True), rows.rule("on-call", "missed", "overdue", "failed"))
     shadowed(driver, 1_000, 2_000)
     assert driver.db.execute("SELECT COUNT(*) FROM runs").fetchone() == (0,)
     assert row(driver).troubled_by is None
 
 
-def test_a_success_is_expected_from_the_end_of_the_shadow_on() -> None:
+def test_the_overdue_timer_starts_when_shadow_mode_ends() -> None:
     driver = owned_checkpoint(spec(expect_s=3_600, shadow=True))
     assert row(driver).overdue_ms is None
     for enabled in (False, True):
@@ -64,7 +64,7 @@ def test_a_success_is_expected_from_the_end_of_the_shadow_on() -> None:
     assert row(driver).overdue_ms is None
 
 
-def test_an_at_of_the_shadow_time_does_not_run_once_the_shadow_has_ended() -> None:
+def test_an_at_time_within_shadow_mode_does_not_run_afterwards() -> None:
     driver = owned_checkpoint(spec(trigger=At((5_000, 9 * HOUR_MS)), shadow=True))
     driver.now_ms = 60_000
     late = schedule_spec.AnyOf((At((30_000,)), At((9 * HOUR_MS,))))
@@ -73,7 +73,7 @@ def test_an_at_of_the_shadow_time_does_not_run_once_the_shadow_has_ended() -> No
 
 
 @pytest.mark.parametrize("in_shadow", [True, False])
-def test_a_backfill_runs_nothing_of_the_shadow(in_shadow: bool) -> None:
+def test_backfill_does_not_run_shadow_occurrences(in_shadow: bool) -> None:
     driver = owned_checkpoint(spec(shadow=True))
     shadowed(driver, 1_000, 2_000)
     if not in_shadow:

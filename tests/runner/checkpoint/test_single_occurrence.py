@@ -62,5 +62,5 @@ def test_one_layer_is_enough(left: str, monkeypatch: pytest.MonkeyPatch) -> None
     assert WORDS.get(left, "") in (refused or "")
 
 
-def test_without_any_of_them_it_is_made_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_any_layer_the_occurrence_is_duplicated(monkeypatch: pytest.MonkeyPatch) -> None:
     assert planned_twice(monkeypatch, None) == (2, None)

@@ -65,7 +65,7 @@ def trail(
     return [(e.attempt, e.to_state, e.why, e.evidence) for e in reversed(found) if e.op == op]
 
 
-def test_one_line_tells_what_became_of_the_attempt_and_of_its_run_and_on_what_evidence() -> None:
+def test_one_event_records_the_attempt_and_run_transition_with_evidence() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     driver.lose(run_id, evidence="the last poll heard does not list it")
@@ -76,7 +76,7 @@ def test_one_line_tells_what_became_of_the_attempt_and_of_its_run_and_on_what_ev
     assert newest.run_state == "Unknown"
 
 
-def test_what_a_worker_observed_and_said_is_evidence() -> None:
+def test_worker_reports_are_recorded_as_evidence() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     driver.report(Accept, run_id, execution_id="boot/1/2", started_ms=1_500, evidence="kept")
@@ -105,7 +105,7 @@ def lost(driver: CheckpointDriver, name: str, worker: str) -> str:
     return run_id
 
 
-def test_each_kind_of_change_is_on_the_trail_with_who_asked_for_it() -> None:
+def test_every_kind_of_change_is_audited_with_its_actor() -> None:
     """Each is asked for by somebody who is called like what they do."""
     driver = webhook_checkpoint(webhook_spec(retry=Retry(attempts=1)), spec("other"), spec("third", schedule_id=THIRD))
     assert driver.apply(endpoints=(endpoint("unused"),)).kind == "done"
@@ -149,7 +149,7 @@ def test_each_kind_of_change_is_on_the_trail_with_who_asked_for_it() -> None:
     assert {each.__name__.lower() for each in get_args(ops.Change)} <= told
 
 
-def test_of_refusals_the_newest_are_kept_and_nothing_else_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_old_refusal_events_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "MAX_REFUSALS", 3)
     driver = owned_checkpoint()
     before = rendered_events(driver.db, run_id=None, limit=100)

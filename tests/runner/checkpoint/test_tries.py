@@ -20,7 +20,7 @@ def answer(status: int = 200, **changes: object) -> Finish:
     return pairs.finish(succeeded=succeeded, reason=reason, exit_code=None, http_status=status, **changes)
 
 
-def test_a_try_may_be_answered_for_a_minute_and_its_time_limit() -> None:
+def test_an_attempt_is_in_flight_for_a_minute_plus_its_timeout() -> None:
     assert in_flight_until_ms(pairs.delivery_attempt(A.ADMITTED)) == pairs.DELIVERY_DEADLINE_MS
     assert in_flight_until_ms(pairs.delivery_attempt(A.CLAIMED)) is None
     assert in_flight_until_ms(pairs.in_state(A.ADMITTED)) is None, "nobody knows the time of a command"
@@ -30,7 +30,7 @@ def test_a_try_may_be_answered_for_a_minute_and_its_time_limit() -> None:
 @pytest.mark.parametrize(
     ("state", "becomes"), [(A.ADMITTED, A.FAILED), (A.ACCEPTED, A.FAILED), (A.CANCELLING, A.CANCELLED)]
 )
-def test_a_lost_try_stays_until_its_time_is_over(state: A, becomes: A, lost: words.Command) -> None:
+def test_a_lost_attempt_stays_open_until_its_timeout(state: A, becomes: A, lost: words.Command) -> None:
     before = pairs.delivery_attempt(state)
     early, decision = step(before, lost, pairs.facts(), now_ms=pairs.DELIVERY_DEADLINE_MS - 1)
     assert (decision, early and early.state) == (words.Kept(Reason.MAY_BE_ANSWERED), state)
@@ -42,7 +42,7 @@ def test_a_lost_try_stays_until_its_time_is_over(state: A, becomes: A, lost: wor
 
 
 @pytest.mark.parametrize("proof_counts", [False, True])
-def test_a_host_s_proof_ends_a_try_at_once(*, proof_counts: bool) -> None:
+def test_host_proof_finishes_an_attempt_at_once(*, proof_counts: bool) -> None:
     after, _ = step(
         pairs.delivery_attempt(A.ACCEPTED), pairs.quiet(), pairs.facts(accepts_host_proof=proof_counts), now_ms=1_001
     )
@@ -50,7 +50,7 @@ def test_a_host_s_proof_ends_a_try_at_once(*, proof_counts: bool) -> None:
     assert (after.state, after.reason) == (A.FAILED, "no_answer")
 
 
-def test_an_answer_is_kept_with_its_status() -> None:
+def test_a_response_is_stored_with_its_status() -> None:
     refused = pairs.delivery_after(answer(503, tail="busy"))
     assert (refused.state, refused.reason, refused.http_status, refused.tail) == (A.FAILED, "http", 503, "busy")
     assert pairs.delivery_after(answer(204)).state is A.SUCCEEDED
@@ -76,7 +76,7 @@ def test_a_late_2xx_counts_while_the_run_waits(
     assert decision == (words.Moved() if why is None else words.Kept(why))
 
 
-def test_what_a_worker_saw_fail_never_succeeds_later_nor_does_a_command() -> None:
+def test_a_late_success_changes_neither_a_confirmed_failure_nor_a_command() -> None:
     for ended in (pairs.delivery_after(answer(500)), pairs.in_state(A.FAILED)):
         after, decision = step(ended, answer(), pairs.facts(awaited=True), now_ms=99_000)
         assert (after and after.state, decision) == (A.FAILED, words.Kept(Reason.NOT_AWAITED))

@@ -35,7 +35,7 @@ def seen(driver: CheckpointDriver, served: waiting.ServedScopes, looks: int) -> 
     return found
 
 
-def test_a_schedule_offers_one_run_however_long_its_line() -> None:
+def test_a_schedule_offers_one_run_regardless_of_queue_length() -> None:
     driver = owned_checkpoint(spec())
     many(driver, 3, line=40)
     (look,) = seen(driver, {"default": None}, 1)
@@ -45,7 +45,7 @@ def test_a_schedule_offers_one_run_however_long_its_line() -> None:
     assert {(one.namespace, one.pool, one.attempt) for one in look} == {("demo", "default", 1)}
 
 
-def test_what_runs_beside_slots_is_offered_run_by_run_up_to_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_runs_are_offered_individually_up_to_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "MAX_SCHEDULES", 5)
     driver = owned_checkpoint(spec(overlap="allow", max_concurrent=8))
     driver.now_ms = 8_000
@@ -57,7 +57,7 @@ def test_what_runs_beside_slots_is_offered_run_by_run_up_to_a_bound(monkeypatch:
     assert [[one.run_id for one in look] for look in seen(driver, {"default": None}, 1)] == [made[5:]]
 
 
-def test_what_nobody_serves_is_not_looked_at() -> None:
+def test_unserved_pools_and_namespaces_are_not_scanned() -> None:
     driver = owned_checkpoint(spec())
     many(driver, 4, namespace="a", pool="gpu")
     many(driver, 2, namespace="b")
@@ -67,7 +67,7 @@ def test_what_nobody_serves_is_not_looked_at() -> None:
     assert seen(driver, {}, 1) == [[]]
 
 
-def test_looks_that_follow_each_other_see_every_schedule_and_go_round(
+def test_successive_scans_cycle_through_every_schedule(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(waiting, "MAX_SCHEDULES", 20)
@@ -77,7 +77,7 @@ def test_looks_that_follow_each_other_see_every_schedule_and_go_round(
     assert (len(first), len(second), len(first | second)) == (20, 20, 25)
 
 
-def test_a_look_ends_once_there_is_enough_for_the_room_that_there_is() -> None:
+def test_a_scan_stops_once_it_fills_the_free_capacity() -> None:
     driver = owned_checkpoint(spec())
     many(driver, 25)
     statements: list[str] = []
@@ -90,7 +90,7 @@ def test_a_look_ends_once_there_is_enough_for_the_room_that_there_is() -> None:
     assert {one.run_id for one in found}.isdisjoint(one.run_id for one in later)
 
 
-def test_a_look_goes_on_past_schedules_whose_slot_is_taken() -> None:
+def test_a_scan_continues_past_schedules_whose_slot_is_taken() -> None:
     driver = owned_checkpoint(spec())
     many(driver, 25, line=2)
     ready = sorted(driver.claimable())
@@ -100,7 +100,7 @@ def test_a_look_goes_on_past_schedules_whose_slot_is_taken() -> None:
     assert [one.run_id for one in found] == ready[-1:]
 
 
-def test_more_namespaces_than_one_look_takes_are_seen_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_namespaces_beyond_one_scans_limit_are_visited_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "MAX_SCOPES", 6)
     driver = owned_checkpoint(spec())
     for n in range(8):
@@ -125,7 +125,7 @@ def test_a_run_that_is_not_due_closed_or_held_is_not_offered() -> None:
     assert driver.claimable() == [run_id]
 
 
-def test_every_step_of_a_look_is_a_seek() -> None:
+def test_every_step_of_a_scan_is_an_index_seek() -> None:
     driver = owned_checkpoint(spec())
     values = {"pool": "p", "namespace": "n", "after_ms": 0, "after": "", "limit": 5, "now_ms": 0, "does": ""}
     values["only_notices"] = False
@@ -141,7 +141,7 @@ def test_every_step_of_a_look_is_a_seek() -> None:
     assert sum("runs_waiting" in step for step in plan) == 4
 
 
-def test_calls_that_no_program_can_make_hide_no_other_work() -> None:
+def test_tasks_that_no_worker_has_do_not_hide_other_work() -> None:
     """Ten thousand schedules of a program that is gone: neither a command nor another program's task waits for them."""
     driver = owned_checkpoint(spec("a-gone", schedule_id="a", target=TaskTarget("gone")))
     several = [spec(f"b{n}", schedule_id=f"b{n}", target=TaskTarget("gone")) for n in range(40)]
@@ -163,7 +163,7 @@ def test_calls_that_no_program_can_make_hide_no_other_work() -> None:
 
 
 @pytest.mark.parametrize(("overlap", "most"), [("skip", 50), ("allow", 7)])
-def test_arguments_that_no_program_takes_hide_no_other_work(
+def test_arguments_that_no_worker_accepts_do_not_hide_other_work(
     overlap: schedule_spec.Overlap, most: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The oldest runs are all of a form that no copy takes any more, and there is room for one run alone."""

@@ -20,7 +20,7 @@ from tests.rigs.management import (
 )
 
 
-def test_the_table_keeps_what_the_roles_are_for() -> None:
+def test_the_authorization_table_matches_the_purpose_of_each_role() -> None:
     """`tests/fencepost/process/test_authorization.py` holds the listeners to the table, and this the table to the roles."""
     may = {role: {path for path, who in MANAGEMENT.items() if role in who.roles} for role in ROLES}
     changes = {(method, path) for method, path in MANAGEMENT if method == "POST"}
@@ -33,7 +33,7 @@ def test_the_table_keeps_what_the_roles_are_for() -> None:
     assert not may["worker"] | may["cluster"]
 
 
-async def test_a_viewer_is_not_told_what_work_printed_or_said_of_itself() -> None:
+async def test_job_output_and_messages_are_redacted_for_a_viewer() -> None:
     voter, _ = cluster()
     insert_schedule(voter.db, spec())
     insert_run(voter.db, "r1", spec(), NOW_MS, "Unknown")
@@ -46,7 +46,7 @@ async def test_a_viewer_is_not_told_what_work_printed_or_said_of_itself() -> Non
     assert (await voter.ask("GET", "/v1/runs/r1/output", principal=VIEWER)).status == 403
 
 
-async def test_a_tenants_credential_is_told_what_its_namespace_holds(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_tenant_over_quota_is_told_its_usage(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quota, "MAX_DEFINITIONS", 1)
     owner, follower, _ = live_cluster()
     first, second = ({"schedules": [TICK | {"name": name}]} for name in ("first", "second"))
@@ -65,7 +65,7 @@ async def test_a_tenants_credential_is_told_what_its_namespace_holds(monkeypatch
     ).status == 200
 
 
-async def test_a_tenant_sees_who_changed_its_schedules_and_nobody_elses() -> None:
+async def test_a_tenant_sees_only_changes_to_its_own_schedules() -> None:
     owner, _, _ = live_cluster()
     of_pools = {"pools": [{"name": "gpu", "limit": 2}]}
     named = [{"schedules": [TICK | {"namespace": each}]} for each in ("demo", "other", "pools")]
@@ -80,7 +80,7 @@ async def test_a_tenant_sees_who_changed_its_schedules_and_nobody_elses() -> Non
     ]
 
 
-def test_namespaces_bound_a_credential_and_none_means_all() -> None:
+def test_namespaces_restrict_a_credential_and_none_means_all() -> None:
     assert may_access(Principal("olga", "operator"), "demo")
     assert may_access(Principal("tina", "operator", frozenset({"demo"})), "demo")
     assert not may_access(Principal("tina", "operator", frozenset({"demo"})), "other")

@@ -33,7 +33,7 @@ async def past() -> tuple[Voter, Voter, LiveOwner]:
     return owner, follower, live
 
 
-async def test_a_dry_run_says_of_each_instant_what_the_backfill_then_does() -> None:
+async def test_a_dry_run_predicts_the_backfill_for_each_occurrence() -> None:
     owner, follower, _ = await past()
     body = NAME | {"from": "2025-12-31T23:00:00Z", "to": "2026-01-01T03:59:59Z"}
     told = decoded(await follower.ask("POST", "/v1/backfill", body | {"dry_run": True}))
@@ -72,7 +72,7 @@ async def test_a_past_at_added_to_a_disabled_schedule_warns_and_is_not_planned()
     assert len(decoded(await change(owner, "/v1/backfill", span | {"force": True}, 7))["runs"]) == 1
 
 
-async def test_what_the_calendar_leaves_out_is_listed_and_gets_no_run() -> None:
+async def test_excluded_occurrences_are_listed_and_get_no_run() -> None:
     owner, _, _ = live_cluster()
     excluding = HOURLY | {"exclude": ["wed 21:00-22:00"]}  # 2025-12-31 is a Wednesday
     await change(owner, "/v1/apply", {"schedules": [excluding]}, 1)
@@ -96,7 +96,7 @@ async def test_what_the_calendar_leaves_out_is_listed_and_gets_no_run() -> None:
         ({"name": "tock"}, 404, "there is no such schedule"),
     ],
 )  # fmt: skip
-async def test_what_cannot_be_backfilled_is_refused_alike_rehearsed_or_not(
+async def test_an_invalid_backfill_is_rejected_with_or_without_dry_run(
     span: dict[str, str], status: int, words: str
 ) -> None:
     owner, _, _ = live_cluster()
@@ -116,7 +116,7 @@ def _worked_out(steps: Steps[object]) -> object:
             return end.value
 
 
-async def test_a_rehearsal_is_of_one_definition() -> None:
+async def test_a_dry_run_fails_if_the_definition_changes_midway() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [HOURLY]}, 1)
     span = {"first": SPAN["from"], "last": SPAN["to"]}
@@ -130,7 +130,7 @@ async def test_a_rehearsal_is_of_one_definition() -> None:
         verdicts.query(owner.db)
 
 
-async def test_a_deleted_schedule_is_not_backfilled_and_a_disabled_one_is_up_to_then() -> None:
+async def test_backfill_rejects_a_deleted_schedule_and_stops_where_one_was_disabled() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [HOURLY]}, 1)
     await change(owner, "/v1/disable", NAME, 2)
@@ -154,14 +154,14 @@ async def test_other_namespaces_and_roles_are_kept_out() -> None:
         assert (await change(owner, path, body, 2, principal=RECOVERY)).status == 403
 
 
-async def test_accepting_the_clock_is_on_the_trail() -> None:
+async def test_accepting_the_clock_is_audited() -> None:
     owner, follower, _ = live_cluster()
     assert (await change(follower, "/v1/clock/accept", {}, 1)).status == 200
     assert decoded(await owner.ask("GET", "/v1/events"))[0]["actor"] == "olga"
     assert (await change(owner, "/v1/clock/accept", {"now": "noon"}, 2)).status == 400
 
 
-async def test_a_run_triggered_beside_is_not_held_up_and_enabling_may_catch_up() -> None:
+async def test_trigger_can_allow_overlap_and_enable_can_catch_up() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     await change(owner, "/v1/trigger", NAME, 2)
@@ -177,7 +177,7 @@ async def test_a_run_triggered_beside_is_not_held_up_and_enabling_may_catch_up()
     assert queries.schedules(live.voter.db)[0].watermark_ms == NOW_MS
 
 
-async def test_a_run_that_waits_for_those_beside_it_since_an_edit_says_so() -> None:
+async def test_a_run_blocked_by_concurrent_runs_after_an_edit_says_so() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [HOURLY | {"overlap": "allow"}]}, 1)
     (row,) = queries.schedules(owner.db)

@@ -7,7 +7,7 @@ from tests.rigs.live_management import NAME, TICK, change, live_cluster
 from tests.rigs.management import TENANT, VIEWER, decoded
 
 
-async def test_the_trail_says_who_wanted_a_change_and_why() -> None:
+async def test_the_audit_log_records_the_actor_and_reason_of_a_change() -> None:
     owner, follower, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1, because="quarter-end")
     await change(follower, "/v1/disable", NAME, 2, because="wrong rates")
@@ -16,7 +16,7 @@ async def test_the_trail_says_who_wanted_a_change_and_why() -> None:
     assert (applied["op"], applied["evidence"], acquired["evidence"]) == ("apply", "quarter-end", None)
 
 
-async def test_a_repeat_is_answered_with_the_first_result_and_adds_no_line() -> None:
+async def test_a_repeat_returns_the_first_result_and_adds_no_event() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     for _ in range(2):
@@ -26,13 +26,13 @@ async def test_a_repeat_is_answered_with_the_first_result_and_adds_no_line() -> 
 
 
 @pytest.mark.parametrize("words", ["", "  ", "two\nlines", "x" * 501])
-async def test_words_that_cannot_go_on_record_change_nothing(words: str) -> None:
+async def test_an_invalid_reason_changes_nothing(words: str) -> None:
     owner, _, _ = live_cluster()
     reply = await change(owner, "/v1/apply", {"schedules": [TICK]}, 1, because=words)
     assert (reply.status, decoded(reply)["certainty"]) == (400, "not_done")
 
 
-async def test_what_follows_from_the_clock_is_no_change() -> None:
+async def test_the_changes_filter_returns_no_more_than_all_events() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     await change(owner, "/v1/trigger", NAME, 2)
@@ -42,7 +42,7 @@ async def test_what_follows_from_the_clock_is_no_change() -> None:
 
 
 @pytest.mark.parametrize("who", [VIEWER, TENANT])
-async def test_what_one_change_has_left_stays_together_in_a_page(who: Principal) -> None:
+async def test_the_events_of_one_change_stay_on_one_page(who: Principal) -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK | {"name": f"s{n}"} for n in range(5)]}, 1)
     await change(owner, "/v1/disable", {"namespace": TICK["namespace"], "name": "s1"}, 2)
@@ -57,7 +57,7 @@ async def test_what_one_change_has_left_stays_together_in_a_page(who: Principal)
     assert [op for page in pages[1:] for op in page] == (["acquire"] if who is VIEWER else [])
 
 
-async def test_a_line_of_a_run_names_its_schedule() -> None:
+async def test_a_run_event_names_its_schedule() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     await change(owner, "/v1/trigger", NAME, 2)

@@ -29,7 +29,7 @@ async def upcoming(owner: Voter, **query: str) -> list[dict[str, Any]]:
     return decoded(await owner.ask("GET", "/v1/next", **NAME, n="2", **query))
 
 
-async def test_a_run_that_goes_on_is_named_and_blocks_nothing() -> None:
+async def test_an_active_run_is_mentioned_but_does_not_block() -> None:
     owner, _, run_id = await started()
     row = await listed(owner)
     assert (row["blocked"], row["next"]["at"]) == (None, "2026-01-01T00:01:00Z")
@@ -43,7 +43,7 @@ async def test_a_run_that_goes_on_is_named_and_blocks_nothing() -> None:
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "cancel_previous"])
-async def test_a_run_whose_end_nobody_can_confirm_blocks_its_schedule_and_next_promises_nothing(overlap: str) -> None:
+async def test_an_unknown_run_blocks_its_schedule_and_next_promises_nothing(overlap: str) -> None:
     owner, live, run_id = await started(overlap=overlap)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     says = f"blocked by a run that is Unknown; see `fencepost show {run_id}`"
@@ -66,7 +66,7 @@ async def test_a_run_whose_end_nobody_can_confirm_blocks_its_schedule_and_next_p
     assert "yes" not in plain(schedule_text.planned(decode(await upcoming(owner), list[ExplainedForm])))
 
 
-async def test_a_stop_that_stays_unconfirmed_blocks_too() -> None:
+async def test_an_unconfirmed_stop_blocks_too() -> None:
     owner, live, run_id = await started()
     await change(owner, "/v1/cancel", {"run_id": run_id}, 3)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
@@ -75,7 +75,7 @@ async def test_a_stop_that_stays_unconfirmed_blocks_too() -> None:
     )
 
 
-async def test_side_by_side_only_as_many_uncertain_runs_as_may_go_on_block() -> None:
+async def test_under_allow_a_schedule_is_blocked_only_at_max_concurrent_uncertain_runs() -> None:
     owner, live, run_id = await started(overlap="allow", max_concurrent=2)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     assert (await listed(owner))["blocked"] is None
@@ -85,7 +85,7 @@ async def test_side_by_side_only_as_many_uncertain_runs_as_may_go_on_block() -> 
     assert (await listed(owner))["blocked"]["run_id"] == min(run_id, other)
 
 
-async def test_next_promises_no_run_of_a_disabled_schedule_nor_of_a_frozen_cluster() -> None:
+async def test_next_promises_no_run_when_disabled_or_frozen() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK, TICK | {"name": "tock"}]}, 1)
     await change(owner, "/v1/freeze", {}, 2)
@@ -104,7 +104,7 @@ async def test_next_promises_no_run_of_a_disabled_schedule_nor_of_a_frozen_clust
     assert "skipped" not in (await upcoming(owner))[0]
 
 
-async def test_what_was_planned_before_is_no_forecast() -> None:
+async def test_past_occurrences_are_not_forecast_as_skipped() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     owner.clock.now_ms = NOW_MS + 90_000

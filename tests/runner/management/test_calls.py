@@ -33,7 +33,7 @@ def programs(live: LiveOwner, *contacts: Contact) -> None:
     live.diagnose_target = trouble
 
 
-async def test_an_apply_refuses_what_no_program_takes_and_warns_where_there_is_none() -> None:
+async def test_apply_rejects_arguments_no_worker_accepts_and_warns_without_workers() -> None:
     owner, follower, live = live_cluster()
     programs(live, contact("w1", tasks={"close": CLOSE}))
     wrong = CALL | {"call": {"task": "close", "args": {"mnth": "last"}}}
@@ -49,7 +49,7 @@ async def test_an_apply_refuses_what_no_program_takes_and_warns_where_there_is_n
     assert decoded(await change(owner, "/v1/apply", {"schedules": [CALL]}, 3))["warnings"] == [warning]
 
 
-async def test_an_apply_takes_a_schedule_that_stands_as_it_is_though_no_program_takes_its_arguments_any_more() -> None:
+async def test_apply_accepts_an_unchanged_schedule_whose_arguments_no_longer_fit() -> None:
     owner, follower, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [CALL]}, 1)
     programs(live, contact("w1", tasks={"close": TaskForm("close", (Parameter("quarter"),))}))
@@ -67,7 +67,7 @@ async def test_an_apply_takes_a_schedule_that_stands_as_it_is_though_no_program_
     assert (await change(owner, "/v1/apply", both, 5)).status == 422, "it would come back"
 
 
-async def test_schedules_next_and_why_say_so_once_a_newer_program_no_longer_fits() -> None:
+async def test_schedules_next_and_why_report_an_incompatible_task() -> None:
     owner, follower, live = live_cluster()
     programs(live, contact("w1", tasks={"close": CLOSE}))
     await change(owner, "/v1/apply", {"schedules": [CALL]}, 1)
@@ -80,7 +80,7 @@ async def test_schedules_next_and_why_say_so_once_a_newer_program_no_longer_fits
         assert row["task"] == "close"
 
 
-async def test_why_says_that_a_due_run_waits_for_a_program() -> None:
+async def test_why_reports_that_a_due_run_waits_for_a_worker_with_the_task() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [CALL]}, 1)
     row = queries.schedule_named(owner.db, "demo", "close")
@@ -95,7 +95,7 @@ async def test_why_says_that_a_due_run_waits_for_a_program() -> None:
     assert told["says"].startswith("no connected worker has the task close; its runs wait")
 
 
-async def test_a_run_that_no_program_can_be_called_for_says_so() -> None:
+async def test_a_run_whose_task_no_worker_can_call_says_so() -> None:
     """The schedule has changed since, and the program with it: what the run asks for is what it froze."""
     owner, follower, live = live_cluster()
     programs(live, contact("w1", tasks={"close": CLOSE}))
@@ -111,7 +111,7 @@ async def test_a_run_that_no_program_can_be_called_for_says_so() -> None:
         assert waits.startswith("a worker that can take it: task close: it has no parameter 'month'")
 
 
-async def test_status_names_the_schedules_that_no_program_can_be_called_for() -> None:
+async def test_status_lists_schedules_whose_task_no_worker_can_call() -> None:
     owner, follower, live = live_cluster()
     shadow, off = CALL | {"name": "shadow", "shadow": True}, CALL | {"name": "off"}
     others = CALL | {"namespace": "acme"}
@@ -137,7 +137,7 @@ async def test_a_stored_call_is_shown_as_it_is_written() -> None:
     assert stored["call"] == nested["call"] | {"kind": "task"}
 
 
-async def test_who_looks_for_what_a_function_printed_is_told_where_it_is() -> None:
+async def test_task_output_requests_point_to_the_application_log() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [CALL]}, 1)
     run_id = await trigger_and_admit(owner, live, "close", 2)

@@ -77,7 +77,7 @@ async def test_each_change_becomes_its_op() -> None:
     assert (attest.attester, attest.row_revision, attest.operation.principal) == ("Rita", 12, "rita")
 
 
-async def test_apply_draws_an_id_for_each_schedule_and_keeps_what_the_file_says() -> None:
+async def test_apply_generates_an_id_per_schedule_and_keeps_the_definition() -> None:
     voter, _ = cluster()
     nightly = {
         "namespace": "demo",
@@ -106,7 +106,7 @@ async def test_apply_draws_an_id_for_each_schedule_and_keeps_what_the_file_says(
     msgspec.msgpack.encode(op)
 
 
-async def test_the_digest_tells_two_bodies_and_two_paths_apart_and_nothing_else() -> None:
+async def test_the_request_digest_depends_only_on_path_and_body() -> None:
     voter, follower = cluster()
     await voter.ask("POST", "/v1/apply", {"schedules": [TICK]})
     await voter.ask("POST", "/v1/apply", {"schedules": [TICK]})
@@ -136,7 +136,9 @@ async def test_the_digest_tells_two_bodies_and_two_paths_apart_and_nothing_else(
         (OpResult("no_such_run"), 404, {"reason": "no_such_run"}),
     ],
 )
-async def test_what_the_checkpoint_decided_is_the_answer(result: OpResult, status: int, holds: dict[str, Any]) -> None:
+async def test_the_response_reflects_the_checkpoint_result(
+    result: OpResult, status: int, holds: dict[str, Any]
+) -> None:
     owner, follower = cluster()
     owner.owner.answer = result
     for voter in (owner, follower):
@@ -157,7 +159,7 @@ async def test_what_the_checkpoint_decided_is_the_answer(result: OpResult, statu
         (OutcomeUnknown("stepped down"), 503, "unknown"),
     ],
 )
-async def test_a_fault_says_how_certain_it_is(fault: Exception, status: int, certainty: str) -> None:
+async def test_an_error_states_its_certainty(fault: Exception, status: int, certainty: str) -> None:
     owner, follower = cluster()
     owner.owner.answer = fault
     for voter in (owner, follower):
@@ -166,7 +168,7 @@ async def test_a_fault_says_how_certain_it_is(fault: Exception, status: int, cer
         assert ("Retry-After" in reply.headers) == (status in {429, 503})
 
 
-async def test_a_change_at_a_follower_is_done_once_at_the_owner_with_the_callers_bearer() -> None:
+async def test_a_change_at_a_follower_is_relayed_once_with_the_callers_token() -> None:
     owner, follower = cluster()
     reply = await follower.ask("POST", "/v1/trigger", NAME, principal=TENANT)
     assert reply.status == 200
@@ -198,7 +200,7 @@ async def test_without_an_owner_a_change_is_certainly_not_done() -> None:
     assert "the first election of a new cluster needs all its voters" in decoded(reply)["detail"]
 
 
-async def test_a_change_that_was_relayed_to_a_voter_that_lost_ownership_goes_no_further() -> None:
+async def test_a_change_relayed_to_a_former_owner_is_not_relayed_again() -> None:
     node1, node2 = cluster()
     node1.owner.owned_by = "node2"
     reply = await node2.ask("POST", "/v1/trigger", NAME)
@@ -226,7 +228,7 @@ async def test_a_change_without_a_usable_key_is_refused_everywhere(key: str | No
         assert voter.owner.ops == voter.relay.sent == []
 
 
-async def test_a_key_of_a_clock_that_is_ahead_is_refused_unless_it_has_its_answer() -> None:
+async def test_a_future_dated_key_is_rejected_unless_it_has_a_stored_result() -> None:
     voter, other = cluster()
     ahead = key_of(NOW_MS + 2 * 3_600_000)
     for asked in (voter, other):
@@ -240,7 +242,7 @@ async def test_a_key_of_a_clock_that_is_ahead_is_refused_unless_it_has_its_answe
 
 @pytest.mark.parametrize("wrong_ms", [-86_400_000, 0, 35 * 86_400_000, 3_650 * 86_400_000])
 @pytest.mark.parametrize("minted_ms", [NOW_MS - 6 * 86_400_000, NOW_MS, NOW_MS + 60_000])
-async def test_a_wrong_clock_of_the_voters_keeps_nobody_from_a_change(minted_ms: int, wrong_ms: int) -> None:
+async def test_a_wrong_voter_clock_does_not_block_changes(minted_ms: int, wrong_ms: int) -> None:
     voter, other = cluster()
     voter.clock.now_ms += wrong_ms
     other.clock.now_ms += wrong_ms
@@ -266,7 +268,7 @@ async def test_a_wrong_clock_of_the_voters_keeps_nobody_from_a_change(minted_ms:
         ("/v1/apply", b'{"schedules": [{"namespace": "demo", "name": "a", "every_s": 1, "command": {"argv": []}}]}'),
     ],
 )
-async def test_a_malformed_body_is_refused_before_anything_is_asked(path: str, raw: bytes) -> None:
+async def test_a_malformed_body_is_rejected_before_submission(path: str, raw: bytes) -> None:
     voter, _ = cluster()
     reply = await voter.ask("POST", path, raw=raw)
     assert (reply.status, decoded(reply)["certainty"]) == (400, "not_done")
@@ -274,7 +276,7 @@ async def test_a_malformed_body_is_refused_before_anything_is_asked(path: str, r
 
 
 @pytest.mark.parametrize("field", ["attester", "statement", "evidence"])
-async def test_an_attestation_needs_words_in_every_part(field: str) -> None:
+async def test_an_attestation_requires_text_in_every_field(field: str) -> None:
     voter, _ = cluster()
     for blank in ("", "  \n"):
         assert (await voter.ask("POST", "/v1/attest", ATTEST | {field: blank}, principal=RECOVERY)).status == 400
@@ -309,7 +311,7 @@ def changed(**parts: object) -> dict[str, object]:
         ({"pools": [{"name": "p", "limit": 2**63}]}, "too large"),
     ],
 )
-async def test_an_apply_that_cannot_be_meant_is_refused_whole(body: object, words: str) -> None:
+async def test_an_invalid_apply_is_rejected_whole(body: object, words: str) -> None:
     voter, _ = cluster()
     for query in ({}, {"dry_run": "true"}):
         reply = await voter.ask("POST", "/v1/apply", body, **query)
@@ -349,7 +351,7 @@ async def test_a_dry_run_refuses_an_unknown_pool_and_names_the_known_ones() -> N
     assert (await voter.ask("POST", "/v1/apply", changed(), dry_run="yes")).status == 400
 
 
-async def test_a_credential_for_some_namespaces_changes_nothing_else() -> None:
+async def test_a_namespace_scoped_credential_changes_nothing_outside_its_scope() -> None:
     voter, _ = cluster()
     for row in (spec("other", "tock"), spec()):
         insert_schedule(voter.db, row)
@@ -384,7 +386,7 @@ async def test_more_pools_than_one_apply_takes_are_refused_before_they_are_propo
     assert str(MAX_POOLS) in decoded(reply)["detail"]
 
 
-async def test_what_a_voter_that_is_behind_does_not_know_refuses_nothing() -> None:
+async def test_a_stale_voter_does_not_reject_an_unknown_run() -> None:
     voter, _ = cluster()
     insert_schedule(voter.db, spec())
     ask = partial(voter.ask, "POST", "/v1/cancel", {"run_id": "r1"}, principal=TENANT)
@@ -400,7 +402,7 @@ async def test_what_a_voter_that_is_behind_does_not_know_refuses_nothing() -> No
     assert (await ask()).status == 200
 
 
-async def test_a_tenant_who_repeats_a_change_is_slowed_down_and_most_where_disks_are_nearly_full() -> None:
+async def test_tenant_changes_are_rate_limited_and_more_so_on_low_disk_space() -> None:
     """Each change takes some space for a week: the last 16 MiB have to last for those that make some."""
     voter, _ = cluster()
     path, body = "/v1/disable", {"namespace": "demo", "name": "tick"}

@@ -20,7 +20,7 @@ from fencepost.runner.management.api.routes import management_routes
 from tests.rigs.management import BEARERS, RECOVERY, TENANT, VIEWER, cluster, decoded, insert_schedule, spec
 
 
-async def test_a_voter_gives_its_own_tables_and_asks_nobody() -> None:
+async def test_a_voter_serves_its_own_tables_without_relaying() -> None:
     owner, follower = cluster()
     insert_schedule(follower.db, spec())
     follower.node.barrier_raises = NotApplied(NotAppliedReason.NOT_LEADER)
@@ -40,13 +40,13 @@ async def test_a_voter_gives_its_own_tables_and_asks_nobody() -> None:
     assert (await follower.ask("GET", "/v1/backup")).headers["Fencepost-Stale"] == "40"
 
 
-async def test_only_an_operator_of_everything_gets_one() -> None:
+async def test_only_an_unscoped_operator_gets_a_backup() -> None:
     owner, _ = cluster()
     for who in (TENANT, VIEWER, RECOVERY):
         assert (await owner.ask("GET", "/v1/backup", principal=who)).status == 403
 
 
-async def test_a_voter_without_one_says_why() -> None:
+async def test_a_voter_that_cannot_make_a_backup_reports_why() -> None:
     owner, _ = cluster()
     owner.node.copy_raises = NotApplied(
         NotAppliedReason.NO_COPY, "the disk of its data folder has no room for a copy of 9 MiB"
@@ -55,7 +55,7 @@ async def test_a_voter_without_one_says_why() -> None:
     assert (reply.status, "node1 cannot provide a backup: the disk" in decoded(reply)["detail"]) == (503, True)
 
 
-async def test_a_voter_that_still_catches_up_gives_no_old_tables_as_if_they_were_new(
+async def test_a_catching_up_voter_does_not_serve_old_tables_as_current(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     _, follower = cluster()

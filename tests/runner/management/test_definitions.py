@@ -33,7 +33,7 @@ WHOLE: dict[str, Any] = TICK | {
 CALENDARS = [{"name": "de", "dates": ["2026-10-03", "2026-12-24..2026-12-26"]}, {"name": "at", "dates": []}]
 
 
-async def test_a_whole_definition_reaches_the_op() -> None:
+async def test_a_complete_definition_reaches_the_op() -> None:
     voter, _ = cluster()
     body = {"schedules": [WHOLE], "calendars": CALENDARS}
     assert (await voter.ask("POST", "/v1/apply", body)).status == 200
@@ -50,7 +50,7 @@ async def test_a_whole_definition_reaches_the_op() -> None:
     assert (made.overlap, made.max_concurrent, made.queue_limit) == ("queue_all", None, 20)
 
 
-async def test_what_is_not_said_is_as_the_contract_has_it_and_allow_is_bounded() -> None:
+async def test_omitted_fields_get_the_contract_defaults() -> None:
     voter, _ = cluster()
     several = TICK | {"name": "named", "at": ["2026-02-01T00:00:00Z"], "overlap": "allow"}
     one = TICK | {"name": "one", "triggers": [{"every_s": 5}]}
@@ -100,7 +100,7 @@ async def test_what_is_not_said_is_as_the_contract_has_it_and_allow_is_bounded()
         ({"every_s": None, "cron": "0 9 * * sat", "exclude": ["sat"]}, "nothing would run"),
     ],
 )  # fmt: skip
-async def test_a_definition_that_cannot_be_meant_is_refused_by_schedule_key_and_value(
+async def test_an_invalid_definition_is_rejected_naming_schedule_key_and_value(
     changes: dict[str, Any], words: str
 ) -> None:
     voter, _ = cluster()
@@ -122,14 +122,14 @@ async def test_a_definition_that_cannot_be_meant_is_refused_by_schedule_key_and_
         ([{"name": "de", "dates": ["2026-01-01"] * 10_001}], "calendar de: dates: 10001 dates and ranges are too many"),
     ],
 )
-async def test_a_calendar_that_cannot_be_meant_is_refused(calendars: object, words: str) -> None:
+async def test_an_invalid_calendar_is_rejected(calendars: object, words: str) -> None:
     voter, _ = cluster()
     reply = await voter.ask("POST", "/v1/apply", {"schedules": [EVERY], "calendars": calendars})
     assert (reply.status, voter.owner.ops) == (422, [])
     assert words in decoded(reply)["detail"]
 
 
-async def test_what_the_schedules_of_one_apply_carry_is_bounded() -> None:
+async def test_calendar_dates_per_apply_are_bounded() -> None:
     voter, _ = cluster()
     days = [f"{year}-01-01" for year in range(2000, 9000)]
     carrying = [EVERY | {"name": f"s{n}", "exclude": ["calendar:de"]} for n in range(8)]
@@ -145,7 +145,7 @@ async def test_what_the_schedules_of_one_apply_carry_is_bounded() -> None:
 
 
 @pytest.mark.parametrize("query", [{}, {"dry_run": "true"}])
-async def test_a_long_body_is_looked_at_in_slices(monkeypatch: pytest.MonkeyPatch, query: dict[str, str]) -> None:
+async def test_a_large_body_is_validated_in_slices(monkeypatch: pytest.MonkeyPatch, query: dict[str, str]) -> None:
     voter, _ = cluster()
     looked: list[None] = []
 
@@ -169,7 +169,7 @@ async def test_a_long_body_is_looked_at_in_slices(monkeypatch: pytest.MonkeyPatc
     assert max(after - before for before, after in pairwise(beats)) <= 1
 
 
-async def test_a_repeat_is_answered_with_the_first_result_though_nothing_would_be_left_to_run_now() -> None:
+async def test_a_repeat_returns_the_first_result_even_after_its_at_time_passed() -> None:
     owner, follower, _ = live_cluster()
     body = {"schedules": [EVERY | {"end": "2026-01-01T01:00:00Z"}]}
     first = decoded(await change(owner, "/v1/apply", body, 1))
@@ -184,7 +184,7 @@ async def test_a_repeat_is_answered_with_the_first_result_though_nothing_would_b
     assert (await change(owner, "/v1/apply", body, 6)).status == 422
 
 
-async def test_named_instants_that_are_late_within_the_window_are_something_left_to_run() -> None:
+async def test_a_past_at_time_within_the_window_is_accepted() -> None:
     owner, _, _ = live_cluster()
     late = TICK | {"at": ["2025-12-31T12:00:00Z"], "catch_up": {"window_s": 43_200}}
     assert (await change(owner, "/v1/apply", {"schedules": [late]}, 1)).status == 200
@@ -192,7 +192,7 @@ async def test_named_instants_that_are_late_within_the_window_are_something_left
     assert (await change(owner, "/v1/apply", {"schedules": [excluded]}, 2)).status == 422
 
 
-async def test_a_listed_schedule_shows_what_is_not_as_by_default() -> None:
+async def test_a_listed_schedule_shows_non_default_settings() -> None:
     owner, _, _ = live_cluster()
     schedules = [
         WHOLE,
@@ -257,7 +257,7 @@ async def test_next_shows_the_start_that_jitter_delays() -> None:
     assert [row["rule"] for row in await rows(follower, n="1")] == ["jitter"], "the owner answers"
 
 
-async def test_next_stops_where_max_runs_does_and_knows_no_other_schedule() -> None:
+async def test_next_stops_at_max_runs_and_rejects_an_unknown_schedule() -> None:
     voter, _ = cluster()
     insert_schedule(voter.db, spec(max_runs=3))
     voter.db.execute("UPDATE schedules SET planned_runs = 1")

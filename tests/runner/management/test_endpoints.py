@@ -44,7 +44,7 @@ async def test_an_endpoint_is_applied_listed_shown_and_deleted_once_nothing_uses
     assert decoded(await owner.ask("GET", "/v1/endpoints")) == []
 
 
-async def test_a_remote_job_goes_to_an_endpoint_of_its_namespace_and_keeps_it() -> None:
+async def test_a_remote_job_needs_an_endpoint_in_its_namespace_and_blocks_its_deletion() -> None:
     owner, _, _ = live_cluster()
     job = {"namespace": "demo", "name": "render", "every_s": 3_600, "remote": {"endpoint": "ledger", "body": "hidden"}}
     refused = await change(owner, "/v1/apply", {"schedules": [job]}, 1)
@@ -62,7 +62,7 @@ async def test_a_remote_job_goes_to_an_endpoint_of_its_namespace_and_keeps_it() 
     assert decoded(await owner.ask("GET", "/v1/deliveries")) == [], "it is no webhook"
 
 
-async def test_what_a_webhook_sends_is_not_listed() -> None:
+async def test_webhook_content_is_not_listed() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK]}, 1)
     reply = await owner.ask("GET", "/v1/schedules")
@@ -71,7 +71,7 @@ async def test_what_a_webhook_sends_is_not_listed() -> None:
     assert b"hidden" not in reply.body
 
 
-async def test_a_delivery_is_sent_once_more() -> None:
+async def test_a_delivery_can_be_redelivered() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK]}, 1)
     run_id = decoded(await change(owner, "/v1/trigger", {"namespace": "demo", "name": "close"}, 2))["run_id"]
@@ -94,7 +94,7 @@ async def test_a_delivery_is_sent_once_more() -> None:
         ({"places": 0}, "places: 0 is out of range"),
     ],
 )
-async def test_an_endpoint_that_cannot_be_meant_is_refused(changes: dict[str, Any], words: str) -> None:
+async def test_an_invalid_endpoint_is_rejected(changes: dict[str, Any], words: str) -> None:
     owner, _, _ = live_cluster()
     reply = await change(owner, "/v1/apply", {"endpoints": [LEDGER | changes]}, 1)
     assert reply.status == 422
@@ -116,14 +116,14 @@ async def test_an_endpoint_that_cannot_be_meant_is_refused(changes: dict[str, An
         ({"webhook": None, "command": {"argv": ["true"]}, "deadline_s": 60}, "deadline_s: applies only to webhooks"),
     ],
 )
-async def test_what_does_not_go_with_a_webhook_is_refused(changes: dict[str, Any], words: str) -> None:
+async def test_settings_incompatible_with_a_webhook_are_rejected(changes: dict[str, Any], words: str) -> None:
     owner, _, _ = live_cluster()
     reply = await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK | changes]}, 1)
     assert reply.status == 422
     assert words in decoded(reply)["detail"]
 
 
-async def test_show_tells_what_a_delivery_waits_for() -> None:
+async def test_show_reports_what_a_delivery_waits_for() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK]}, 1)
     runs = [
@@ -144,7 +144,7 @@ async def test_show_tells_what_a_delivery_waits_for() -> None:
     )
 
 
-async def test_no_next_try_is_named_that_never_comes() -> None:
+async def test_next_try_is_omitted_when_no_retry_will_happen() -> None:
     owner, _, live = live_cluster()
     short = HOOK | {"name": "short", "deadline_s": 60}
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK, short]}, 1)
@@ -171,7 +171,7 @@ async def test_no_next_try_is_named_that_never_comes() -> None:
 ALL: dict[str, Any] = {"endpoint": "demo/ledger", "since": "2026-01-01T00:00:00Z"}
 
 
-async def test_dead_letters_are_listed_and_sent_again_from_an_instant_on() -> None:
+async def test_dead_letters_are_listed_and_redelivered_from_a_given_time() -> None:
     owner, _, live = live_cluster()
     every_minute = HOOK | {"every_s": 60, "retry": {"attempts": 1}}
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [every_minute]}, 1)
@@ -207,7 +207,7 @@ async def test_dead_letters_are_listed_and_sent_again_from_an_instant_on() -> No
     )
 
 
-async def test_nothing_is_sent_again_to_an_endpoint_that_is_off_and_the_refusal_says_how_to_turn_it_on() -> None:
+async def test_redelivery_to_a_disabled_endpoint_is_rejected_with_advice() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK | {"retry": {"attempts": 1}}]}, 1)
     close = {"namespace": "demo", "name": "close"}
@@ -239,7 +239,7 @@ async def test_nothing_is_sent_again_to_an_endpoint_that_is_off_and_the_refusal_
     assert decoded(repeated)["again"]
 
 
-async def test_one_request_sends_a_bounded_number_and_says_where_to_go_on() -> None:
+async def test_bulk_redelivery_is_bounded_and_returns_a_cursor() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK | {"every_s": 1}]}, 1)
     (row,) = queries.schedules(owner.db)
@@ -257,7 +257,7 @@ async def test_one_request_sends_a_bounded_number_and_says_where_to_go_on() -> N
     assert (counts, since) == ([1_000, 1_000, 500], None)
 
 
-async def test_ranges_that_the_schedule_does_not_plan_any_more_stay() -> None:
+async def test_skip_ranges_of_an_earlier_trigger_are_not_redelivered() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK | {"every_s": 60}]}, 1)
     (row,) = queries.schedules(owner.db)
@@ -278,7 +278,7 @@ async def test_a_redelivery_names_one_run_or_all_of_an_endpoint(body: dict[str, 
     assert (await change(owner, "/v1/redeliver", body, 1)).status == 400
 
 
-async def test_another_tenants_endpoint_is_not_there() -> None:
+async def test_another_tenants_endpoint_is_not_found() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER | {"namespace": "other"}]}, 1)
     for path in ("/v1/endpoints", "/v1/deliveries"):

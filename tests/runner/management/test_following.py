@@ -62,7 +62,7 @@ async def why(voter: Voter, name: str, first: str, last: str) -> list[tuple[str,
     return [(row["what"], row["says"]) for row in decoded(reply)]
 
 
-async def test_each_instant_says_what_it_waits_for_and_why_it_did_not_run() -> None:
+async def test_each_occurrence_reports_what_it_waits_for_or_why_it_was_skipped() -> None:
     owner, live = await started()
     plan(owner, live, 1)
     claim_and_admit(owner, live, one := newest(owner, "tick"))
@@ -98,7 +98,7 @@ async def test_each_instant_says_what_it_waits_for_and_why_it_did_not_run() -> N
     assert what == "not_succeeded"
 
 
-async def test_after_a_rename_nothing_that_may_have_run_is_said_to_want_a_backfill() -> None:
+async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_rename() -> None:
     owner, live = await started()
     plan(owner, live, 1)
     claim_and_admit(owner, live, one := newest(owner, "tick"))
@@ -116,7 +116,7 @@ async def test_after_a_rename_nothing_that_may_have_run_is_said_to_want_a_backfi
     assert (what, "backfill" in says) == ("before_definition", False)
 
 
-async def test_why_still_tells_of_a_deleted_one_when_the_other_is_forgotten() -> None:
+async def test_why_still_works_after_the_upstream_schedule_is_pruned() -> None:
     owner, live = await started(LOAD, REPORT)
     plan(owner, live, 1)
     claim_and_admit(owner, live, one := newest(owner, "tick"))
@@ -133,7 +133,7 @@ async def test_why_still_tells_of_a_deleted_one_when_the_other_is_forgotten() ->
     assert (what, says.startswith("it runs after another schedule")) == ("not_succeeded", True)
 
 
-async def test_a_list_reads_what_others_run_after_once() -> None:
+async def test_listing_dependants_costs_no_extra_statements() -> None:
     plain = [LOAD | {"name": f"s{n:02}"} for n in range(16)]
     chain = [plain[0], *({**REPORT, "name": f"s{n:02}", "after": f"s{n - 1:02}"} for n in range(1, 16))]
     counts = []
@@ -147,7 +147,7 @@ async def test_a_list_reads_what_others_run_after_once() -> None:
     assert counts[0] == counts[1] > 0
 
 
-async def test_next_lists_what_waits_and_then_what_the_other_plans() -> None:
+async def test_next_lists_waiting_occurrences_then_upstream_ones() -> None:
     owner, live = await started()
     plan(owner, live, 1)
     claim_and_admit(owner, live, one := newest(owner, "tick"))
@@ -164,7 +164,7 @@ async def test_next_lists_what_waits_and_then_what_the_other_plans() -> None:
     )
 
 
-async def test_what_keeps_the_other_from_running_keeps_this_one_too() -> None:
+async def test_a_blocked_upstream_blocks_its_dependants() -> None:
     owner, _ = await started()
     await change(owner, "/v1/disable", NAME, 2)
     rows = decoded(await owner.ask("GET", "/v1/schedules"))
@@ -176,7 +176,7 @@ async def test_what_keeps_the_other_from_running_keeps_this_one_too() -> None:
     assert "demo/mail    after report" in text
 
 
-async def test_the_list_shows_when_its_next_instant_is() -> None:
+async def test_the_list_shows_a_dependants_next_occurrence() -> None:
     owner, _ = await started()
     rows = decoded(await owner.ask("GET", "/v1/schedules"))
     assert {row["name"]: row["next"]["at"] for row in rows} == dict.fromkeys(
@@ -184,7 +184,7 @@ async def test_the_list_shows_when_its_next_instant_is() -> None:
     )
 
 
-async def test_it_is_shown_as_it_was_written() -> None:
+async def test_a_dependant_is_shown_as_it_was_written() -> None:
     owner, _ = await started()
     (body,) = decoded(await owner.ask("GET", "/v1/schedules/demo/report"))["schedules"]
     assert (body["after"], "cron" in body) == ("tick", False)
@@ -193,7 +193,7 @@ async def test_it_is_shown_as_it_was_written() -> None:
 
 
 @pytest.mark.parametrize("dry_run", [True, False])
-async def test_what_cannot_follow_is_refused_in_words(dry_run: bool) -> None:
+async def test_an_invalid_dependency_is_rejected_with_a_message(dry_run: bool) -> None:
     owner, _ = await started()
     asked = {"dry_run": "true"} if dry_run else {}
     for n, (schedule, words) in enumerate(
@@ -211,7 +211,7 @@ async def test_what_cannot_follow_is_refused_in_words(dry_run: bool) -> None:
         assert (reply.status, words in decoded(reply)["detail"]) == (422, True), reply.body
 
 
-async def test_a_delete_names_what_runs_after_it() -> None:
+async def test_a_rejected_delete_names_the_dependants() -> None:
     owner, _ = await started()
     refused = await change(owner, "/v1/delete", NAME, 2)
     assert (refused.status, "schedule demo/report" in decoded(refused)["detail"]) == (409, True)

@@ -8,7 +8,7 @@ from tests.rigs.live_management import NAME, TICK, change, live_cluster
 from tests.rigs.management import NOW_MS, TENANT, decoded
 
 
-async def test_a_freeze_shows_who_and_since_when_and_what_waits_for_its_end() -> None:
+async def test_a_freeze_shows_its_actor_its_time_and_the_waiting_runs() -> None:
     owner, follower, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     run_id = decoded(await change(owner, "/v1/trigger", NAME, 2))["run_id"]
@@ -51,7 +51,7 @@ async def test_a_freeze_takes_a_credential_for_all_namespaces_and_an_empty_objec
         ({"every_s": 30}, ["00:31:00", "00:31:30"], "only those of the last 60 s run"),
     ],
 )
-async def test_what_falls_due_meanwhile_is_told_as_the_unfreeze_will_have_it(
+async def test_occurrences_due_in_a_freeze_are_forecast_by_the_catch_up_policy(
     more: dict[str, Any], starts: list[str], then: str
 ) -> None:
     owner, _, live = live_cluster()

@@ -15,7 +15,7 @@ async def asked(**more: object) -> list[dict[str, int]]:
 
 
 @pytest.mark.slow
-async def test_each_span_says_what_its_instants_came_to() -> None:
+async def test_each_span_counts_its_occurrences_by_outcome() -> None:
     spans = await asked()
     assert spans[0] == {"Succeeded": 5}, "what is due every 10, 30 and 60 minutes"
     assert spans[1] == {"Succeeded": 3}
@@ -25,11 +25,11 @@ async def test_each_span_says_what_its_instants_came_to() -> None:
 
 
 @pytest.mark.slow
-async def test_it_tells_the_same_where_runs_are_too_many_to_read_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_counts_are_the_same_when_runs_are_read_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     whole = await asked()
     monkeypatch.setattr(history, "MAX_ROWS_READ", 20)
     assert await asked() == whole
 
 
-async def test_a_credential_for_some_namespaces_is_told_of_those() -> None:
+async def test_a_scoped_credential_sees_only_its_namespaces() -> None:
     assert not any(await asked(principal=TENANT))

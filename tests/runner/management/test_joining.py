@@ -38,7 +38,7 @@ def written(voter: Voter) -> tuple[int, int]:
     return revision, kept
 
 
-async def test_whoever_repeats_a_used_invitation_writes_nothing(invitation: str) -> None:
+async def test_reusing_an_invitation_writes_nothing(invitation: str) -> None:
     owner, _, _ = live_cluster()
     await add(owner, invitation)
     assert (await join(owner, 2)).status == 200
@@ -53,7 +53,7 @@ async def test_whoever_repeats_a_used_invitation_writes_nothing(invitation: str)
     assert (await join(owner, 3, SECOND)).status == 409, "the same request has the same answer"
 
 
-async def test_whoever_has_a_used_invitation_does_not_slow_down_the_holder(invitation: str) -> None:
+async def test_a_used_invitation_does_not_consume_the_holders_rate_limit(invitation: str) -> None:
     owner, _, _ = live_cluster()
     await add(owner, invitation)
     assert (await join(owner, 2)).status == 200
@@ -62,7 +62,7 @@ async def test_whoever_has_a_used_invitation_does_not_slow_down_the_holder(invit
     assert (await change(owner, "/v1/freeze", {}, 3_000, principal=HOLDER)).status == 200
 
 
-async def test_an_invitation_that_has_ended_is_refused_without_a_trace(invitation: str) -> None:
+async def test_an_expired_invitation_is_rejected_without_a_write(invitation: str) -> None:
     owner, _, _ = live_cluster()
     await add(owner, invitation)
     owner.clock.now_ms += 3_600_000

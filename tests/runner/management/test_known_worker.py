@@ -8,7 +8,7 @@ from tests.rigs.live_management import change, key, live_cluster
 from tests.rigs.management import bearers_with_workers, decoded
 
 
-async def test_a_slip_is_told_which_workers_there_are_and_which_is_nearest() -> None:
+async def test_an_unknown_worker_gets_a_suggestion_and_the_known_names() -> None:
     owner, follower, _ = live_cluster()
     for n, (voter, path) in enumerate(((owner, "/v1/drain"), (follower, "/v1/undrain")), 1):
         reply = await change(voter, path, {"worker": "wnada"}, n)
@@ -18,14 +18,14 @@ async def test_a_slip_is_told_which_workers_there_are_and_which_is_nearest() -> 
 
 
 @pytest.mark.parametrize("worker", ["w1", "wanda"])
-async def test_one_that_polls_and_one_that_is_away_can_be_drained(worker: str) -> None:
+async def test_connected_and_unreachable_workers_can_be_drained(worker: str) -> None:
     owner, _, _ = live_cluster()
     assert decoded(await change(owner, "/v1/drain", {"worker": worker}, 1))["drained"]
     owner.management.owner.workers = list  # type: ignore[method-assign]  # it went away since
     assert not decoded(await change(owner, "/v1/undrain", {"worker": worker}, 2))["drained"]
 
 
-async def test_a_repeated_drain_is_answered_though_its_worker_is_gone_for_good() -> None:
+async def test_a_repeated_drain_returns_its_result_after_the_worker_is_removed() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/drain", {"worker": "w1"}, 1)
     await change(owner, "/v1/undrain", {"worker": "w1"}, 2)
@@ -37,7 +37,7 @@ async def test_a_repeated_drain_is_answered_though_its_worker_is_gone_for_good()
 
 
 @pytest.mark.parametrize("worker", ["wanda2", "wanda2/a4"])
-async def test_one_whose_credential_was_revoked_has_nothing_to_drain(worker: str) -> None:
+async def test_a_worker_with_a_revoked_credential_cannot_be_drained(worker: str) -> None:
     owner, _, live = live_cluster()
     for n, name in enumerate(("wanda2", "wanda23")):
         live.commit(AddCredential(Operation("olga", key(8 + n), "d"), name, "worker", None, None, name))

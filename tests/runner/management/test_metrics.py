@@ -38,7 +38,7 @@ async def told(voter: Voter, principal: Principal = OPERATOR, **query: str) -> d
     }
 
 
-async def test_the_owner_says_what_only_it_knows() -> None:
+async def test_the_owner_exports_owner_only_metrics() -> None:
     voter, _ = cluster()
     status, metrics = decoded(await voter.ask("GET", "/v1/status")), await told(voter)
     assert metrics["fencepost_owner"] == 1
@@ -49,7 +49,7 @@ async def test_the_owner_says_what_only_it_knows() -> None:
     assert metrics["fencepost_workers"] == len(status["workers"])
 
 
-async def test_another_voter_says_nothing_of_clocks_and_workers() -> None:
+async def test_a_non_owner_exports_no_clock_or_worker_metrics() -> None:
     _, other = cluster()
     metrics = await told(other)
     assert metrics["fencepost_owner"] == 0
@@ -65,7 +65,7 @@ async def test_overload_is_reported_only_for_visible_namespaces() -> None:
     assert decoded(await voter.ask("GET", "/v1/status", principal=TENANT))["overloaded"] == {}
 
 
-async def test_a_doubted_clock_is_a_number_and_keeps_the_owner_from_being_ready() -> None:
+async def test_a_stepped_clock_is_exported_and_makes_the_owner_not_ready() -> None:
     voter, _ = cluster()
     voter.owner.clock = "clock_stepped"
     assert (await told(voter))["fencepost_clock_stepped"] == 1
@@ -74,7 +74,7 @@ async def test_a_doubted_clock_is_a_number_and_keeps_the_owner_from_being_ready(
     assert "fencepost clock accept" in decoded(reply)["why"]
 
 
-async def test_copies_share_one_series_however_many_there_are() -> None:
+async def test_worker_instances_share_one_series() -> None:
     voter, _ = cluster()
     copies = [WorkerContact(f"web/{n:08x}", f"i{n}", 5.0 + n) for n in range(300)]
     voter.owner.workers = lambda: [WorkerContact("w1", "a4", 2.0), *copies]  # type: ignore[method-assign]
@@ -87,7 +87,7 @@ async def test_copies_share_one_series_however_many_there_are() -> None:
     }
 
 
-async def test_a_worker_that_fell_silent_shows_when_it_was_heard_last() -> None:
+async def test_a_silent_worker_exports_its_last_contact() -> None:
     voter, _ = cluster()
     voter.db.execute("INSERT INTO drained VALUES ('w0', 1)")
     metrics = await told(voter)
@@ -95,7 +95,7 @@ async def test_a_worker_that_fell_silent_shows_when_it_was_heard_last() -> None:
     assert [name for name in metrics if "drained" in name] == ["fencepost_worker_drained{w0}"]
 
 
-async def test_nobody_waits_for_a_worker_whose_credential_has_ended() -> None:
+async def test_a_worker_without_a_credential_is_not_reported_as_missing() -> None:
     voter, _ = cluster()
     assert (await told(voter))["fencepost_worker_credential{w1}"] == 1
     object.__setattr__(voter.management, "bearers", bearers_with_workers("wanda"))
@@ -118,7 +118,7 @@ async def test_the_clocks_of_other_voters_are_compared_with_this_one(monkeypatch
     assert {each["name"]: each["clock_ahead_s"] for each in status["voters"]} == {"node1": None, "node2": 3.0}
 
 
-async def test_the_last_backup_that_somebody_told_of_has_an_age() -> None:
+async def test_the_last_recorded_backup_time_is_exported() -> None:
     owner, follower, _ = live_cluster()
     assert decoded(await owner.ask("GET", "/v1/status"))["backup"] is None
     assert (await told(owner))["fencepost_last_backup_timestamp_seconds"] == 0
@@ -144,7 +144,7 @@ def put_watched(db: sqlite3.Connection) -> None:
     db.execute("UPDATE schedules SET troubled_by = 'overdue', well_ms = ? WHERE name = 'late'", (NOW_MS - 8_995_000,))
 
 
-async def test_each_schedule_says_when_it_succeeded_and_how_late_it_is() -> None:
+async def test_each_schedule_exports_its_last_success_and_lateness() -> None:
     voter, _ = cluster()
     put_watched(voter.db)
     metrics = await told(voter)
@@ -158,7 +158,7 @@ async def test_each_schedule_says_when_it_succeeded_and_how_late_it_is() -> None
     assert metrics["fencepost_schedules_left_out"] == 0
 
 
-async def test_nothing_is_expected_of_a_schedule_that_is_off_or_in_shadow() -> None:
+async def test_a_disabled_or_shadow_schedule_is_never_overdue() -> None:
     voter, _ = cluster()
     insert_schedule(voter.db, spec(name="off", expect_s=60), enabled=False)
     insert_schedule(voter.db, spec(name="shadow", expect_s=60, shadow=True))
@@ -168,7 +168,7 @@ async def test_nothing_is_expected_of_a_schedule_that_is_off_or_in_shadow() -> N
     assert not {"fencepost_schedule_success_expected_by_timestamp_seconds", "fencepost_schedule_troubled"} & names
 
 
-async def test_a_tenant_is_told_of_its_own_schedules_alone() -> None:
+async def test_a_tenant_sees_only_its_own_schedules() -> None:
     voter, _ = cluster()
     put_watched(voter.db)
     metrics = await told(voter, TENANT, schedules="1")
@@ -177,7 +177,7 @@ async def test_a_tenant_is_told_of_its_own_schedules_alone() -> None:
     assert (await told(voter, schedules="1"))["fencepost_schedules_left_out"] == 2
 
 
-async def test_of_too_many_schedules_those_in_trouble_are_told_and_the_first_by_name() -> None:
+async def test_over_the_limit_unhealthy_schedules_and_the_first_by_name_are_exported() -> None:
     voter, _ = cluster()
     for n in range(300):
         insert_schedule(voter.db, spec(name=f"s{n:03}"))
@@ -195,7 +195,7 @@ async def test_of_too_many_schedules_those_in_trouble_are_told_and_the_first_by_
         assert (await voter.ask("GET", "/metrics", schedules=wrong)).status == 400
 
 
-async def test_runs_are_counted_by_the_state_that_they_came_to() -> None:
+async def test_runs_are_counted_by_state() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     run_id = decoded(await change(owner, "/v1/trigger", NAME, 2))["run_id"]
@@ -207,7 +207,7 @@ async def test_runs_are_counted_by_the_state_that_they_came_to() -> None:
 
 
 @pytest.mark.parametrize("namespaces", [None, frozenset({"demo"})])
-def test_what_is_watched_is_found_by_seeks(namespaces: frozenset[str] | None) -> None:
+def test_schedule_health_queries_use_indexes(namespaces: frozenset[str] | None) -> None:
     voter, _ = cluster()
     put_watched(voter.db)
     said: list[str] = []
@@ -222,7 +222,7 @@ def test_what_is_watched_is_found_by_seeks(namespaces: frozenset[str] | None) ->
         assert not walks, plan
 
 
-async def test_how_long_certificates_last_is_counted_in_days() -> None:
+async def test_certificate_lifetime_is_exported_in_days() -> None:
     voter, _ = cluster()
     assert "fencepost_certificate_days" not in "".join(await told(voter)), "a cluster on one machine has none"
     day_ms = 86_400_000

@@ -28,7 +28,7 @@ def owner() -> Voter:
 
 
 @pytest.mark.parametrize("at_once", [1, 2, 5_000])
-async def test_the_last_digits_do_however_many_runs_there_are(
+async def test_a_short_id_resolves_regardless_of_run_count(
     owner: Voter, monkeypatch: pytest.MonkeyPatch, at_once: int
 ) -> None:
     monkeypatch.setattr(run_reference, "BATCH_SIZE", at_once)
@@ -41,7 +41,7 @@ async def test_the_last_digits_do_however_many_runs_there_are(
         assert "There is no run" in await asked(owner, unknown, 404)
 
 
-async def test_of_several_none_is_taken_and_all_are_listed(owner: Voter) -> None:
+async def test_an_ambiguous_short_id_lists_all_matches(owner: Voter) -> None:
     insert_run(owner.db, TWIN, spec("ops", "backup"), NOW_MS + 2, "Failed")
     said = await asked(owner, "44518eb0", 409)
     assert said == (
@@ -53,7 +53,7 @@ async def test_of_several_none_is_taken_and_all_are_listed(owner: Voter) -> None
     assert "There is no run" in await asked(owner, "ffff44518eb0", 404, principal=TENANT)
 
 
-async def test_a_schedule_stands_for_its_latest_run(owner: Voter) -> None:
+async def test_a_schedule_name_resolves_to_its_latest_run(owner: Voter) -> None:
     insert_run(owner.db, "01a281ff-0000-8111-92d6-00000000000a", spec(), NOW_MS + 3, "Skipped")
     assert await asked(owner, "demo/tick") == OPEN, "what was skipped did not run"
     assert "No run of ops/idle is retained" in await asked(owner, "ops/idle", 404)

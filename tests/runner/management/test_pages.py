@@ -81,7 +81,7 @@ async def test_pages_of_runs_put_together_are_the_whole_list(limit: int, princip
 
 
 @pytest.mark.parametrize("query", [{"state": "Unknown"}, {"state": "Skipped"}, {"schedule": "demo/tick"}])
-async def test_pages_keep_to_what_was_asked_for(query: dict[str, str]) -> None:
+async def test_pages_respect_filters(query: dict[str, str]) -> None:
     voter, _ = cluster()
     filled(voter)
     (whole,) = await pages(voter, "/v1/runs", limit="1000", **query)
@@ -91,7 +91,7 @@ async def test_pages_keep_to_what_was_asked_for(query: dict[str, str]) -> None:
     assert mine == [row for row in whole if row["namespace"] == "demo"]
 
 
-async def test_what_comes_between_two_pages_moves_none_of_the_rows_behind_them() -> None:
+async def test_inserts_between_pages_do_not_shift_later_rows() -> None:
     voter, _ = cluster()
     filled(voter)
     reply = await voter.ask("GET", "/v1/runs", limit="4")
@@ -101,7 +101,7 @@ async def test_what_comes_between_two_pages_moves_none_of_the_rows_behind_them()
     assert decoded(reply) + decoded(after) == whole
 
 
-async def test_events_go_on_after_the_mark_and_a_tenant_pages_through_what_it_may_not_see(
+async def test_events_continue_after_the_cursor_and_skip_rows_hidden_from_a_tenant(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("fencepost.runner.management.api.resources.events.MAX_ROWS", 4)
@@ -116,7 +116,7 @@ async def test_events_go_on_after_the_mark_and_a_tenant_pages_through_what_it_ma
     assert [row["revision"] for part in named for row in part] == [1]
 
 
-async def test_no_page_of_what_a_human_may_attest_looks_at_more_than_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_each_page_of_the_unknown_list_scans_a_bounded_number_of_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.runner.management.api.resources.recovery.MAX_ROWS", 4)
     voter, _ = cluster()
     filled(voter)
@@ -144,7 +144,7 @@ async def test_a_list_takes_as_many_statements_for_many_rows_as_for_few(path: st
     assert await statements(100) == await statements(5)
 
 
-async def test_schedules_by_name_and_only_those_of_the_credential() -> None:
+async def test_schedules_are_sorted_by_name_and_scoped_to_the_credential() -> None:
     voter, _ = cluster()
     for namespace in ("demo", "other"):
         for n in range(5):
@@ -156,7 +156,7 @@ async def test_schedules_by_name_and_only_those_of_the_credential() -> None:
     assert [row["name"] for part in parts for row in part] == [f"s{n}" for n in range(5)]
 
 
-async def test_runs_since_an_instant_and_without_some_schedules() -> None:
+async def test_runs_are_filtered_by_since_and_excluded_schedules() -> None:
     voter, _ = cluster()
     filled(voter)
     since = {"since": format_timestamp(NOW_MS + 6_000)}
@@ -171,7 +171,7 @@ async def test_runs_since_an_instant_and_without_some_schedules() -> None:
     assert (await voter.ask("GET", "/v1/runs", **{"not": "other/nobody"})).status == 404
 
 
-def test_a_tenants_list_costs_no_query_per_schedule_and_no_walk_over_the_others() -> None:
+def test_a_tenants_list_needs_no_per_schedule_query_or_full_scan() -> None:
     voter, _ = cluster()
     filled(voter)
     said: list[str] = []
@@ -187,12 +187,12 @@ def test_a_tenants_list_costs_no_query_per_schedule_and_no_walk_over_the_others(
 
 
 @pytest.mark.parametrize("mark", [RunCursor(-5, 0, "s1"), RunCursor(NOW_MS, 1, run_id(NOW_MS)), EventCursor(7, 3)])
-def test_a_mark_is_read_as_it_was_written(mark: RunCursor | EventCursor) -> None:
+def test_a_cursor_round_trips(mark: RunCursor | EventCursor) -> None:
     assert type(mark).parse(str(mark)) == mark
 
 
 @pytest.mark.parametrize("text", ["", "1", "1.2.3", "1.0.", "x.0.s", "1.0.s'; --", "1.0.s\n", "9" * 30 + ".0.s"])
-def test_no_other_text_is_a_mark(text: str) -> None:
+def test_an_invalid_cursor_is_rejected(text: str) -> None:
     with pytest.raises(InvalidCursor):
         RunCursor.parse(text)
     if text not in {"1", "1.2.3"}:
@@ -200,12 +200,12 @@ def test_no_other_text_is_a_mark(text: str) -> None:
             EventCursor.parse(text)
 
 
-def test_a_revision_alone_stands_before_all_that_it_did() -> None:
+def test_a_bare_revision_is_a_valid_event_cursor() -> None:
     assert EventCursor.parse("7") == EventCursor(7, 0)
 
 
 @pytest.mark.parametrize("path", ["/v1/status", "/metrics", "/v1/notify"])
-async def test_what_monitors_ask_all_the_time_costs_the_same_however_many_schedules_there_are(path: str) -> None:
+async def test_monitoring_endpoints_cost_the_same_for_any_number_of_schedules(path: str) -> None:
     async def steps(schedules: int) -> int:
         voter, _ = cluster()
         for n in range(schedules):
@@ -227,7 +227,7 @@ def at(row: dict[str, Any], end: str = "scheduled_for") -> datetime:
     return parse_time(row.get(end) or row["scheduled_for"])
 
 
-async def test_runs_of_a_span_of_time_are_those_due_within_it() -> None:
+async def test_runs_are_filtered_by_time_range() -> None:
     voter, _ = cluster()
     filled(voter)
     (whole,) = await pages(voter, "/v1/runs", limit="1000")
@@ -239,7 +239,7 @@ async def test_runs_of_a_span_of_time_are_those_due_within_it() -> None:
     assert {row["state"] for row in found} == {"Succeeded", "Unknown", "Skipped"}, "a range that began in it is there"
 
 
-async def test_runs_of_a_worker_are_those_that_it_had_an_attempt_of(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_runs_are_filtered_by_worker(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.runner.management.api.resources.runs.MAX_ROWS", 5)
     voter, _ = cluster()
     filled(voter)
@@ -274,9 +274,7 @@ def some_schedules(voter: Voter) -> None:
         ({"schedule": "billing/tax"}, ["billing/tax"]),
     ],
 )
-async def test_schedules_are_found_by_a_part_of_their_name_and_by_how_they_stand(
-    query: dict[str, str], found: list[str]
-) -> None:
+async def test_schedules_are_filtered_by_name_fragment_and_status(query: dict[str, str], found: list[str]) -> None:
     voter, _ = cluster()
     some_schedules(voter)
     parts = await pages(voter, "/v1/schedules", parameter="after", limit="1", **query)
@@ -293,7 +291,7 @@ async def test_schedules_are_counted_as_they_are_listed() -> None:
     assert tenant["schedules"] == 0, "what is of other namespaces is not counted"
 
 
-async def test_a_schedule_says_what_came_of_its_newest_instants_oldest_first() -> None:
+async def test_a_schedule_lists_recent_outcomes_oldest_first() -> None:
     voter, _ = cluster()
     filled(voter, 6)
     for recent, states in (
@@ -304,7 +302,7 @@ async def test_a_schedule_says_what_came_of_its_newest_instants_oldest_first() -
         assert row["recent"] == states
 
 
-async def test_a_definition_is_told_its_own_changes() -> None:
+async def test_events_filtered_by_schedule_list_its_definition_changes() -> None:
     voter, _ = cluster()
     insert_schedule(voter.db, DEMO)
     told = {

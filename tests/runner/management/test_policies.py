@@ -15,7 +15,7 @@ TICK: dict[str, Any] = {"namespace": "demo", "name": "tick", "every_s": 60, "com
 WHOLE = {"attempts": 3, "backoff_ms": 2_000, "factor": 1.5, "max_ms": 60_000, "on_exit_codes": [75, -9, 75]}
 
 
-async def test_the_whole_policy_reaches_the_op_in_whole_numbers() -> None:
+async def test_the_full_policy_reaches_the_op_as_integers() -> None:
     voter, _ = cluster()
     body = {"schedules": [TICK | {"retry": WHOLE, "retention_s": 3_600, "keep": 100}, TICK | {"name": "plain"}]}
     assert (await voter.ask("POST", "/v1/apply", body)).status == 200
@@ -42,7 +42,7 @@ async def test_the_whole_policy_reaches_the_op_in_whole_numbers() -> None:
         ({"keep": 2**31}, "keep: 2147483648 is out of range"),
     ],
 )
-async def test_a_policy_that_cannot_be_meant_is_refused_by_key(changes: dict[str, Any], words: str) -> None:
+async def test_an_invalid_policy_is_rejected_naming_the_key(changes: dict[str, Any], words: str) -> None:
     voter, _ = cluster()
     reply = await voter.ask("POST", "/v1/apply", {"schedules": [TICK | changes]})
     assert reply.status == 422
@@ -51,7 +51,7 @@ async def test_a_policy_that_cannot_be_meant_is_refused_by_key(changes: dict[str
 
 
 @pytest.mark.parametrize("retry", [{"attempt": 3}, {"on_exit_codes": []}, {"backoff_ms": -1}, {"factor": "2"}])
-async def test_a_malformed_policy_is_no_body(retry: dict[str, Any]) -> None:
+async def test_a_malformed_policy_is_an_invalid_body(retry: dict[str, Any]) -> None:
     voter, _ = cluster()
     assert (await voter.ask("POST", "/v1/apply", {"schedules": [TICK | {"retry": retry}]})).status == 400
 

@@ -136,7 +136,7 @@ async def test_events_are_newest_first_and_only_of_ones_own_namespaces() -> None
     assert (await voter.ask("GET", "/v1/events", principal=TENANT, run_id="r0x")).status == 404
 
 
-async def test_schedules_tell_what_comes_next_and_nothing_of_their_commands() -> None:
+async def test_schedules_show_the_next_run_but_not_their_commands() -> None:
     voter, _ = cluster()
     filled(voter)
     reply = await voter.ask("GET", "/v1/schedules")
@@ -215,7 +215,7 @@ async def test_show_says_what_a_pending_run_waits_for() -> None:
         ("/v1/status", {"limit": "1"}, 400),
     ],
 )
-async def test_a_read_that_cannot_be_meant_is_refused(path: str, query: dict[str, Any], status: int) -> None:
+async def test_an_invalid_read_is_rejected(path: str, query: dict[str, Any], status: int) -> None:
     voter, _ = cluster()
     reply = await voter.ask("GET", path, **query)
     assert reply.status == status
@@ -239,7 +239,7 @@ async def test_the_owner_answers_reads_after_a_barrier() -> None:
     assert owner.node.barriers == 1
 
 
-async def test_a_follower_relays_once_with_the_callers_own_bearer() -> None:
+async def test_a_follower_relays_once_with_the_callers_token() -> None:
     owner, follower = cluster()
     filled(owner)
     reply = await follower.ask("GET", "/v1/runs", schedule="demo/tick", limit="2", principal=TENANT)
@@ -253,7 +253,7 @@ async def test_a_follower_relays_once_with_the_callers_own_bearer() -> None:
 
 
 @pytest.mark.parametrize("fault", [Unreachable("refused"), ReplyLost("cut off")])
-async def test_where_no_owner_is_reached_the_own_checkpoint_answers_and_says_so(fault: Exception) -> None:
+async def test_an_unreachable_owner_gives_a_stale_local_response(fault: Exception) -> None:
     _, follower = cluster()
     filled(follower)
     follower.relay.error_before = fault
@@ -265,14 +265,14 @@ async def test_where_no_owner_is_reached_the_own_checkpoint_answers_and_says_so(
     assert missing.headers["Fencepost-Stale"] == "40"
 
 
-async def test_where_nobody_owns_the_own_checkpoint_answers_and_says_so() -> None:
+async def test_no_owner_gives_a_stale_local_response() -> None:
     voter, _ = cluster(owner=None)
     reply = await voter.ask("GET", "/v1/runs")
     assert reply.headers["Fencepost-Stale"] == "40"
     assert voter.relay.sent == []
 
 
-async def test_a_voter_without_the_clusters_tables_calls_nothing_empty_so_that_the_next_one_is_asked() -> None:
+async def test_a_voter_without_tables_responds_503_instead_of_empty() -> None:
     voter, _ = cluster(owner=None)
     voter.node.no_tables = "this disk is not accepted as node1 yet"
     for path in ("/v1/schedules", "/v1/runs", "/v1/runs/r1", "/v1/unknown", "/v1/backup"):
@@ -295,7 +295,7 @@ async def test_an_owner_without_a_quorum_answers_in_bounded_time(monkeypatch: py
     assert (await follower.ask("GET", "/v1/runs")).headers == {"Fencepost-Stale": "40"}
 
 
-async def test_what_was_relayed_to_a_voter_that_does_not_own_is_not_relayed_again() -> None:
+async def test_a_read_relayed_to_a_non_owner_is_not_relayed_again() -> None:
     node1, node2 = cluster()
     node1.owner.owned_by = "node2"  # each believes that the other one owns
     reply = await node2.ask("GET", "/v1/runs")
@@ -303,7 +303,7 @@ async def test_what_was_relayed_to_a_voter_that_does_not_own_is_not_relayed_agai
     assert len(node2.relay.sent) == 1
 
 
-async def test_status_is_always_the_asked_voters(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
     owner, follower = cluster()
     filled(owner)
     refused = dict.fromkeys(("wanda", "gone"), "it worked for generation 5")
@@ -363,7 +363,7 @@ async def test_ready_means_that_a_leader_is_seen() -> None:
     assert (await voter.ask("GET", "/healthz")).status == 200
 
 
-async def test_a_voter_in_trouble_is_not_ready_and_says_why() -> None:
+async def test_an_unhealthy_voter_is_not_ready_and_reports_why() -> None:
     voter, _ = cluster()
     assert decoded(await voter.ask("GET", "/v1/status"))["trouble"] is None
     voter.node.trouble = "disk full: 3 MiB are free"
@@ -373,7 +373,7 @@ async def test_a_voter_in_trouble_is_not_ready_and_says_why() -> None:
     assert decoded(await voter.ask("GET", "/v1/status"))["trouble"] == "disk full: 3 MiB are free"
 
 
-async def test_no_voter_is_ready_while_the_disks_of_most_are_nearly_full() -> None:
+async def test_no_voter_is_ready_while_most_disks_are_nearly_full() -> None:
     voter, other = cluster()
     assert [each["disk_low"] for each in decoded(await voter.ask("GET", "/v1/status"))["voters"]] == [False, False]
     for each in (voter, other):
@@ -385,7 +385,7 @@ async def test_no_voter_is_ready_while_the_disks_of_most_are_nearly_full() -> No
     assert [each["disk_low"] for each in decoded(await voter.ask("GET", "/v1/status"))["voters"]] == [True, False]
 
 
-async def test_a_long_list_of_schedules_is_worked_out_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_long_schedule_list_is_computed_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     voter, _ = cluster()
     for n in range(3 * ROWS_AT_ONCE):
         insert_schedule(voter.db, spec("demo", f"s{n:03}"))
@@ -415,9 +415,7 @@ async def test_a_long_list_of_schedules_is_worked_out_in_slices(monkeypatch: pyt
     ("path", "looks"),
     [("/v1/events", 2), ("/v1/runs", 2), ("/v1/schedules", 2), ("/v1/unknown", 2), ("/v1/status", 3)],
 )
-async def test_of_all_that_one_credential_asks_at_once_the_loop_works_out_one_thing_at_a_time(
-    path: str, looks: int
-) -> None:
+async def test_concurrent_reads_of_one_credential_yield_to_the_event_loop(path: str, looks: int) -> None:
     voter, _ = cluster()
     filled(voter)
     beats, looked = [0], [0]
@@ -440,7 +438,7 @@ async def test_of_all_that_one_credential_asks_at_once_the_loop_works_out_one_th
     assert max(after - before for before, after in pairwise(beats)) == looks
 
 
-async def test_status_names_what_is_not_well_to_those_who_may_see_it() -> None:
+async def test_status_reports_unhealthy_items_within_the_callers_scope() -> None:
     owner, _ = voters(build_incident().db)
     form = decoded(await owner.ask("GET", "/v1/status"))
     assert form["unresolved"] == 2

@@ -39,7 +39,7 @@ def rows_of(listed: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [{key: row[key] for key in ("run_id", "attempt", "row_revision")} for row in listed]
 
 
-async def test_what_can_be_attested_is_listed_with_whose_it_is_since_when_and_why() -> None:
+async def test_attestable_attempts_are_listed_with_worker_time_and_reason() -> None:
     owner, follower, _ = await lost()
     listed = await unknown(follower)
     assert {row["schedule"] for row in listed} == {"tick", "tock"}
@@ -57,7 +57,7 @@ async def test_what_can_be_attested_is_listed_with_whose_it_is_since_when_and_wh
     assert await unknown(owner, incarnation="a5") == []
 
 
-async def test_the_list_says_what_stands_against_attesting() -> None:
+async def test_the_list_shows_evidence_against_attesting() -> None:
     owner, _, live = await lost()
     row = (await unknown(owner))[0]
     of = {"run_id": row["run_id"], "attempt": 1, "incarnation": "a4", "ledger": "l1"}
@@ -80,7 +80,7 @@ async def test_a_long_list_comes_in_pages() -> None:
         assert (await owner.ask("GET", "/v1/unknown", principal=RECOVERY, after=bad)).status == 400
 
 
-async def test_a_credential_for_some_namespaces_sees_only_theirs_and_may_not_attest_all() -> None:
+async def test_a_scoped_credential_sees_only_its_namespaces_and_cannot_bulk_attest() -> None:
     owner, _, _ = await lost()
     other = Principal("rolf", "recovery", frozenset({"other"}))
     TOKENS[other] = b"recovery-token-0004"
@@ -90,7 +90,7 @@ async def test_a_credential_for_some_namespaces_sees_only_theirs_and_may_not_att
     del TOKENS[other]
 
 
-async def test_one_statement_resolves_all_that_a_lost_host_left_and_says_what_it_does_not_do() -> None:
+async def test_one_attestation_resolves_a_lost_incarnation_and_states_its_limits() -> None:
     owner, follower, _ = await lost()
     read = await unknown(follower)
     done = await change(follower, WHOLE, LOST | {"attempts": rows_of(read)}, 9, principal=RECOVERY)
@@ -106,14 +106,14 @@ async def test_one_statement_resolves_all_that_a_lost_host_left_and_says_what_it
     assert (event["actor"], event["why"]) == ("rita", "attested by Rita, with all of incarnation a4")
 
 
-async def test_a_statement_about_one_attempt_says_what_it_does_not_do_too() -> None:
+async def test_a_single_attempt_attestation_states_its_limits() -> None:
     owner, _, _ = await lost()
     row = rows_of(await unknown(owner))[0]
     told = decoded(await change(owner, "/v1/attest", STATEMENT | row, 9, principal=RECOVERY))
     assert tuple(told["attesting_does_not"]) == ATTESTING_DOES_NOT
 
 
-async def test_another_list_is_refused_with_the_one_that_there_is() -> None:
+async def test_a_mismatched_attempt_list_is_rejected_with_the_current_one() -> None:
     owner, _, _ = await lost()
     read = rows_of(await unknown(owner))
     refused = await change(owner, WHOLE, LOST | {"attempts": read[1:]}, 9, principal=RECOVERY)
@@ -126,7 +126,7 @@ async def test_another_list_is_refused_with_the_one_that_there_is() -> None:
     assert len(await unknown(owner)) == 2
 
 
-async def test_an_incarnation_that_is_not_lost_yet_is_refused_in_words() -> None:
+async def test_an_incarnation_that_is_not_lost_is_rejected_with_a_message() -> None:
     owner, _, live = await lost(("tick",))
     await change(owner, "/v1/apply", {"schedules": [TICK | {"name": "tock"}]}, 5)
     await trigger_and_admit(owner, live, "tock", 6)
@@ -141,7 +141,7 @@ async def test_an_incarnation_that_is_not_lost_yet_is_refused_in_words() -> None
 @pytest.mark.parametrize(
     "text", ["ticket 7\n2026-01-01T00:00:00Z finish Succeeded", "\x1b[2J", "a\x00", "a\u2028b", "\u202e7 tekcit", " "]
 )
-async def test_words_that_are_no_plain_line_go_on_no_record(path: str, part: str, text: str) -> None:
+async def test_attestation_text_must_be_a_plain_line(path: str, part: str, text: str) -> None:
     owner, _, _ = live_cluster()
     about = LOST | {"attempts": []} if path == WHOLE else STATEMENT | {"run_id": "r", "attempt": 1, "row_revision": 1}
     refused = await change(owner, path, about | {part: text}, 9, principal=RECOVERY)

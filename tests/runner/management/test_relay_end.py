@@ -24,7 +24,7 @@ async def relayed(method: str, path: str, caller: bytes = GOOD, body: bytes = b"
 @pytest.mark.parametrize(
     "caller", [b"", b"Bearer", b"Bearer nobody-s-token-00", b"Bearer \xe9", b"operator-token-0001"]
 )
-async def test_a_wrong_caller_is_401_whatever_the_sending_voter_thought(caller: bytes) -> None:
+async def test_an_invalid_caller_token_is_401_regardless_of_the_relaying_voter(caller: bytes) -> None:
     for path in ("/v1/runs", "/v1/nothing"):
         assert await relayed("GET", path, caller) == 401
 
@@ -46,13 +46,13 @@ async def test_a_wrong_caller_is_401_whatever_the_sending_voter_thought(caller: 
         ("POST", "/v1/cancel", b"Bearer recovery-token-0003", 403),
     ],
 )
-async def test_path_method_and_role_are_judged_as_a_listener_would(
+async def test_path_method_and_role_are_checked_as_on_a_listener(
     method: str, path: str, caller: bytes, status: int
 ) -> None:
     assert await relayed(method, path, caller) == status
 
 
-async def test_a_refused_role_is_told_which_roles_may() -> None:
+async def test_a_rejected_role_gets_the_list_of_allowed_roles() -> None:
     voter, _ = cluster()
     with pytest.raises(Problem, match="it needs: operator") as caught:
         await relay_handler(voter.management, BEARERS)(
@@ -61,7 +61,7 @@ async def test_a_refused_role_is_told_which_roles_may() -> None:
     assert "'recovery' may not use this path; it needs: operator." in caught.value.detail
 
 
-async def test_a_voter_that_does_not_own_answers_503_not_done() -> None:
+async def test_a_non_owner_responds_503_not_done() -> None:
     voter, other = cluster("node2")
     with pytest.raises(Problem) as caught:
         await relay_handler(voter.management, BEARERS)(RelayRequest("GET", "/v1/runs", GOOD))
@@ -71,7 +71,7 @@ async def test_a_voter_that_does_not_own_answers_503_not_done() -> None:
     assert decoded(reply) == []
 
 
-async def test_whom_the_asked_voter_let_in_and_the_owner_refuses_is_told() -> None:
+async def test_relayed_requests_that_the_owner_rejects_are_audited() -> None:
     voter, _ = cluster()
     refused: list[Refusal] = []
     for caller in (b"Bearer of-another-day-0001", f"Bearer {TOKENS[RECOVERY].decode()}".encode()):

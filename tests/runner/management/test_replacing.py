@@ -11,7 +11,7 @@ LINKED, NAMED = "e" * 32, "f" * 32
 
 
 @pytest.mark.parametrize(("body", "disk_id"), [({}, LINKED), ({"disk_id": NAMED}, NAMED)])
-async def test_the_owner_has_the_named_disk_accepted_or_else_the_linked_one_and_says_which(
+async def test_the_owner_accepts_the_named_or_connected_disk_and_reports_which(
     body: dict[str, str], disk_id: str
 ) -> None:
     owner, _ = cluster()
@@ -24,14 +24,14 @@ async def test_the_owner_has_the_named_disk_accepted_or_else_the_linked_one_and_
     )
 
 
-async def test_a_voter_that_does_not_own_relays_it_once() -> None:
+async def test_a_non_owner_relays_the_replacement_once() -> None:
     owner, follower = cluster()
     assert (await follower.ask("POST", PATH, {"voter": "node2"})).status == 200
     assert (len(follower.relay.sent), owner.node.replaced) == (1, [("node2", LINKED)])
     assert follower.node.replaced == []
 
 
-async def test_without_a_linked_disk_it_is_not_done_and_worth_another_try() -> None:
+async def test_replacement_without_a_connected_disk_is_retryable() -> None:
     owner, _ = cluster()
     owner.node.linked_disk = ""
     reply = await owner.ask("POST", PATH, {"voter": "node2"})
@@ -52,7 +52,7 @@ async def test_without_a_linked_disk_it_is_not_done_and_worth_another_try() -> N
         (OutcomeUnknown("lost"), 503, "unknown", "repeat it"),
     ],
 )
-async def test_what_became_of_it_is_said_with_its_certainty(
+async def test_replacement_outcomes_state_their_certainty(
     fault: BaseException, status: int, certainty: str, words: str
 ) -> None:
     owner, _ = cluster()
@@ -62,13 +62,13 @@ async def test_what_became_of_it_is_said_with_its_certainty(
     assert words in decoded(reply)["detail"]
 
 
-async def test_a_voter_that_nobody_knows_is_refused_by_the_one_that_leads() -> None:
+async def test_an_unknown_voter_name_is_left_for_the_leader_to_reject() -> None:
     owner, _ = cluster()
     await owner.ask("POST", PATH, {"voter": "node9"})
     assert owner.node.replaced == [("node9", "")], "the voter below knows who the members are, and says so"
 
 
-async def test_a_credential_for_some_namespaces_may_not() -> None:
+async def test_a_scoped_credential_may_not_replace_a_voter() -> None:
     owner, _ = cluster()
     assert (await owner.ask("POST", PATH, {"voter": "node2"}, principal=TENANT)).status == 403
     assert owner.node.replaced == []
@@ -77,7 +77,7 @@ async def test_a_credential_for_some_namespaces_may_not() -> None:
 @pytest.mark.parametrize(
     "body", [{}, {"voter": ""}, {"voter": "node2", "disk_id": "short"}, {"voter": "node2", "disk": LINKED}]
 )
-async def test_a_body_that_cannot_be_meant_changes_nothing(body: dict[str, str]) -> None:
+async def test_an_invalid_body_changes_nothing(body: dict[str, str]) -> None:
     owner, _ = cluster()
     assert (await owner.ask("POST", PATH, body)).status == 400
     assert owner.node.replaced == []

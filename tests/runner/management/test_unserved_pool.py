@@ -17,7 +17,7 @@ def waits_for(one: Voter, run_id: str, drained: Collection[str] = ()) -> str:
     return told.waits_for
 
 
-def test_show_says_that_no_worker_serves_the_pool_once_all_had_time_to_come() -> None:
+def test_show_reports_an_unserved_pool_after_the_startup_grace_period() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -44,7 +44,7 @@ def words(rows: list[dict[str, Any]]) -> list[str]:
     return [row["what"] for row in rows]
 
 
-async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> None:
+async def test_each_occurrence_reports_its_outcome_and_blocker() -> None:
     owner, live = await started(exclude=["thu 04:00-05:00"])  # 2026-01-01 is a Thursday
     plan(owner, live, 1)
     (run,) = decoded(await owner.ask("GET", "/v1/runs"))
@@ -79,7 +79,7 @@ async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> N
     assert (await why(owner, "05:00:00", "05:00:00"))[0]["says"] == "it will run"
 
 
-async def test_what_keeps_the_schedule_from_running_is_said_of_all_that_is_to_come() -> None:
+async def test_future_occurrences_report_what_blocks_the_schedule() -> None:
     owner, live = await started()
     owner.clock.now_ms = NOW_MS + HOUR_MS
     await change(owner, "/v1/freeze", {}, 2)
@@ -115,7 +115,7 @@ async def disabled_for(hours: int, **policy: object) -> Voter:
     return owner
 
 
-async def test_a_backfill_does_what_why_says_of_it() -> None:
+async def test_the_backfill_that_why_suggests_works() -> None:
     owner = await disabled_for(3)
     rows = await why(owner, "01:00:00", "03:00:00")
     span = {"from": "2026-01-01T01:00:00Z", "to": "2026-01-01T03:00:00Z"}
@@ -125,7 +125,7 @@ async def test_a_backfill_does_what_why_says_of_it() -> None:
     assert words(await why(owner, "01:00:00", "03:00:00")) == ["Pending"] * 3
 
 
-async def test_an_edit_of_something_else_leaves_the_reason_and_the_backfill_of_an_instant_that_was_disabled() -> None:
+async def test_an_unrelated_edit_keeps_the_disabled_reason_and_backfill_advice() -> None:
     owner = await disabled_for(2)
     await change(owner, "/v1/apply", {"schedules": [HOURLY | {"command": {"argv": ["false"]}}]}, 4)
     before, *rows = await why(owner, "00:00:00", "02:00:00")
@@ -137,13 +137,13 @@ async def test_an_edit_of_something_else_leaves_the_reason_and_the_backfill_of_a
     assert len(decoded(await change(owner, "/v1/backfill", NAME | span, 5))["runs"]) == 2
 
 
-async def test_no_command_is_named_that_would_be_refused_in_shadow() -> None:
+async def test_no_backfill_is_suggested_in_shadow_mode() -> None:
     owner = await disabled_for(1, shadow=True)
     assert [row["says"] for row in await why(owner, "01:00:00", "01:00:00")] == ["the schedule was disabled then"]
 
 
 @pytest.mark.parametrize("trigger", [{"cron": "* * * * *"}, {"cron": "* * * * * *"}])
-async def test_a_frequent_schedule_that_is_new_tells_of_the_time_before_it_once(trigger: dict[str, Any]) -> None:
+async def test_occurrences_before_the_definition_collapse_into_one_row(trigger: dict[str, Any]) -> None:
     owner, _, _ = live_cluster()
     frequent = {key: value for key, value in HOURLY.items() if key != "cron"} | trigger
     await change(owner, "/v1/apply", {"schedules": [frequent]}, 1)
@@ -154,14 +154,14 @@ async def test_a_frequent_schedule_that_is_new_tells_of_the_time_before_it_once(
     assert "`" not in row, "another scheduler may have run it"
 
 
-async def test_of_more_than_one_answer_takes_the_newest_are_told_unless_a_span_is_named() -> None:
+async def test_why_defaults_to_the_newest_occurrences_when_over_the_limit() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     rows = decoded(await owner.ask("GET", "/v1/why", **NAME, to="2026-01-02T00:00:00Z"))
     assert (len(rows), rows[0]["at"], rows[-1]["at"]) == (1_000, "2026-01-01T07:21:00Z", "2026-01-02T00:00:00Z")
 
 
-async def test_missed_forgotten_and_restored_instants_say_so() -> None:
+async def test_missed_pruned_and_restored_occurrences_are_labelled() -> None:
     owner, live = await started()
     one, two = NOW_MS + HOUR_MS, NOW_MS + 2 * HOUR_MS
     plan(owner, live, 2, missed=(Missed(one, two, 2, "missed_window"),), due=False)
@@ -177,7 +177,7 @@ async def test_missed_forgotten_and_restored_instants_say_so() -> None:
         assert "backfill" not in rows[0]["says"], "it would leave it alone"
 
 
-async def test_a_restore_has_nothing_to_do_with_what_lies_before_the_schedule() -> None:
+async def test_occurrences_before_the_definition_are_not_labelled_restored() -> None:
     owner, live = await started()
     plan(owner, live, 1, missed=(Missed(NOW_MS + HOUR_MS, NOW_MS + HOUR_MS, 1, "missed_window"),), due=False)
     owner.db.execute("DELETE FROM skips")
@@ -185,7 +185,7 @@ async def test_a_restore_has_nothing_to_do_with_what_lies_before_the_schedule() 
     assert words(await why(owner, "00:00:00", "01:00:00")) == ["before_definition", "restored"]
 
 
-async def test_runs_that_an_earlier_definition_planned_are_there_too() -> None:
+async def test_runs_from_an_earlier_definition_are_included() -> None:
     owner, live = await started()
     plan(owner, live, 1)
     plan(owner, live, 2)
@@ -199,7 +199,7 @@ async def test_runs_that_an_earlier_definition_planned_are_there_too() -> None:
     ]
 
 
-async def test_a_schedule_that_had_all_its_runs_says_so() -> None:
+async def test_a_schedule_at_max_runs_says_so() -> None:
     owner, live = await started(max_runs=1)
     plan(owner, live, 1)
     owner.clock.now_ms = NOW_MS + 2 * HOUR_MS
@@ -208,7 +208,7 @@ async def test_a_schedule_that_had_all_its_runs_says_so() -> None:
     assert words(await why(owner, "01:00:00", "03:00:00")) == ["Pending", "max_runs"]
 
 
-async def test_a_span_is_bounded_and_belongs_to_its_namespace() -> None:
+async def test_a_span_is_bounded_and_scoped_to_its_namespace() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     span = {"from": "2026-01-01T00:01:00Z", "to": "2026-01-01T16:40:00Z"}
@@ -222,12 +222,12 @@ async def test_a_span_is_bounded_and_belongs_to_its_namespace() -> None:
     assert (await owner.ask("GET", "/v1/why", principal=TENANT, **other)).status == 404
 
 
-async def test_a_time_without_any_instant_says_so() -> None:
+async def test_a_span_without_occurrences_says_so() -> None:
     owner, _ = await started()
     assert await why(owner, "00:01:00", "00:59:00") == []
 
 
-async def test_a_schedule_in_shadow_says_so_wherever_one_looks() -> None:
+async def test_shadow_mode_is_reported_in_every_view() -> None:
     owner, live = await started(shadow=True)
     shadow = Missed(NOW_MS + HOUR_MS, NOW_MS + 2 * HOUR_MS, 2, "shadow")
     plan(owner, live, 2, missed=(shadow,), due=False)

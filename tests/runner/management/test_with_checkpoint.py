@@ -9,7 +9,7 @@ from tests.rigs.live_management import NAME, TICK, change, live_cluster
 from tests.rigs.management import NOW_MS, RECOVERY, decoded
 
 
-async def test_a_repeat_through_another_voter_hears_what_the_first_one_heard() -> None:
+async def test_a_repeat_through_another_voter_returns_the_same_result() -> None:
     owner, follower, _ = live_cluster()
     assert (await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)).status == 200
     first = decoded(await change(follower, "/v1/trigger", NAME, 2))
@@ -27,7 +27,7 @@ async def test_a_repeat_through_another_voter_hears_what_the_first_one_heard() -
     assert (swapped.status, decoded(swapped)["reason"]) == (422, "key_reused")
 
 
-async def test_what_a_dry_run_announces_is_what_an_apply_does() -> None:
+async def test_a_dry_run_predicts_the_apply() -> None:
     owner, _, _ = live_cluster()
     body = {"pools": [{"name": "big", "limit": 2}], "schedules": [TICK, TICK | {"name": "tock", "pool": "big"}]}
     announced = decoded(await owner.ask("POST", "/v1/apply", body, dry_run="true"))
@@ -53,7 +53,7 @@ async def test_an_unknown_pool_is_refused_by_name_and_nothing_is_created() -> No
     assert decoded(await owner.ask("GET", "/v1/schedules")) == []
 
 
-async def test_planned_skipped_claimed_and_cancelled_runs_read_as_they_are() -> None:
+async def test_planned_skipped_claimed_and_cancelled_runs_read_back_correctly() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     row = queries.schedules(owner.db)[0]
@@ -82,7 +82,7 @@ async def test_planned_skipped_claimed_and_cancelled_runs_read_as_they_are() -> 
     assert {state: count for state, count in told["runs"].items() if count} == {"Cancelled": 1, "Skipped": 1}
 
 
-async def test_every_answer_of_the_checkpoint_can_be_written_as_json() -> None:
+async def test_every_checkpoint_result_serializes_to_json() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     for n, (path, body) in enumerate(
@@ -93,7 +93,7 @@ async def test_every_answer_of_the_checkpoint_can_be_written_as_json() -> None:
         assert reply.status == (404 if n == 4 else 200)
 
 
-async def test_a_deleted_schedule_is_not_listed_its_runs_are_and_an_apply_revives_it() -> None:
+async def test_a_deleted_schedule_is_hidden_keeps_its_runs_and_is_revived_by_apply() -> None:
     owner, follower, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
     before = decoded(await owner.ask("GET", "/v1/schedules"))[0]
@@ -118,7 +118,7 @@ async def test_a_deleted_schedule_is_not_listed_its_runs_are_and_an_apply_revive
     assert (absent.status, decoded(absent)["reason"]) == (404, "no_such_schedule")
 
 
-async def test_a_one_shot_is_listed_with_its_instant_and_refused_in_words_once_it_has_passed() -> None:
+async def test_a_one_shot_is_listed_with_its_time_and_rejected_once_past() -> None:
     owner, _, _ = live_cluster()
     once = {key: value for key, value in TICK.items() if key != "every_s"}
     later = once | {"at": "2026-01-01T03:00:00+02:00"}

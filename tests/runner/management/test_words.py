@@ -22,7 +22,7 @@ def unknown() -> tuple[Run, Attempt]:
 
 
 @pytest.mark.parametrize("state", sorted(CERTAIN, key=lambda state: state.value))
-def test_what_is_definite_or_still_watched_is_not_unknown(state: AttemptState) -> None:
+def test_finished_or_observed_attempts_have_no_unknown_explanation(state: AttemptState) -> None:
     run, attempt = unknown()
     assert unknown_because(run, [replace(attempt, state=state)]) is None
     assert unknown_because(run, []) is None
@@ -51,14 +51,14 @@ def test_known_and_not_known_depend_on_what_was_recorded() -> None:
     assert "no report was received" in restored
 
 
-def test_every_reason_has_words_and_an_unknown_reason_is_still_readable() -> None:
+def test_every_reason_has_a_message_and_an_unknown_reason_is_still_readable() -> None:
     run, attempt = unknown()
     for reason, words in LOSS_REASONS.items():
         assert words in (unknown_because(run, [replace(attempt, reason=reason)]) or "")
     assert "disk on fire" in (unknown_because(run, [replace(attempt, reason="disk_on_fire")]) or "")
 
 
-def test_each_sentence_ends_and_the_commands_are_whole() -> None:
+def test_explanations_are_well_formed_with_complete_commands() -> None:
     run, attempt = unknown()
     said = replace(attempt, evidence="2026-01-01T00:00:00Z lose accepted\n2026-01-01T00:00:01Z pid 9 gone")
     told = unknown_because(run, [said, replace(attempt, n=2), replace(attempt, n=3, state=AttemptState.FAILED)]) or ""
@@ -72,7 +72,7 @@ def test_each_sentence_ends_and_the_commands_are_whole() -> None:
     assert ".." not in (unknown_because(run, [replace(attempt, reason="it said so.")]) or "")
 
 
-def test_what_a_pending_run_waits_for() -> None:
+def test_the_waiting_reason_of_a_pending_run() -> None:
     pending = replace(unknown()[0], state=RunState.PENDING, not_before_ms=NOW_MS)
     full, free = Pool("default", 2, 2), Pool("default", 2, 1)
 
@@ -92,14 +92,14 @@ def test_what_a_pending_run_waits_for() -> None:
     assert waits(replace(pending, state=RunState.ACTIVE), slot="r0") == "nothing"
 
 
-def test_what_was_attested_stays_not_known() -> None:
+def test_an_attested_attempt_still_has_an_unknown_result() -> None:
     run, attempt = unknown()
     told = unknown_because(run, [replace(attempt, state=AttemptState.QUIESCED)]) or ""
     assert told.startswith("Attempt 1 has stopped: recovery staff attested to this. Known: its permit")
     assert told.endswith("Its result and effects remain unknown.")
 
 
-def test_of_a_function_whose_process_is_dead_no_report_is_awaited() -> None:
+def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
     run, attempt = unknown()
     dead = replace(attempt, last_word="gone", execution_id="process 7", started_ms=NOW_MS)
     call = replace(run, needs="billing.close")
@@ -131,7 +131,7 @@ def test_an_isolated_task_is_explained_like_a_command() -> None:
         assert unknown_because(replace(command, needs="billing.close"), [each]) == unknown_because(command, [each])
 
 
-def test_the_worker_is_started_again_first_where_that_can_still_tell() -> None:
+def test_advice_suggests_restarting_the_worker_only_where_that_can_help() -> None:
     run, attempt = unknown()
     lost, first = (
         replace(attempt, reason="worker_out_of_contact"),
@@ -145,7 +145,7 @@ def test_the_worker_is_started_again_first_where_that_can_still_tell() -> None:
         assert first not in (unknown_because(cannot_tell[0], [cannot_tell[1]]) or "")
 
 
-def test_no_report_resolves_what_a_restore_left_open() -> None:
+def test_no_report_resolves_an_attempt_left_open_by_a_restore() -> None:
     run, attempt = unknown()
     restored = unknown_because(run, [replace(attempt, reason="restored", worker="", incarnation="")]) or ""
     assert "Attempt 1 is unknown: the cluster was restored from a backup" in restored

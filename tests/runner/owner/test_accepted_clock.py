@@ -26,7 +26,7 @@ def planned(one: Voter) -> int:
     return sum(row.count if hasattr(row, "count") else 1 for row in one.runs())
 
 
-def test_what_is_accepted_is_believed_at_once() -> None:
+def test_an_accepted_clock_step_is_trusted_at_once() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -45,7 +45,7 @@ def test_what_is_accepted_is_believed_at_once() -> None:
     simulate(story)
 
 
-def test_a_step_back_that_is_accepted_plans_nothing_twice() -> None:
+def test_an_accepted_backward_step_plans_nothing_twice() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -65,7 +65,7 @@ def test_a_step_back_that_is_accepted_plans_nothing_twice() -> None:
     simulate(story)
 
 
-def test_where_nothing_is_doubted_it_changes_nothing_but_the_trail() -> None:
+def test_accepting_a_steady_clock_does_not_affect_planning() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -79,7 +79,7 @@ def test_where_nothing_is_doubted_it_changes_nothing_but_the_trail() -> None:
     simulate(story)
 
 
-def test_a_key_that_is_repeated_accepts_no_later_step() -> None:
+def test_a_repeated_key_does_not_accept_a_later_step() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -119,7 +119,7 @@ async def all_changes_are_done(one: Voter, number: int) -> None:
         assert result.kind == "done", result
 
 
-def test_a_leap_that_heals_leaves_nothing_behind() -> None:
+def test_a_leap_that_reverts_leaves_no_trace() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -138,7 +138,7 @@ def test_a_leap_that_heals_leaves_nothing_behind() -> None:
 
 
 @pytest.mark.slow
-def test_a_leap_that_is_true_waits_for_a_person_and_keeps_nobody_from_anything() -> None:
+def test_a_lasting_leap_waits_for_acceptance_without_blocking_changes() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -158,7 +158,7 @@ def test_a_leap_that_is_true_waits_for_a_person_and_keeps_nobody_from_anything()
 
 
 @pytest.mark.slow
-def test_while_a_wrong_now_is_on_record_every_change_goes_on() -> None:
+def test_changes_still_work_while_a_wrong_time_is_committed() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -179,7 +179,7 @@ def test_while_a_wrong_now_is_on_record_every_change_goes_on() -> None:
     simulate(story)
 
 
-def test_another_owner_believes_a_leap_no_sooner() -> None:
+def test_a_new_owner_does_not_trust_a_leap_any_sooner() -> None:
     async def story() -> None:
         one = voter()
         other = voter(one.log, name="node2")

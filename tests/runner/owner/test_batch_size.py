@@ -16,7 +16,7 @@ from tests.rigs.runner import FakeWorker, running, voter
 
 
 @pytest.mark.parametrize("each_s", [0.000_01, 0.000_1, 0.000_5, 0.001, 0.01])
-def test_commands_grow_to_what_is_bearable_and_no_further(each_s: float) -> None:
+def test_batch_size_grows_up_to_the_target_duration(each_s: float) -> None:
     most, held = MIN_BATCH_OPS, []
     for _ in range(10):
         held.append(min(most, MAX_DRAINED))
@@ -26,15 +26,15 @@ def test_commands_grow_to_what_is_bearable_and_no_further(each_s: float) -> None
     assert held[-1] * each_s >= TARGET_COMMAND_S / 2 or held[-1] in {MAX_DRAINED, MIN_BATCH_OPS}
 
 
-def test_a_voter_that_grows_slower_gets_less_at_once() -> None:
+def test_a_slow_command_shrinks_the_batch_size_at_once() -> None:
     assert next_batch_size(1_000, 1_000, 0.4) == 250
 
 
-def test_a_lone_operation_says_nothing_about_many() -> None:
+def test_a_single_operation_does_not_change_the_batch_size() -> None:
     assert next_batch_size(800, 1, 0.02) == 800
 
 
-def test_a_thousand_words_at_once_cost_no_slow_owner_its_leadership() -> None:
+def test_a_thousand_reports_do_not_cost_a_slow_owner_its_leadership() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

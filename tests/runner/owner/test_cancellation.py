@@ -55,7 +55,7 @@ def story_of(story: Callable[[Voter], Any]) -> None:
     simulate(whole)
 
 
-def test_c54a_cancel_then_the_completion_report_has_one_end_and_the_other_as_a_note() -> None:
+def test_c54a_completion_after_cancel_gives_one_outcome_and_one_evidence_note() -> None:
     """Completion won: the worker had the result on disk before it heard of the cancellation."""
 
     async def story(one: Voter) -> None:
@@ -73,7 +73,7 @@ def test_c54a_cancel_then_the_completion_report_has_one_end_and_the_other_as_a_n
     story_of(story)
 
 
-def test_c54a_the_stop_comes_first_and_the_result_is_the_note() -> None:
+def test_c54a_a_stop_that_comes_first_wins_and_the_result_is_evidence() -> None:
     async def story(one: Voter) -> None:
         worker, claim = await started(one)
         run_id = claim.binding.run_id
@@ -113,7 +113,7 @@ def test_c54c_cancelled_between_claim_and_permit_it_gets_no_permit() -> None:
     story_of(story)
 
 
-def test_c54c_cancelled_between_permit_and_start_the_worker_says_that_it_never_began() -> None:
+def test_c54c_a_cancel_between_permit_and_start_is_reported_as_not_started() -> None:
     async def story(one: Voter) -> None:
         worker, claim = await started(one)
         run_id = claim.binding.run_id
@@ -150,7 +150,7 @@ def test_c54d_no_retry_follows_a_cancellation(*, after_a_failure: bool) -> None:
     story_of(story)
 
 
-def test_c54e_cancelled_twice_it_answers_the_same() -> None:
+def test_c54e_a_repeated_cancel_returns_the_same_result() -> None:
     async def story(one: Voter) -> None:
         worker, claim = await started(one)
         run_id = claim.binding.run_id

@@ -28,7 +28,7 @@ def births(one: Voter) -> list[tuple[list[str], list[str]]]:
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
-def test_what_finds_its_place_free_is_claimed_in_the_command_that_makes_it(overlap: schedule_spec.Overlap) -> None:
+def test_a_run_with_a_free_slot_is_claimed_in_the_command_that_creates_it(overlap: schedule_spec.Overlap) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -42,7 +42,7 @@ def test_what_finds_its_place_free_is_claimed_in_the_command_that_makes_it(overl
     simulate(story)
 
 
-def test_what_has_to_wait_is_made_without_a_claim() -> None:
+def test_a_run_that_must_wait_is_created_without_a_claim() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -60,7 +60,7 @@ def test_what_has_to_wait_is_made_without_a_claim() -> None:
     simulate(story)
 
 
-def test_without_room_at_a_worker_nothing_is_claimed() -> None:
+def test_nothing_is_claimed_without_worker_capacity() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -72,7 +72,7 @@ def test_without_room_at_a_worker_nothing_is_claimed() -> None:
     simulate(story)
 
 
-def test_of_many_that_fall_due_at_once_each_command_claims_what_it_makes() -> None:
+def test_each_command_of_a_large_batch_claims_the_runs_it_creates() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

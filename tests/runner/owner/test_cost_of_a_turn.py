@@ -45,5 +45,5 @@ def steps_of_a_look(waiting: int, *, looks: bool) -> int:
 
 @pytest.mark.parametrize("looks", [False, True])
 @pytest.mark.slow
-def test_a_turn_reads_no_more_because_thousands_of_runs_wait(looks: bool) -> None:
+def test_a_turn_reads_the_same_with_thousands_of_waiting_runs(looks: bool) -> None:
     assert steps_of_a_look(500, looks=looks) <= steps_of_a_look(20, looks=looks) + 10 * A_CALL

@@ -34,7 +34,7 @@ def states(one: Voter, run_id: str) -> list[str]:
     return [run.state.value, *(each.state.value for each in queries.attempts(one.log.db, run_id))]
 
 
-def test_only_workers_that_serve_webhooks_get_deliveries_and_only_those_for_commands_get_commands() -> None:
+def test_deliveries_and_commands_go_only_to_workers_that_serve_them() -> None:
     async def story(one: Voter) -> None:
         await one.apply(tick("command", every_s=3_600), key="k2")
         delivery, command = await trigger_run(one), await trigger_run(one, "t2", "command")
@@ -47,7 +47,7 @@ def test_only_workers_that_serve_webhooks_get_deliveries_and_only_those_for_comm
     story_of(story)
 
 
-def test_a_claim_tells_the_body_that_was_frozen_and_the_endpoint_as_it_stands() -> None:
+def test_a_claim_carries_the_frozen_body_and_the_current_endpoint() -> None:
     async def story(one: Voter) -> None:
         await trigger_run(one)
         await one.apply(webhook(body="later"), endpoints=(endpoint(url="https://mended.example"),), key="k2")
@@ -59,7 +59,7 @@ def test_a_claim_tells_the_body_that_was_frozen_and_the_endpoint_as_it_stands() 
     story_of(story)
 
 
-def test_c55_a_delivery_whose_worker_is_lost_is_made_again_by_another_under_the_same_key() -> None:
+def test_c55_a_lost_workers_delivery_is_retried_elsewhere_with_the_same_key() -> None:
     async def story(one: Voter) -> None:
         run_id = await trigger_run(one)
         first = await FakeWorker(one).launched()
@@ -77,7 +77,7 @@ def test_c55_a_delivery_whose_worker_is_lost_is_made_again_by_another_under_the_
     story_of(story)
 
 
-def test_a_worker_that_cannot_tell_is_believed_and_nothing_waits_for_a_human() -> None:
+def test_cannot_tell_leads_to_a_retry_without_attestation() -> None:
     async def story(one: Voter) -> None:
         run_id = await trigger_run(one)
         worker = FakeWorker(one)
@@ -90,7 +90,7 @@ def test_a_worker_that_cannot_tell_is_believed_and_nothing_waits_for_a_human() -
     story_of(story)
 
 
-def test_the_next_owner_gives_a_lost_try_up_once_its_worker_would_have_been_heard() -> None:
+def test_a_new_owner_retries_a_lost_attempt_after_the_contact_timeout() -> None:
     async def whole() -> None:
         log = FakeLog()
         one, two = voter(log), voter(log, name="node2")
@@ -109,7 +109,7 @@ def test_the_next_owner_gives_a_lost_try_up_once_its_worker_would_have_been_hear
     simulate(whole)
 
 
-def test_a_try_goes_on_although_the_clocks_were_set_forward_before_the_next_owner_came() -> None:
+def test_an_attempt_survives_a_forward_clock_step_during_failover() -> None:
     async def whole() -> None:
         log = FakeLog()
         one, two = voter(log), voter(log, name="node2")
@@ -133,7 +133,7 @@ def test_a_try_goes_on_although_the_clocks_were_set_forward_before_the_next_owne
     simulate(whole)
 
 
-def test_a_wave_of_instants_reaches_the_worker_within_the_places_of_its_endpoint() -> None:
+def test_a_burst_of_deliveries_respects_the_endpoint_concurrency_limit() -> None:
     async def story(one: Voter) -> None:
         await one.apply(endpoints=(endpoint(places=3),), key="k2")
         for n in range(8):
@@ -152,7 +152,7 @@ def test_a_wave_of_instants_reaches_the_worker_within_the_places_of_its_endpoint
     story_of(story)
 
 
-def test_an_endpoint_that_never_answers_holds_up_no_other() -> None:
+def test_an_unresponsive_endpoint_does_not_delay_others() -> None:
     healthy = [f"e{n}" for n in range(10)]
 
     async def story(one: Voter) -> None:
@@ -190,7 +190,7 @@ async def _claimed_within(worker: FakeWorker, longest_s: float) -> tuple[str, in
                 return claim.binding.run_id, claim.binding.attempt
 
 
-def test_c65_whatever_is_answered_or_lost_each_request_has_the_same_id_and_body() -> None:
+def test_c65_every_retry_has_the_same_id_and_body() -> None:
     async def story(one: Voter) -> None:
         run_id, seen = await trigger_run(one), []
         worker = FakeWorker(one)

@@ -14,7 +14,7 @@ async def drain(one: Voter, key: str, *, drained: bool = True, worker: str = "w1
     return answer.detail
 
 
-def test_a_drained_worker_keeps_what_it_has_and_gets_nothing_more() -> None:
+def test_a_drained_worker_keeps_its_jobs_and_gets_no_new_ones() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -46,7 +46,7 @@ def test_a_drained_worker_keeps_what_it_has_and_gets_nothing_more() -> None:
     simulate(story)
 
 
-def test_the_name_of_a_credential_drains_all_copies_that_share_it_and_their_own_names_drain_one() -> None:
+def test_a_credential_name_drains_all_instances_and_an_instance_name_drains_one() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -74,7 +74,7 @@ def test_the_name_of_a_credential_drains_all_copies_that_share_it_and_their_own_
 @pytest.mark.parametrize(
     "name", ["", "no name", "w" * 65, "web/", "web/copy", "web/00000001/x", f"{'w' * 60}/00000001"]
 )
-def test_what_is_no_worker_s_name_is_refused(name: str) -> None:
+def test_an_invalid_worker_name_is_rejected(name: str) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -84,7 +84,7 @@ def test_what_is_no_worker_s_name_is_refused(name: str) -> None:
     simulate(story)
 
 
-def test_what_may_still_live_on_a_host_counts_though_its_worker_was_given_up() -> None:
+def test_drain_counts_unknown_attempts_as_open() -> None:
     driver = owned_checkpoint()
     driver.lose(driver.admitted())
     answer = driver.do(SetDrained(driver.operation(), "w1", drained=True))

@@ -60,7 +60,7 @@ def told(one: Voter) -> list[tuple[int | None, str]]:
     return rows
 
 
-def test_c34_a_new_owner_does_not_force_a_run_beside_one_that_is_going() -> None:
+def test_c34_a_new_owner_does_not_overlap_an_active_run() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
@@ -85,7 +85,7 @@ def test_c34_a_new_owner_does_not_force_a_run_beside_one_that_is_going() -> None
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_run_that_ended_while_nobody_owned_is_in_the_way_of_no_instant(*, restarted: bool) -> None:
+def test_a_run_that_finished_during_failover_blocks_no_occurrence(*, restarted: bool) -> None:
     """Its worker tells the new owner a moment after that has looked at what is due."""
 
     async def story() -> None:
@@ -113,7 +113,7 @@ def test_a_run_that_ended_while_nobody_owned_is_in_the_way_of_no_instant(*, rest
     simulate(story)
 
 
-def test_an_instant_waits_only_so_long_for_a_worker_that_stays_away() -> None:
+def test_an_occurrence_waits_a_bounded_time_for_an_unreachable_worker() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
@@ -134,7 +134,7 @@ def test_an_instant_waits_only_so_long_for_a_worker_that_stays_away() -> None:
 @pytest.mark.parametrize("leads_s", [-0.001, 0.001, 0.74])
 @pytest.mark.parametrize("lost_s", [-2.6, -0.001, 0.002])
 @pytest.mark.slow
-def test_c37_an_instant_in_the_gap_between_two_owners_has_its_one_run(lost_s: float, leads_s: float) -> None:
+def test_c37_an_occurrence_between_two_owners_runs_once(lost_s: float, leads_s: float) -> None:
     """The old owner may stop before the instant, at it, or with its command on the way."""
 
     async def story() -> None:
@@ -157,7 +157,7 @@ def test_c37_an_instant_in_the_gap_between_two_owners_has_its_one_run(lost_s: fl
     simulate(story)
 
 
-def test_c37_a_materialisation_whose_reply_is_lost_with_the_owner_is_not_made_again() -> None:
+def test_c37_a_materialisation_whose_reply_is_lost_in_failover_is_not_repeated() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
@@ -174,7 +174,7 @@ def test_c37_a_materialisation_whose_reply_is_lost_with_the_owner_is_not_made_ag
     simulate(story)
 
 
-def test_c40_clocks_that_are_far_apart_fire_an_instant_once_whoever_leads() -> None:
+def test_c40_skewed_clocks_fire_an_occurrence_once_under_any_leader() -> None:
     async def story() -> None:
         log = FakeLog()
         right, fast, slow = (voter(log, name=f"node{n}", voters=3) for n in (1, 2, 3))
@@ -199,7 +199,7 @@ def test_c40_clocks_that_are_far_apart_fire_an_instant_once_whoever_leads() -> N
     simulate(story)
 
 
-def test_c43_a_clock_set_back_is_told_and_fires_nothing_twice() -> None:
+def test_c43_a_clock_set_back_is_reported_and_fires_nothing_twice() -> None:
     """Our policy is the high-water mark: nothing before the clocks reach what is committed, and `status` says why."""
 
     async def story() -> None:

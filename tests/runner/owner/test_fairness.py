@@ -41,7 +41,7 @@ async def stays_idle(worker: FakeWorker) -> None:
         assert all((each.binding.run_id, each.binding.attempt) in worker.held for each in reply.claims)
 
 
-def test_one_slot_goes_round_the_namespaces_whatever_waits_in_one_of_them() -> None:
+def test_one_slot_rotates_among_namespaces_regardless_of_backlog() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -54,7 +54,7 @@ def test_one_slot_goes_round_the_namespaces_whatever_waits_in_one_of_them() -> N
     simulate(story)
 
 
-def test_hanging_work_of_one_namespace_never_keeps_another_ones_run_waiting() -> None:
+def test_hung_work_of_one_namespace_does_not_block_another() -> None:
     """Across a takeover too: the next owner knows from the checkpoint whose work is open."""
 
     async def story() -> None:
@@ -79,7 +79,7 @@ def test_hanging_work_of_one_namespace_never_keeps_another_ones_run_waiting() ->
     simulate(story)
 
 
-def test_what_nobody_serves_holds_up_nobody() -> None:
+def test_unserved_pools_do_not_block_others() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

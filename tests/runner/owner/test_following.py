@@ -14,7 +14,7 @@ def runs_of(one: Voter, name: str) -> list[Run]:
     return [row for row in one.runs() if isinstance(row, Run) and row.schedule == name]
 
 
-def test_it_is_launched_at_once_when_the_other_has_succeeded() -> None:
+def test_a_dependant_launches_as_soon_as_its_upstream_succeeds() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -36,7 +36,7 @@ def test_it_is_launched_at_once_when_the_other_has_succeeded() -> None:
     simulate(story)
 
 
-def test_what_succeeds_during_a_freeze_is_followed_after_it() -> None:
+def test_a_success_during_a_freeze_is_followed_after_the_unfreeze() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -55,7 +55,7 @@ def test_what_succeeds_during_a_freeze_is_followed_after_it() -> None:
     simulate(story)
 
 
-def test_a_worker_is_told_at_once_of_a_run_that_the_next_one_cancels() -> None:
+def test_a_worker_is_notified_at_once_of_a_superseded_dependant_run() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -40,7 +40,7 @@ def test_a_frozen_owner_plans_and_claims_nothing_and_proposes_nothing_that_would
     simulate(story)
 
 
-def test_what_fell_due_meanwhile_follows_the_catch_up_policy() -> None:
+def test_occurrences_due_during_a_freeze_follow_the_catch_up_policy() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -55,7 +55,7 @@ def test_what_fell_due_meanwhile_follows_the_catch_up_policy() -> None:
     simulate(story)
 
 
-def test_an_edit_while_frozen_puts_what_it_ends_on_record_and_leaves_alone_what_it_does_not_change() -> None:
+def test_an_edit_while_frozen_records_skips_only_for_changed_schedules() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -73,7 +73,7 @@ def test_an_edit_while_frozen_puts_what_it_ends_on_record_and_leaves_alone_what_
     simulate(story)
 
 
-def test_a_freeze_and_an_edit_in_one_turn_lose_no_instant() -> None:
+def test_a_freeze_and_an_edit_in_one_turn_lose_no_occurrence() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -13,7 +13,7 @@ from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
-def test_a_fault_in_a_turn_ends_the_runner_and_with_it_the_process() -> None:
+def test_an_exception_in_a_turn_stops_the_runner() -> None:
     async def story() -> None:
         one = voter()
 
@@ -35,7 +35,7 @@ def test_a_fault_in_a_turn_ends_the_runner_and_with_it_the_process() -> None:
     simulate(story)
 
 
-def test_a_turn_that_hangs_outside_of_a_proposal_steps_down_too() -> None:
+def test_a_turn_that_hangs_outside_a_proposal_causes_a_step_down() -> None:
     async def story() -> None:
         one = voter()
 
@@ -55,7 +55,7 @@ def test_a_turn_that_hangs_outside_of_a_proposal_steps_down_too() -> None:
     simulate(story)
 
 
-def test_a_turn_that_hangs_while_the_runner_winds_down_steps_down_too() -> None:
+def test_a_turn_that_hangs_during_shutdown_causes_a_step_down() -> None:
     async def story() -> None:
         one = voter()
 
@@ -73,7 +73,7 @@ def test_a_turn_that_hangs_while_the_runner_winds_down_steps_down_too() -> None:
     simulate(story)
 
 
-def test_an_owner_whose_pulse_is_dead_steps_down(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_owner_whose_ticker_is_dead_steps_down(monkeypatch: pytest.MonkeyPatch) -> None:
     async def dead(*_: object) -> None:
         await asyncio.Event().wait()
 
@@ -90,7 +90,7 @@ def test_an_owner_whose_pulse_is_dead_steps_down(monkeypatch: pytest.MonkeyPatch
     simulate(story)
 
 
-def test_a_report_is_answered_after_its_commit_and_not_at_all_if_leadership_ends_before() -> None:
+def test_a_report_is_answered_only_after_its_commit() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -7,14 +7,14 @@ from tests.rigs import rows
 AWAY = ("voter_away", "node3")
 
 
-def test_what_ends_soon_is_told_to_nobody() -> None:
+def test_a_brief_problem_is_not_notified() -> None:
     watch = HealthWatch()
     assert list(watch.update([AWAY], [], 10.0)) == []
     assert list(watch.update([], [], 10.0 + MIN_DURATION_S)) == []
     assert list(watch.update([AWAY], [], 20.0 + MIN_DURATION_S)) == [], "it counts anew"
 
 
-def test_what_lasts_is_told_once_and_its_end_at_once() -> None:
+def test_a_lasting_problem_is_notified_once_and_its_resolution_at_once() -> None:
     watch = HealthWatch()
     list(watch.update([AWAY], [], 10.0))
     assert list(watch.update([AWAY], [], 10.0 + MIN_DURATION_S)) == [ClusterTrouble(*AWAY, is_over=False)]  # type: ignore[arg-type]
@@ -22,11 +22,11 @@ def test_what_lasts_is_told_once_and_its_end_at_once() -> None:
     assert list(watch.update([], [AWAY], 30.0 + MIN_DURATION_S)) == [ClusterTrouble(*AWAY, is_over=True)]  # type: ignore[arg-type]
 
 
-def test_a_new_owner_tells_nothing_twice_and_no_end_that_it_has_not_seen() -> None:
+def test_a_new_owner_does_not_repeat_a_notified_problem() -> None:
     assert list(HealthWatch().update([AWAY], [AWAY], 0.0)) == []
 
 
-def test_a_pool_needs_a_worker_that_is_heard_serves_it_and_is_not_drained() -> None:
+def test_a_pool_needs_a_connected_undrained_worker() -> None:
     def found(*contacts: object, drained: tuple[str, ...] = ()) -> list[tuple[str, str]]:
         off = dict.fromkeys(drained, 0)
         return list(find_problems((), ["reports"], contacts, off, served_s=100.0, contact_s=30.0))  # type: ignore[arg-type]

@@ -34,7 +34,7 @@ def set_aside(logs: list[Any]) -> list[tuple[str, str]]:
     return [(line["op"], line["of"]) for line in logs if line["event"] == "operation quarantined"]
 
 
-def test_the_caller_of_the_one_operation_that_cannot_be_applied_is_told_and_all_others_are_served() -> None:
+def test_only_the_caller_of_a_failing_operation_gets_an_error() -> None:
     async def story() -> None:
         one = voter()
         one.node.fails_trial = lambda op: isinstance(op, Trigger) and op.operation.key == "t13"
@@ -58,7 +58,7 @@ def test_the_caller_of_the_one_operation_that_cannot_be_applied_is_told_and_all_
     simulate(story)
 
 
-def test_an_own_operation_that_cannot_be_applied_is_named_once_and_left_out_for_a_while() -> None:
+def test_a_failing_owner_operation_is_logged_once_and_quarantined() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -77,7 +77,7 @@ def test_an_own_operation_that_cannot_be_applied_is_named_once_and_left_out_for_
     simulate(story)
 
 
-def test_an_edit_of_a_schedule_whose_past_cannot_be_put_on_record_is_not_done() -> None:
+def test_an_edit_is_not_done_if_its_due_occurrences_cannot_be_recorded() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -110,7 +110,7 @@ def test_a_claim_that_cannot_be_applied_takes_no_slot_from_the_next_run() -> Non
     simulate(story)
 
 
-def test_a_workers_word_that_cannot_be_applied_leaves_the_others_of_its_list_answered() -> None:
+def test_a_failing_report_does_not_affect_the_rest_of_its_batch() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -157,7 +157,7 @@ def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered(
     simulate(story)
 
 
-def test_a_proposal_that_was_not_appended_in_time_is_not_done_and_the_tenure_goes_on() -> None:
+def test_an_expired_proposal_is_not_done_and_ownership_continues() -> None:
     async def story() -> None:
         one = voter(stalled_s=60.0)
         async with running(one):
@@ -172,7 +172,7 @@ def test_a_proposal_that_was_not_appended_in_time_is_not_done_and_the_tenure_goe
     simulate(story)
 
 
-def test_what_was_set_aside_is_forgotten_after_its_time() -> None:
+def test_quarantine_expires() -> None:
     aside = Quarantine()
     assert aside.put(("CloseOp", "r1"), 10.0)
     assert not aside.put(("CloseOp", "r1"), 20.0), "named once"

@@ -25,7 +25,7 @@ def kinds(command: ops.Command) -> list[str]:
     return [type(op).__name__ for op in command.ops]
 
 
-def test_everything_waiting_goes_into_one_command_and_each_caller_gets_its_own_result() -> None:
+def test_queued_operations_share_one_command_and_each_caller_gets_its_result() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -44,7 +44,7 @@ def test_everything_waiting_goes_into_one_command_and_each_caller_gets_its_own_r
     simulate(story)
 
 
-def test_each_due_instant_is_materialised_on_time_once() -> None:
+def test_each_due_occurrence_is_materialised_once_and_on_time() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -74,7 +74,7 @@ def _instants(row: Run | SkipRange) -> list[int]:
     return [row.scheduled_for_ms]
 
 
-def test_urgent_operations_go_before_the_ordinary_and_the_owners_own_come_last() -> None:
+def test_urgent_operations_go_first_and_the_owners_own_go_last() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -103,7 +103,7 @@ EDITS = (
 
 
 @pytest.mark.parametrize("edit", EDITS, ids=lambda edit: type(edit).__name__)
-def test_an_edit_first_puts_on_record_what_is_due_before_it(edit: ops.Op) -> None:
+def test_an_edit_first_records_the_occurrences_due_before_it(edit: ops.Op) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -128,7 +128,7 @@ def test_an_edit_first_puts_on_record_what_is_due_before_it(edit: ops.Op) -> Non
     simulate(story)
 
 
-def test_an_edit_after_a_very_long_gap_waits_until_all_of_it_is_on_record() -> None:
+def test_an_edit_after_a_long_gap_waits_until_catch_up_is_recorded() -> None:
     async def story() -> None:
         log = FakeLog()
         one = voter(log)
@@ -153,7 +153,7 @@ def test_an_edit_after_a_very_long_gap_waits_until_all_of_it_is_on_record() -> N
 
 
 @pytest.mark.parametrize("why", [NotAppliedReason.QUEUE_FULL, NotAppliedReason.STORE_FULL, NotAppliedReason.TOO_LARGE])
-def test_a_command_that_the_node_will_not_take_is_not_done_and_the_owner_goes_on(why: NotAppliedReason) -> None:
+def test_a_command_that_the_node_rejects_is_not_done_and_the_owner_continues(why: NotAppliedReason) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -168,7 +168,7 @@ def test_a_command_that_the_node_will_not_take_is_not_done_and_the_owner_goes_on
     simulate(story)
 
 
-def test_when_another_owner_came_between_nothing_is_done_and_it_starts_over_from_the_barrier() -> None:
+def test_a_superseded_owner_applies_nothing_and_reacquires() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -198,7 +198,7 @@ async def _outcome(one: Voter, spec: schedule_spec.ScheduleSpec) -> OpResult | N
     return result
 
 
-def test_a_lost_reply_is_unknown_and_the_same_key_tells_later() -> None:
+def test_a_lost_reply_is_unknown_and_the_same_key_returns_the_result_later() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -251,7 +251,7 @@ def test_stopping_the_process_answers_every_caller() -> None:
     simulate(story)
 
 
-def test_a_stepped_clock_stops_the_calendar_but_not_the_callers_until_it_was_steady() -> None:
+def test_a_clock_step_pauses_planning_but_not_requests_until_it_is_steady() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -12,7 +12,7 @@ from tests.rigs.fake_node import FakeLog
 from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
-def test_a_claim_without_a_permit_is_fenced_after_15_s_and_given_again() -> None:
+def test_a_claim_without_a_permit_is_fenced_after_15_s_and_reassigned() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -60,7 +60,7 @@ def test_a_silent_worker_is_lost_after_30_s_and_its_late_result_still_counts() -
     simulate(story)
 
 
-def test_a_stalled_owner_does_not_take_its_own_deafness_for_a_workers_death() -> None:
+def test_an_owner_stall_does_not_count_as_worker_silence() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -80,7 +80,7 @@ def test_a_stalled_owner_does_not_take_its_own_deafness_for_a_workers_death() ->
     simulate(story)
 
 
-def test_time_in_which_nothing_could_be_committed_is_nobodys_silence() -> None:
+def test_time_without_commits_does_not_count_as_worker_silence() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -105,7 +105,7 @@ def test_time_in_which_nothing_could_be_committed_is_nobodys_silence() -> None:
     simulate(story)
 
 
-def test_nobody_is_lost_for_silence_in_a_turn_that_leaves_callers_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_worker_is_declared_lost_while_requests_are_queued(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(loop, "MAX_DRAINED", 1)
 
     async def story() -> None:
@@ -157,7 +157,7 @@ def test_at_a_takeover_silence_counts_from_the_takeover() -> None:
     simulate(story)
 
 
-def test_a_new_incarnation_settles_what_the_older_one_left_at_once() -> None:
+def test_a_new_incarnation_resolves_the_old_ones_attempts_at_once() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

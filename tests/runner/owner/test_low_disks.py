@@ -17,13 +17,13 @@ LOW = [PeerStatus(each.name, True, 1, each.disk_id, "voter", low=True) for each 
 
 
 @pytest.mark.parametrize(("others", "room"), [(HEALTHY, True), ([LOW[0], HEALTHY[1]], True), (LOW, False)])
-def test_new_work_needs_room_on_a_majority_of_the_disks(others: list[PeerStatus], room: bool) -> None:
+def test_new_work_needs_disk_space_on_a_majority(others: list[PeerStatus], room: bool) -> None:
     one = voter()
     one.node.others = others
     assert has_disk_space(one.node.status()) is room
 
 
-def test_nothing_new_begins_and_what_makes_room_goes_on_until_there_is_space() -> None:
+def test_low_disk_space_blocks_new_work_but_not_operations_that_free_space() -> None:
     async def story() -> None:
         one = voter()
         one.node.others = HEALTHY

@@ -28,7 +28,7 @@ def together(contacts: list[Contact], attempts: list[Attempt]) -> bool:
     return is_mass_silence(contacts, attempts, served_s=100.0, timing=Timing())
 
 
-def test_two_workers_and_more_than_half_fall_together() -> None:
+def test_mass_silence_needs_at_least_two_workers_and_more_than_half() -> None:
     assert together(heard(a=30, b=30, c=1), at_work("a", "b", "c"))
     assert together(heard(a=30, b=26, c=1), at_work("a", "b")), "their last polls were seconds apart"
     assert not together(heard(a=29, b=29), at_work("a", "b")), "nobody is to be lost yet"
@@ -37,20 +37,20 @@ def test_two_workers_and_more_than_half_fall_together() -> None:
     assert not together(heard(a=30, b=9, c=9), at_work("a", "b", "c")), "between two polls"
 
 
-def test_copies_that_one_worker_invents_move_nobody_and_those_of_a_real_program_do() -> None:
+def test_instances_of_one_credential_cannot_outvote_other_workers() -> None:
     copies = {f"w2/{n:08x}": 30.0 for n in range(40)}
     assert not together(heard(w1=1, w3=1, **copies), at_work(*copies))
     assert together(heard(**copies), at_work(*copies))
     assert together(heard(w1=1, **copies), at_work(*copies)), "a program, and a worker on the owner's own host"
 
 
-def test_who_was_never_heard_did_not_fall_silent() -> None:
+def test_a_worker_that_was_never_seen_does_not_count_as_silent() -> None:
     assert not together([], at_work("a", "b", "c"))
     assert not together(heard(a=30), at_work("a", "b", "c"))
     assert not together(heard(a=30, b=30), at_work("a", "b", "c", "d"))
 
 
-def test_only_workers_with_work_to_lose_are_a_reason_and_those_long_gone_do_not_count() -> None:
+def test_only_recently_silent_workers_with_launched_work_count() -> None:
     assert not together(heard(a=30, b=30, c=1), at_work("c"))
     assert not together(heard(a=30, b=30), at_work("a", "b", state=AttemptState.CLAIMED))
     unresolved = [attempt("r1", worker="a", state=AttemptState.CANCELLING, unresolved=True)]
@@ -68,7 +68,7 @@ def test_only_workers_with_work_to_lose_are_a_reason_and_those_long_gone_do_not_
         ([], False, False),
     ],
 )
-def test_who_could_own_next(others: list[PeerStatus], move: bool, follow: bool) -> None:
+def test_can_transfer_and_has_successor(others: list[PeerStatus], move: bool, follow: bool) -> None:
     async def story() -> None:
         one = voter()
         one.node.others = others
@@ -93,7 +93,7 @@ def reasons(one: Voter) -> set[tuple[str, str | None]]:
     return {(row.state.value, row.reason) for row in one.attempts()}
 
 
-def test_leadership_moves_once_and_the_next_owner_loses_them_after_its_own_30_s() -> None:
+def test_leadership_moves_once_and_the_next_owner_declares_loss_after_30_s() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         one.node.others = two.node.others = HEALTHY
@@ -114,7 +114,7 @@ def test_leadership_moves_once_and_the_next_owner_loses_them_after_its_own_30_s(
     simulate(story)
 
 
-def test_who_is_back_for_the_next_owner_is_not_lost() -> None:
+def test_workers_that_reach_the_next_owner_are_not_lost() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         one.node.others = two.node.others = HEALTHY
@@ -134,7 +134,7 @@ def test_who_is_back_for_the_next_owner_is_not_lost() -> None:
     simulate(story)
 
 
-def test_an_owner_that_leads_again_after_a_move_that_failed_loses_them() -> None:
+def test_an_owner_reelected_after_a_failed_transfer_declares_the_loss() -> None:
     async def story() -> None:
         one = voter()
         one.node.others = HEALTHY
@@ -150,7 +150,7 @@ def test_an_owner_that_leads_again_after_a_move_that_failed_loses_them() -> None
     simulate(story)
 
 
-def test_without_another_voter_or_if_others_are_heard_they_are_lost_at_once() -> None:
+def test_workers_are_lost_without_a_transfer_if_it_is_impossible_or_needless() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

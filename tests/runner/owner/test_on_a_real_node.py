@@ -50,7 +50,7 @@ def opened(data_dir: Path, machine: Checkpoint) -> Node:
     )
 
 
-async def test_a_run_goes_from_its_instant_to_success_and_outlives_the_process(tmp_path: Path) -> None:
+async def test_a_run_goes_from_occurrence_to_success_and_survives_a_restart(tmp_path: Path) -> None:
     create_disk(tmp_path, Identity(CLUSTER_ID, 1, "node1", "d" * 32, {"node1": "d" * 32}))
     for life in (1, 2):
         memory = Checkpoint(CLUSTER_ID)

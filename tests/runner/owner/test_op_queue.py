@@ -27,7 +27,7 @@ def words(ops: list[Op]) -> list[str]:
     return [op.run_id if isinstance(op, CloseOp) else getattr(op, "name", "?") for op in ops]
 
 
-async def test_nothing_queues_unless_open() -> None:
+async def test_a_closed_queue_rejects_operations() -> None:
     inbox = OpQueue()
     with pytest.raises(NotApplied) as refused:
         inbox.put([CloseOp("r1")])
@@ -50,7 +50,7 @@ async def test_a_drain_is_bounded_in_bytes() -> None:
     assert len(inbox.drain(99, 99 * entries[0].size)) == 2
 
 
-async def test_a_list_is_taken_whole_or_not_at_all() -> None:
+async def test_a_list_is_queued_atomically() -> None:
     inbox = opened()
     inbox.put([CloseOp("r")] * (MAX_WAITING - 1))
     with pytest.raises(NotApplied) as refused:
@@ -60,13 +60,13 @@ async def test_a_list_is_taken_whole_or_not_at_all() -> None:
 
 
 @pytest.mark.parametrize("op", [CloseOp("r" * MAX_OP_BYTES), ForgetOperations(before_ms=1 << 70, limit=1)])
-async def test_an_operation_that_no_command_can_hold_is_refused(op: Op) -> None:
+async def test_an_operation_larger_than_a_command_is_rejected(op: Op) -> None:
     with pytest.raises(NotApplied) as refused:
         opened().put([op])
     assert refused.value.why is NotAppliedReason.TOO_LARGE
 
 
-async def test_what_was_put_back_comes_first_again() -> None:
+async def test_requeued_entries_come_first() -> None:
     inbox = opened()
     inbox.put([CloseOp("r1"), CloseOp("r2"), CloseOp("r3")])
     first = inbox.drain(2, 1_000)
@@ -74,7 +74,7 @@ async def test_what_was_put_back_comes_first_again() -> None:
     assert words([entry.op for entry in inbox.drain(9, 1_000)]) == ["r1", "r2", "r3"]
 
 
-async def test_an_entry_whose_caller_went_away_is_never_proposed() -> None:
+async def test_an_entry_whose_caller_was_cancelled_is_never_proposed() -> None:
     inbox = opened()
     async with asyncio.TaskGroup() as group:
         gone = group.create_task(await_results(inbox.put([CloseOp("r1"), CloseOp("r2")])))
@@ -88,7 +88,7 @@ async def test_an_entry_whose_caller_went_away_is_never_proposed() -> None:
     assert stays.result() == (DONE,)
 
 
-async def test_closing_tells_every_caller_that_nothing_was_done() -> None:
+async def test_closing_answers_every_caller_with_not_done() -> None:
     inbox = opened()
     entries = inbox.put([CloseOp("r1"), trigger("t1")])
     inbox.close(NotApplied(NotAppliedReason.NOT_LEADER))

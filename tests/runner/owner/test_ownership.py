@@ -28,7 +28,7 @@ def test_nothing_is_acquired_or_served_without_leadership() -> None:
     simulate(story)
 
 
-def test_a_takeover_fences_the_old_owner_by_epoch_and_forgets_what_was_only_in_memory() -> None:
+def test_a_takeover_fences_the_old_owner_by_epoch_and_drops_in_memory_state() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
@@ -95,7 +95,7 @@ def test_an_owner_stuck_in_one_turn_steps_down_and_an_idle_one_does_not() -> Non
     simulate(story)
 
 
-def test_standing_down_finishes_the_turn_under_way_and_never_owns_again() -> None:
+def test_standing_down_finishes_the_current_turn_and_never_reacquires() -> None:
     async def story() -> None:
         one = voter()
         one.node.others = HEALTHY
@@ -120,7 +120,7 @@ def test_standing_down_finishes_the_turn_under_way_and_never_owns_again() -> Non
     simulate(story)
 
 
-def test_leadership_news_of_a_new_term_starts_a_new_tenure() -> None:
+def test_leadership_in_a_new_term_starts_a_new_epoch() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -132,7 +132,7 @@ def test_leadership_news_of_a_new_term_starts_a_new_tenure() -> None:
     simulate(story)
 
 
-def test_a_node_that_is_closed_underneath_ends_the_runner() -> None:
+def test_a_closed_node_stops_the_runner() -> None:
     async def story() -> None:
         one = voter()
         one.node.ends = True

@@ -50,7 +50,7 @@ async def ask(one: Voter, worker: FakeWorker, kind: str, **lineage: Any) -> obje
 
 
 @pytest.mark.parametrize("kind", ["poll", "permits", "fences", "reports"])
-def test_only_an_owner_of_the_lineage_that_a_ledger_knows_answers_it(kind: str) -> None:
+def test_an_owner_rejects_a_ledger_of_another_cluster_or_later_generation(kind: str) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -70,7 +70,7 @@ def test_only_an_owner_of_the_lineage_that_a_ledger_knows_answers_it(kind: str) 
     simulate(story)
 
 
-def test_a_refused_lineage_is_no_contact_and_is_told_so_in_words() -> None:
+def test_a_rejected_lineage_is_explained_and_does_not_count_as_contact() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -92,7 +92,7 @@ def test_a_refused_lineage_is_no_contact_and_is_told_so_in_words() -> None:
     simulate(story)
 
 
-def test_what_fell_due_up_to_the_restore_is_skipped_and_what_comes_after_runs() -> None:
+def test_occurrences_before_the_restore_are_skipped_and_later_ones_run() -> None:
     async def story() -> None:
         image = voter()
         async with running(image):
@@ -107,7 +107,7 @@ def test_what_fell_due_up_to_the_restore_is_skipped_and_what_comes_after_runs() 
     simulate(story)
 
 
-def test_an_edit_that_comes_first_after_a_restore_loses_no_instant() -> None:
+def test_an_edit_right_after_a_restore_loses_no_occurrence() -> None:
     async def story() -> None:
         image = voter()
         async with running(image):
@@ -119,7 +119,7 @@ def test_an_edit_that_comes_first_after_a_restore_loses_no_instant() -> None:
     simulate(story)
 
 
-def test_the_owner_drives_on_and_the_open_run_waits_for_a_human() -> None:
+def test_the_owner_continues_while_a_restored_run_waits_for_attestation() -> None:
     async def story() -> None:
         image = voter()
         async with running(image):
@@ -145,7 +145,7 @@ def test_the_owner_drives_on_and_the_open_run_waits_for_a_human() -> None:
     simulate(story)
 
 
-def test_a_worker_is_told_to_stop_what_was_cancelled_before_the_restore() -> None:
+def test_a_worker_is_told_to_stop_a_run_cancelled_before_the_restore() -> None:
     async def story() -> None:
         image = voter()
         async with running(image):
@@ -163,7 +163,7 @@ def test_a_worker_is_told_to_stop_what_was_cancelled_before_the_restore() -> Non
     simulate(story)
 
 
-def test_the_agenda_plans_barred_instants_first() -> None:
+def test_catch_up_planning_skips_occurrences_before_the_restore_first() -> None:
     row = schedule(trigger=schedule_spec.Every(10))
     restored = (Cutoff(NOON_MS + 35_000, "restored"),)
     first, reached = plan_catch_up(row, NOON_MS + 60_000, restored)

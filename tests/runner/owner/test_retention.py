@@ -25,7 +25,7 @@ def prunes(commands: list[ops.Command]) -> list[Prune]:
     return [op for command in commands for op in command.ops if isinstance(op, Prune)]
 
 
-def test_old_runs_go_while_new_ones_are_launched_as_ever() -> None:
+def test_old_runs_are_pruned_while_new_ones_launch() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -53,7 +53,7 @@ def runs_of(one: Any) -> str:
     return str(queries.schedules(one.log.db)[0].schedule_id)
 
 
-def test_a_takeover_with_clocks_that_are_not_believed_forgets_nothing() -> None:
+def test_a_takeover_with_untrusted_clocks_prunes_nothing() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -104,7 +104,7 @@ def forget(driver: CheckpointDriver, sweep: RetentionScan, served_s: float) -> l
     return [op.schedule_id for op in prunes]
 
 
-def test_one_look_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_scan_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "MAX_SCANNED", 10)
     monkeypatch.setattr(retention, "MAX_PRUNES", 3)
     monkeypatch.setattr(retention, "MAX_ROWS", 6)
@@ -131,7 +131,7 @@ def test_one_look_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pyt
     assert driver.db.execute("SELECT COUNT(*) FROM runs").fetchone() == (0,)
 
 
-def test_who_had_something_to_forget_has_its_turn_after_a_handful_of_runs() -> None:
+def test_a_recently_pruned_schedule_is_pruned_again_after_a_few_runs() -> None:
     some, none = OpResult("done", detail={"runs": 3}), OpResult("done", detail={"runs": 0, "skips": 0})
     sweep = RetentionScan(60.0)
     grow(sweep, "a", 99)
@@ -153,7 +153,7 @@ def test_who_had_something_to_forget_has_its_turn_after_a_handful_of_runs() -> N
     assert sweep.wait_s(99.0) == 0.0
 
 
-def test_a_thousand_schedules_that_run_each_second_are_kept_up_with() -> None:
+def test_pruning_keeps_up_with_a_thousand_one_second_schedules() -> None:
     """Counted in turns, as the owner takes them: 1,000 runs a second are forgotten with half of the turns to spare."""
     schedules = [f"s{n:04d}" for n in range(1_000)]
     surplus, most, sweep = dict.fromkeys(schedules, 0), 0, RetentionScan(60.0)
@@ -188,7 +188,7 @@ def left_of(one: Voter, done: list[str]) -> list[str]:
 
 
 @pytest.mark.slow
-def test_a_number_of_runs_is_kept_while_more_are_made() -> None:
+def test_keep_bounds_the_retained_runs_under_continuous_load() -> None:
     async def story() -> None:
         one = voter(linger_s=2.0)
         async with running(one):
@@ -203,7 +203,7 @@ def test_a_number_of_runs_is_kept_while_more_are_made() -> None:
 
 
 @pytest.mark.slow
-def test_a_run_is_there_for_a_minute_after_its_end_however_few_are_kept() -> None:
+def test_a_finished_run_stays_for_a_minute_regardless_of_keep() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -215,7 +215,7 @@ def test_a_run_is_there_for_a_minute_after_its_end_however_few_are_kept() -> Non
 
 
 @pytest.mark.slow
-def test_a_number_that_was_lowered_is_reached_in_one_go() -> None:
+def test_lowering_keep_prunes_the_excess_promptly() -> None:
     async def story() -> None:
         one = voter(linger_s=2.0)
         async with running(one):
@@ -231,7 +231,7 @@ def test_a_number_that_was_lowered_is_reached_in_one_go() -> None:
     simulate(story)
 
 
-def test_deleted_schedules_are_swept_too() -> None:
+def test_deleted_schedules_are_pruned_too() -> None:
     driver = full_checkpoint(1, 1)
     driver.do(Delete(driver.operation(), "demo", "s000"))
     later_ms = 31 * DAY_MS

@@ -25,7 +25,7 @@ def next_life(worker: FakeWorker, *, observable: bool = True) -> FakeWorker:
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_run_is_active_again_once_its_worker_is_back_and_sees_it(*, restarted: bool) -> None:
+def test_a_run_is_active_again_once_its_worker_returns_and_observes_it(*, restarted: bool) -> None:
     """It was cut off, stood still, or was killed and started again."""
 
     async def story() -> None:
@@ -45,7 +45,7 @@ def test_a_run_is_active_again_once_its_worker_is_back_and_sees_it(*, restarted:
     simulate(story)
 
 
-def test_a_run_stays_unknown_whose_returned_worker_does_not_see_it() -> None:
+def test_a_run_stays_unknown_if_its_returned_worker_cannot_observe_it() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -57,7 +57,7 @@ def test_a_run_stays_unknown_whose_returned_worker_does_not_see_it() -> None:
     simulate(story)
 
 
-def test_a_worker_that_took_up_what_was_handed_over_and_dies_is_given_up_by_the_next_owner_too() -> None:
+def test_a_worker_that_dies_after_reattaching_is_lost_under_the_next_owner() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
@@ -77,7 +77,7 @@ def test_a_worker_that_took_up_what_was_handed_over_and_dies_is_given_up_by_the_
     simulate(story)
 
 
-def test_a_stop_that_waited_for_a_handed_over_worker_still_has_its_time_after_that_is_back() -> None:
+def test_a_stop_deadline_restarts_when_a_handed_over_worker_returns() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -12,7 +12,7 @@ QUARTER, MONTH = (TaskForm("close", (Parameter(name),)) for name in ("quarter", 
 CALL = TaskTarget("close", {"month": "last"})
 
 
-def test_a_run_waits_for_the_new_copy_while_the_old_one_is_idle() -> None:
+def test_a_run_waits_for_the_new_instance_while_the_old_one_is_idle() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -31,7 +31,7 @@ def test_a_run_waits_for_the_new_copy_while_the_old_one_is_idle() -> None:
     simulate(story)
 
 
-def test_where_none_comes_the_catch_up_window_ends_the_waiting() -> None:
+def test_the_catch_up_window_limits_the_wait_for_a_compatible_worker() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

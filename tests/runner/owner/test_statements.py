@@ -14,7 +14,7 @@ async def attest(one: Voter, key: str) -> OpResult:
     return await one.runner.submit(AttestOp(operation(key), row.run_id, 1, "Rita", "gone", "OPS-7", row.revision))
 
 
-def test_a_worker_that_is_heard_at_its_work_stands_against_a_statement_whoever_owns() -> None:
+def test_a_worker_that_lists_the_job_blocks_attestation_under_any_owner() -> None:
     async def story() -> None:
         log = FakeLog()
         one, two = voter(log), voter(log, name="node2")
@@ -47,7 +47,7 @@ def test_a_worker_that_is_heard_at_its_work_stands_against_a_statement_whoever_o
     simulate(story)
 
 
-def test_a_new_owner_believes_a_statement_once_a_living_worker_would_have_been_heard() -> None:
+def test_a_new_owner_accepts_attestation_only_after_the_contact_timeout() -> None:
     async def story() -> None:
         log = FakeLog()
         one, two = voter(log), voter(log, name="node2")

@@ -4,14 +4,14 @@ from fencepost.runner.owner.ticker import Ticker, wait_s
 from tests.rigs.clock import VirtualClock, simulate
 
 
-def test_the_wait_ends_at_the_aim_and_never_later_than_a_pulse() -> None:
+def test_the_wait_ends_at_the_target_time_or_after_one_pulse() -> None:
     assert wait_s(None, 50.0, 1.0) == 1.0
     assert wait_s(50.25, 50.0, 1.0) == 0.25
     assert wait_s(90.0, 50.0, 1.0) == 1.0
     assert wait_s(49.0, 50.0, 1.0) == 0.0
 
 
-def test_it_beats_every_pulse_and_at_an_aim_even_one_set_while_it_waits() -> None:
+def test_the_ticker_fires_every_pulse_and_at_requested_times() -> None:
     async def story() -> None:
         clock = VirtualClock(0)
         ticker = Ticker(clock=clock, pulse_s=1.0)

@@ -40,7 +40,7 @@ def at(mono_s: float, *offsets_ms: int) -> tuple[float, list[int]]:
     return mono_s, [T0 + round(mono_s * 1000) + offset for offset in offsets_ms]
 
 
-def test_peers_clocks_are_advanced_and_old_ones_do_not_count() -> None:
+def test_peer_clocks_are_extrapolated_and_stale_ones_ignored() -> None:
     peers = [PeerClock("b", 5_000, 99.0), PeerClock("c", 9_000, 97.9), PeerClock("d", 4_000, 98.0)]
     assert fresh_clocks(6_500, peers, mono_s=100.0, max_age_s=2.0) == (6_000, 6_000, 6_500)
 
@@ -62,21 +62,21 @@ def test_one_wild_clock_of_three_moves_nothing() -> None:
     assert [(one.stepped, one.now_ms - T0) for one in looks(rows)] == [(False, 10), (False, 1_010), (False, 2_010)]
 
 
-def test_a_step_stops_and_now_runs_on_by_the_monotonic_clock() -> None:
+def test_after_a_step_now_advances_by_the_monotonic_clock() -> None:
     for step_ms in (3_600_000, -3_600_000):
         _, stepped = looks([at(0.0, 0, 0, 0), at(1.0, step_ms, step_ms, step_ms)])
         assert stepped.stepped
         assert stepped.now_ms == T0 + 1_000
 
 
-def test_after_ten_seconds_of_agreement_the_step_is_believed() -> None:
+def test_a_step_is_trusted_after_ten_seconds_of_agreement() -> None:
     far = 3_600_000
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, far, far + 4_000) for s in range(1, 13))])
     assert [one.stepped for one in found] == [False] + [True] * 10 + [False] * 2
     assert found[-1].now_ms == T0 + 12_000 + far
 
 
-def test_disagreement_starts_the_ten_seconds_anew() -> None:
+def test_disagreement_restarts_the_ten_seconds() -> None:
     far = 3_600_000
     rows = [at(0.0, 0, 0, 0), *(at(float(s), far, far, far) for s in range(1, 9))]
     rows += [at(9.0, far, far + 6_000, far - 6_000), *(at(float(s), far, far, far) for s in range(10, 21))]
@@ -84,7 +84,7 @@ def test_disagreement_starts_the_ten_seconds_anew() -> None:
     assert [one.stepped for one in found[1:]] == [True] * 19 + [False]
 
 
-def test_without_a_majority_that_agrees_nothing_is_believed() -> None:
+def test_a_step_is_not_trusted_without_an_agreeing_majority() -> None:
     far = -3_600_000
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, 0) for s in range(1, 60))])
     assert all(one.stepped for one in found[1:])
@@ -111,14 +111,14 @@ def test_a_clock_behind_the_checkpoint_at_the_takeover_is_a_step_and_one_ahead_i
     assert not ahead.stepped
 
 
-def test_now_stands_still_after_a_believed_step_back_until_the_clocks_reach_it() -> None:
+def test_now_holds_after_a_trusted_backward_step_until_the_clocks_catch_up() -> None:
     far = -3_600_000
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, far, far) for s in range(1, 15))])
     assert not found[-1].stepped
     assert found[-1].now_ms == found[-2].now_ms == T0 + 10_000
 
 
-def test_what_an_operator_is_told_of_a_step_back() -> None:
+def test_clock_state_during_a_backward_step() -> None:
     assert clock_state_of(None, TIMING) is ClockState.OK
     far = -20_000
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, far, far) for s in range(1, 40))])
@@ -126,7 +126,7 @@ def test_what_an_operator_is_told_of_a_step_back() -> None:
     assert told == ["ok", *["clock_stepped"] * 10, *["clock_behind"] * 14, *["ok"] * 15]
 
 
-def test_a_suspend_is_no_step() -> None:
+def test_a_suspend_is_not_a_step() -> None:
     first, second = looks([at(0.0, 0, 0, 0), at(7_200.0, 0, 0, 0)])
     assert not first.stepped
     assert not second.stepped
@@ -136,7 +136,7 @@ def test_a_suspend_is_no_step() -> None:
 DAY_MS = 86_400_000
 
 
-def test_a_leap_ahead_is_believed_by_no_machine_and_forgotten_once_it_heals() -> None:
+def test_a_large_forward_leap_is_never_trusted_and_clears_when_reverted() -> None:
     far = 35 * DAY_MS
     wrong = [at(float(s), far, far, 0) for s in range(1, 4_000)]
     found = looks([at(0.0, 0, 0, 0), *wrong, *(at(float(s), 0, 0, 0) for s in range(4_000, 4_011))])
@@ -145,7 +145,7 @@ def test_a_leap_ahead_is_believed_by_no_machine_and_forgotten_once_it_heals() ->
     assert not found[-1].stepped
 
 
-def test_a_person_may_say_that_a_leap_is_true() -> None:
+def test_an_operator_can_accept_a_leap() -> None:
     far = 60 * 3_600_000
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, far, far) for s in range(1, 90))])
     now = at(90.0, far, far, far)
@@ -161,7 +161,7 @@ def test_a_person_may_say_that_a_leap_is_true() -> None:
     assert (after.stepped, after.now_ms) == (False, T0 + 90_000 + far)
 
 
-def test_clocks_that_were_behind_for_hours_are_believed_when_they_are_right_again() -> None:
+def test_clocks_that_were_hours_behind_are_trusted_once_corrected() -> None:
     back = -DAY_MS
     behind = [at(float(s), back, back, back) for s in range(1, 3 * 3_600, 10)]
     found = looks([at(0.0, 0, 0, 0), *behind, *(at(10_800.0 + s, 0, 0, 0) for s in range(11))])
@@ -178,19 +178,17 @@ def test_clocks_that_were_behind_for_hours_are_believed_when_they_are_right_agai
         (35 * DAY_MS, 35 * DAY_MS, True),  # it was started with such a clock: nobody was away for so long, as a rule
     ],
 )
-def test_a_takeover_tells_clocks_that_leapt_from_a_cluster_that_was_down(
-    gap_ms: int, unset_ms: int, stepped: bool
-) -> None:
+def test_a_takeover_distinguishes_a_clock_leap_from_cluster_downtime(gap_ms: int, unset_ms: int, stepped: bool) -> None:
     (found,) = looks([at(0.0, gap_ms, gap_ms, gap_ms)], unset_ms=T0 + unset_ms)
     assert (found.stepped, found.now_ms) == (stepped, T0 if stepped else T0 + gap_ms)
 
 
-def test_a_machine_of_ones_own_may_be_off_for_a_long_holiday() -> None:
+def test_a_single_voter_trusts_its_clock_after_long_downtime() -> None:
     gap_ms = 35 * DAY_MS
     (found,) = looks([at(0.0, gap_ms)], voters=1, unset_ms=T0 + gap_ms)
     assert (found.stepped, found.now_ms) == (False, T0 + gap_ms)
 
 
-def test_the_first_owner_of_a_cluster_believes_its_clocks() -> None:
+def test_the_first_owner_of_a_cluster_trusts_its_clocks() -> None:
     (found,) = looks([at(0.0, 0, 0, 0)], committed_ms=0)
     assert (found.stepped, found.now_ms) == (False, T0)

@@ -45,7 +45,7 @@ def test_an_owner_proposes_under_the_clusters_version_until_that_is_raised() -> 
     simulate(story)
 
 
-def test_what_not_every_voter_knows_is_refused_with_the_reason_and_all_else_is_done() -> None:
+def test_operations_of_a_newer_version_are_rejected_until_the_upgrade() -> None:
     async def story() -> None:
         one = voter()
         one.node.cluster_version = ops.VERSION - 1
@@ -61,13 +61,13 @@ def test_what_not_every_voter_knows_is_refused_with_the_reason_and_all_else_is_d
     simulate(story)
 
 
-def test_what_a_later_version_brought_counts_wherever_it_stands() -> None:
+def test_required_version_finds_nested_new_types() -> None:
     known, later = tick(), spec("later", schedule_spec.AnyOf((schedule_spec.Every(1), schedule_spec.At((1,)))))
     assert versions.required_version(Apply(operation("a1"), (), (known,))) == versions.FIRST_VERSION
     assert versions.required_version(Apply(operation("a2"), (), (known, later))) == LATER
 
 
-def test_a_field_counts_where_it_is_set() -> None:
+def test_a_new_field_raises_the_required_version_only_when_set() -> None:
     assert versions.required_version(Later("a")) == versions.FIRST_VERSION
     assert versions.required_version((Later("a"), Later("a", nice=0))) == LATER
     assert msgspec.json.encode(Later("a")) == b'{"name":"a"}', "and leaves no trace where it is not"

@@ -19,7 +19,7 @@ async def stopped(one: Voter) -> float:
     return elapsed_s() - begun_s
 
 
-def test_with_a_successor_leadership_moves_at_once_whatever_runs() -> None:
+def test_with_a_successor_leadership_moves_at_once_despite_running_jobs() -> None:
     async def story() -> None:
         one = voter()
         one.node.others = HEALTHY
@@ -35,7 +35,7 @@ def test_with_a_successor_leadership_moves_at_once_whatever_runs() -> None:
     simulate(story)
 
 
-def test_without_one_reports_are_taken_to_the_last_and_nothing_new_begins() -> None:
+def test_without_a_successor_reports_are_accepted_and_nothing_new_starts() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -67,7 +67,7 @@ def test_without_one_reports_are_taken_to_the_last_and_nothing_new_begins() -> N
     simulate(story)
 
 
-def test_a_claim_made_before_may_still_be_permitted_and_a_cancel_comes_to_its_end() -> None:
+def test_earlier_claims_are_still_permitted_and_cancels_complete() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -93,7 +93,7 @@ def test_a_claim_made_before_may_still_be_permitted_and_a_cancel_comes_to_its_en
     simulate(story)
 
 
-def test_it_waits_30_s_at_most_and_no_longer_once_a_successor_is_there_or_leadership_is_lost() -> None:
+def test_the_wait_ends_after_30_s_with_a_successor_or_on_lost_leadership() -> None:
     async def story() -> None:
         for after_s, ending in ((30.0, None), (7.0, "successor"), (3.0, "deposed")):
             one = voter()
@@ -137,7 +137,7 @@ def test_a_claim_that_was_committed_in_the_last_turn_is_waited_for() -> None:
     simulate(story)
 
 
-def test_what_was_handed_over_is_not_waited_for() -> None:
+def test_handed_over_attempts_are_not_waited_for() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -31,31 +31,31 @@ def all_due(row: Schedule, now_ms: int, *bars: Cutoff) -> tuple[list[int], list[
     return runs, ranges
 
 
-def test_after_a_downtime_every_instant_is_delivered_in_order() -> None:
+def test_every_occurrence_is_delivered_in_order_after_downtime() -> None:
     runs, ranges = all_due(hook(), NOON_MS + HOUR_MS)
     assert runs == [NOON_MS + n * 1_000 for n in range(1, 3_601)]
     assert ranges == []
 
 
-def test_what_is_later_than_its_deadline_is_missed_as_one_range() -> None:
+def test_occurrences_past_their_deadline_are_missed_as_one_range() -> None:
     runs, ranges = all_due(hook(3_600), NOON_MS + 2 * DAY_MS)
     assert runs == [NOON_MS + n * HOUR_MS for n in range(24, 49)], "exactly as late still is sent"
     assert ranges == [(23, "missed_window")]
 
 
-def test_a_deadline_of_its_own_counts() -> None:
+def test_a_custom_deadline_applies() -> None:
     runs, ranges = all_due(hook(60, deadline_s=600), NOON_MS + HOUR_MS)
     assert (len(runs), ranges) == (11, [(49, "missed_window")])
 
 
-def test_what_is_excluded_is_not_delivered() -> None:
+def test_excluded_occurrences_are_not_delivered() -> None:
     spec = replace(webhook("s1"), trigger=Cron("0 * * * *"), exclude=("sun 14:00-16:00",))
     runs, ranges = all_due(replace(schedule("s1"), spec=spec), NOON_MS + 6 * HOUR_MS)
     assert runs == [NOON_MS + n * HOUR_MS for n in (1, 4, 5, 6)]
     assert ranges == [(2, "excluded")]
 
 
-def test_a_restore_bars_no_delivery_and_its_deadline_counts_from_there() -> None:
+def test_a_restore_skips_no_delivery_and_restarts_its_deadline() -> None:
     restored_ms = NOON_MS + 10 * DAY_MS
     runs, ranges = all_due(hook(86_400), restored_ms + HOUR_MS, Cutoff(restored_ms, "restored"))
     assert runs == [NOON_MS + n * DAY_MS for n in range(1, 11)]

@@ -22,7 +22,7 @@ def fire_times(*rows: Schedule) -> dict[str, NextFireTime]:
     return {row.schedule_id: next_fire_time_of(row) for row in rows if row.enabled}
 
 
-def test_only_schedules_whose_instant_was_reached_are_due_the_longest_due_first() -> None:
+def test_only_due_schedules_are_planned_and_the_most_overdue_first() -> None:
     rows = [
         schedule("s1", Every(2)),
         schedule("s2", Every(1)),
@@ -56,7 +56,7 @@ def test_many_schedules_that_were_down_for_long_are_planned_over_several_turns()
     assert len(found) == 20, "an interval's instants are counted without walking them"
 
 
-def test_a_zone_that_is_gone_stops_one_schedule_and_says_so() -> None:
+def test_a_missing_time_zone_stops_one_schedule_and_is_reported() -> None:
     row = schedule("s1", Cron("* * * * *"))
     bad = schedule("s2", Cron("* * * * *"), timezone="Mars/Base")
     aimed = fire_times(row, bad)
@@ -66,7 +66,7 @@ def test_a_zone_that_is_gone_stops_one_schedule_and_says_so() -> None:
     assert plan_catch_up(bad, NOON_MS + MINUTE_MS) == ([], True)
 
 
-def test_before_an_edit_everything_due_is_put_on_record() -> None:
+def test_all_due_occurrences_are_recorded_before_an_edit() -> None:
     ops, reached = plan_catch_up(schedule(trigger=Every(1)), NOON_MS + 3 * HOUR_MS)
     assert reached
     assert [op.until_ms for op in ops] == [NOON_MS + 3 * HOUR_MS]
@@ -78,7 +78,7 @@ def test_an_edit_of_a_disabled_or_up_to_date_schedule_needs_nothing_before_it() 
     assert plan_catch_up(schedule(), NOON_MS + 999) == ([], True)
 
 
-def test_a_long_catch_up_is_chained_and_says_when_it_did_not_reach_now() -> None:
+def test_a_long_catch_up_is_chained_and_reports_when_incomplete() -> None:
     row = schedule(trigger=WALKED)
     few, reached = plan_catch_up(row, NOON_MS + (MAX_COUNTED + 100) * MINUTE_MS)
     assert reached

@@ -45,7 +45,7 @@ def later(log: FakeLog, at_ms: int) -> Voter:
     return found
 
 
-def test_c17a_a_change_of_zone_fires_nothing_and_the_next_instant_is_the_new_zones() -> None:
+def test_c17a_a_zone_change_fires_nothing_and_the_next_occurrence_uses_the_new_zone() -> None:
     """Daily at 12:05 in UTC; at 12:00 it becomes 12:05 in Ho Chi Minh City (+07), which was at 05:05Z today."""
 
     async def story() -> None:
@@ -65,7 +65,7 @@ def test_c17a_a_change_of_zone_fires_nothing_and_the_next_instant_is_the_new_zon
     simulate(story)
 
 
-def test_c17b_other_zone_data_moves_what_is_to_come_and_repeats_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_c17b_new_tzdata_moves_future_occurrences_and_repeats_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Daily at 14:01 in Berlin, which is 12:01Z; then Berlin has no summer time any more, and it is 13:01Z."""
 
     async def story() -> None:
@@ -85,7 +85,7 @@ def test_c17b_other_zone_data_moves_what_is_to_come_and_repeats_nothing(monkeypa
     simulate(story)
 
 
-def test_c17c_what_is_committed_is_never_worked_out_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_c17c_committed_occurrences_are_never_recomputed(monkeypatch: pytest.MonkeyPatch) -> None:
     log = FakeLog()
 
     async def story() -> None:
@@ -113,7 +113,7 @@ def test_c17c_what_is_committed_is_never_worked_out_again(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize(("policy", "minutes"), [("all", [1, 2, 3, 4]), ("latest", [4]), ("none", [])])
-def test_c21_after_a_downtime_as_many_run_as_the_policy_says(
+def test_c21_runs_after_downtime_follow_the_catch_up_policy(
     policy: Literal["all", "latest", "none"], minutes: list[int]
 ) -> None:
     """Minutely until 12:04, down from 12:00:30 to 12:05:30."""
@@ -166,7 +166,7 @@ def test_c26_jitter_makes_neither_more_nor_fewer_runs() -> None:
     assert len({start_ms - at_ms for at_ms, start_ms in found}) > 900, "each has a delay of its own"
 
 
-def test_c28_jitter_does_not_add_up_and_is_each_schedules_own_whoever_leads() -> None:
+def test_c28_jitter_does_not_accumulate_and_is_per_schedule_under_any_leader() -> None:
     one, again, other = (
         starts_of(jittered(name, schedule_spec.Every(60), 20_000), 1_000, MINUTE_MS, leaders)
         for name, leaders in (("s1", 4), ("s1", 1), ("s2", 4))

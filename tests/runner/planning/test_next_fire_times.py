@@ -40,7 +40,7 @@ def looks(monkeypatch: pytest.MonkeyPatch) -> list[None]:
     return looked
 
 
-def test_an_aim_is_reckoned_again_only_when_definition_or_watermark_moved(looks: list[None]) -> None:
+def test_a_fire_time_is_recomputed_only_when_definition_or_watermark_changes(looks: list[None]) -> None:
     fire_times = NextFireTimes()
     fire_times.queue_all({"s1": "demo"})
     assert not fire_times.complete
@@ -58,7 +58,7 @@ def test_an_aim_is_reckoned_again_only_when_definition_or_watermark_moved(looks:
     assert (fire_times.known, fire_times.complete) == ({}, True)
 
 
-def test_a_turn_reads_those_due_longest_and_the_first_in_line() -> None:
+def test_a_turn_reads_the_most_overdue_and_the_next_queued_schedules() -> None:
     rows = [schedule(f"s{n:04}", Every(1 + n)) for n in range(MAX_DUE + 10)]
     fire_times = NextFireTimes()
     fire_times.queue_all({row.schedule_id: "demo" for row in rows})
@@ -78,7 +78,7 @@ def _batches(rows: list[Schedule]) -> list[tuple[Schedule, ...]]:
     return [tuple(rows[at : at + MAX_COMPUTED]) for at in range(0, len(rows), MAX_COMPUTED)]
 
 
-def test_a_pulse_touches_what_is_due_however_many_schedules_there_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_pulse_touches_only_due_schedules(monkeypatch: pytest.MonkeyPatch) -> None:
     touched: list[object] = []
 
     def counted(heap: list[object]) -> object:
@@ -98,7 +98,7 @@ def test_a_pulse_touches_what_is_due_however_many_schedules_there_are(monkeypatc
         assert len(touched) == 3
 
 
-def test_however_many_are_set_aside_the_others_are_read() -> None:
+def test_quarantined_schedules_do_not_hide_the_others() -> None:
     rows = [schedule(f"s{n:04}", Every(1)) for n in range(MAX_DUE)] + [schedule("late", Every(9))]
     fire_times = NextFireTimes()
     for row in rows:
@@ -110,12 +110,12 @@ def test_however_many_are_set_aside_the_others_are_read() -> None:
     assert len(fire_times.schedules_to_read(now_ms)) == MAX_DUE, "they are due still"
 
 
-def test_a_plan_is_known_by_its_schedule_before_and_after_it_is_drafted() -> None:
+def test_a_plans_quarantine_key_is_its_schedules_plan_key() -> None:
     plan = Materialise("s1", schedule_revision=5, after_ms=1, until_ms=2, missed=(), due=())
     assert quarantine_key(plan) == plan_key("s1")
 
 
-def test_what_is_outdated_does_not_pile_up() -> None:
+def test_stale_heap_entries_are_bounded() -> None:
     fire_times = NextFireTimes()
     for n in range(5_000):
         fire_times.invalidate(["s1"])
@@ -124,7 +124,7 @@ def test_what_is_outdated_does_not_pile_up() -> None:
     assert fire_times.schedules_to_read(NOON_MS + 7_200_000) == ("s1",)
 
 
-def test_no_call_reckons_more_than_its_share(looks: list[None]) -> None:
+def test_each_compute_call_is_bounded(looks: list[None]) -> None:
     rows = [schedule(f"s{n}", RARE) for n in range(3 * MAX_COMPUTED)]
     fire_times = NextFireTimes()
     fire_times.queue_all({row.schedule_id: "demo" for row in rows})
@@ -135,7 +135,7 @@ def test_no_call_reckons_more_than_its_share(looks: list[None]) -> None:
     assert fire_times.complete
 
 
-def test_a_zone_that_is_gone_is_told_once() -> None:
+def test_a_missing_time_zone_is_reported_once() -> None:
     bad = schedule("s2", Cron("* * * * *"), timezone="Mars/Base")
     fire_times = NextFireTimes()
     fire_times.queue_all({"s2": "demo"})
@@ -176,7 +176,7 @@ def rare_schedules() -> list[schedule_spec.ScheduleSpec]:
 
 
 @pytest.mark.slow
-def test_a_new_owner_of_a_thousand_rare_schedules_reckons_in_slices_and_serves_meanwhile(looks: list[None]) -> None:
+def test_a_new_owner_computes_fire_times_in_slices_while_serving(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()
         await grown(log, *rare_schedules()[1:], tick("tick"))
@@ -205,7 +205,7 @@ def test_a_new_owner_of_a_thousand_rare_schedules_reckons_in_slices_and_serves_m
     simulate(story)
 
 
-def test_between_two_slices_everything_else_of_the_process_runs(looks: list[None]) -> None:
+def test_the_event_loop_runs_between_slices(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()
         await grown(log, *rare_schedules())
@@ -228,7 +228,7 @@ def test_between_two_slices_everything_else_of_the_process_runs(looks: list[None
 
 
 @pytest.mark.slow
-def test_an_instant_that_falls_due_while_aims_are_unknown_is_not_missed(looks: list[None]) -> None:
+def test_an_occurrence_due_before_fire_times_are_computed_is_not_missed(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()
         names = [f"t{n:04}" for n in range(400)]
@@ -245,7 +245,7 @@ def test_an_instant_that_falls_due_while_aims_are_unknown_is_not_missed(looks: l
     simulate(story)
 
 
-def test_an_edit_of_many_schedules_after_a_takeover_waits_until_their_instants_are_known(looks: list[None]) -> None:
+def test_a_bulk_edit_after_a_takeover_waits_for_fire_times(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()
         names = [f"t{n:04}" for n in range(300)]
@@ -267,7 +267,7 @@ def test_an_edit_of_many_schedules_after_a_takeover_waits_until_their_instants_a
     simulate(story)
 
 
-def test_no_commit_of_a_plan_makes_anything_be_reckoned_again(looks: list[None]) -> None:
+def test_committing_a_plan_causes_no_recomputation(looks: list[None]) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):

@@ -64,7 +64,7 @@ def test_c29_created_late_within_its_window_it_runs_once(late_ms: int) -> None:
     simulate(story)
 
 
-def test_c29_in_a_union_it_runs_late_and_what_recurs_beside_it_does_not() -> None:
+def test_c29_a_late_one_shot_in_a_union_runs_but_its_recurring_trigger_does_not() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -82,7 +82,7 @@ def test_c29_in_a_union_it_runs_late_and_what_recurs_beside_it_does_not() -> Non
 
 
 @pytest.mark.parametrize("late_ms", [WINDOW_MS + 1_000, 24 * WINDOW_MS])
-def test_c29_created_later_than_its_window_it_is_refused_and_nothing_of_it_waits(late_ms: int) -> None:
+def test_c29_a_one_shot_created_after_its_window_is_rejected(late_ms: int) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -129,7 +129,7 @@ ENDINGS = (
 
 @pytest.mark.parametrize(("at_ms", "end"), ENDINGS)
 @pytest.mark.slow
-def test_c29_after_its_end_nothing_brings_it_back(at_ms: int, end: Callable[[Voter], Awaitable[str]]) -> None:
+def test_c29_a_finished_one_shot_never_runs_again(at_ms: int, end: Callable[[Voter], Awaitable[str]]) -> None:
     """Three restarts, a change of owners, a snapshot, the same definition again, and an edit of anything else."""
     definition = once(at_ms)
 
@@ -170,7 +170,7 @@ def test_c29_after_its_end_nothing_brings_it_back(at_ms: int, end: Callable[[Vot
     simulate(story)
 
 
-def test_c29_missed_while_everything_was_down_it_is_on_record_and_stays_missed() -> None:
+def test_c29_a_one_shot_missed_in_downtime_is_recorded_and_stays_missed() -> None:
     async def story() -> None:
         log = FakeLog()
         async with running(one := voter(log)):
@@ -185,7 +185,7 @@ def test_c29_missed_while_everything_was_down_it_is_on_record_and_stays_missed()
     simulate(story)
 
 
-def test_c29_editing_it_to_a_later_instant_arms_it_once_more() -> None:
+def test_c29_editing_a_one_shot_to_a_later_time_rearms_it() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -208,7 +208,7 @@ def test_c29_editing_it_to_a_later_instant_arms_it_once_more() -> None:
     simulate(story)
 
 
-def test_c29_moved_before_it_came_it_runs_at_the_new_instant_only() -> None:
+def test_c29_a_one_shot_moved_before_it_is_due_runs_only_at_the_new_time() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -239,7 +239,7 @@ def test_c29_a_schedule_that_becomes_a_one_shot_runs_nothing_it_has_planned_alre
     simulate(story)
 
 
-def test_c29_deleted_and_applied_again_it_runs_only_if_it_never_came() -> None:
+def test_c29_a_deleted_and_reapplied_one_shot_runs_only_if_it_was_never_due() -> None:
     async def story() -> None:
         one = voter()
         delete = Delete(operation("d1"), "demo", "once")
@@ -262,7 +262,7 @@ def test_c29_deleted_and_applied_again_it_runs_only_if_it_never_came() -> None:
     simulate(story)
 
 
-def test_c29_what_a_restore_has_given_up_never_comes() -> None:
+def test_c29_a_one_shot_skipped_by_a_restore_never_runs() -> None:
     """Whether it ran in the old lineage, after the image was taken, nobody knows."""
 
     async def story() -> None:

@@ -86,7 +86,7 @@ class AtWork(FakeWorker):
         self.drop(claim)
 
 
-def test_c24_skip_runs_what_finds_the_slot_free_and_records_the_rest() -> None:
+def test_c24_skip_runs_when_the_slot_is_free_and_records_the_rest() -> None:
     async def story(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY))
         await AtWork(one).until(7.5 * 60)
@@ -111,7 +111,7 @@ def test_c24_cancel_previous_starts_only_after_the_stop_is_confirmed() -> None:
     story_of(story)
 
 
-def test_c24_cancel_previous_waits_for_a_stop_that_nobody_confirms() -> None:
+def test_c24_cancel_previous_waits_for_an_unconfirmed_stop() -> None:
     """What waits is displaced by what comes after it; nothing starts beside work that may be alive."""
 
     async def story(one: Voter) -> None:
@@ -137,7 +137,7 @@ def assert_one_after_the_other(worker: AtWork, minutes: list[int]) -> None:
 
 
 @pytest.mark.slow
-def test_c24_queue_one_keeps_the_one_that_waits_and_skips_what_comes_after_it() -> None:
+def test_c24_queue_one_keeps_the_waiting_run_and_skips_later_ones() -> None:
     async def story(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="queue_one"))
         worker = AtWork(one)
@@ -151,7 +151,7 @@ def test_c24_queue_one_keeps_the_one_that_waits_and_skips_what_comes_after_it() 
 
 
 @pytest.mark.slow
-def test_c24_queue_all_lets_so_many_wait_and_counts_what_is_too_many() -> None:
+def test_c24_queue_all_queues_up_to_its_limit_and_counts_the_overflow() -> None:
     async def story(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="queue_all", queue_limit=2))
         worker = AtWork(one)
@@ -167,7 +167,7 @@ def test_c24_queue_all_lets_so_many_wait_and_counts_what_is_too_many() -> None:
 
 @pytest.mark.parametrize(("limit", "skipped"), [(10, []), (2, [3, 6])])
 @pytest.mark.slow
-def test_c24_allow_runs_all_side_by_side_as_far_as_its_limit_goes(limit: int, skipped: list[int]) -> None:
+def test_c24_allow_runs_concurrently_up_to_its_limit(limit: int, skipped: list[int]) -> None:
     async def story(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="allow", max_concurrent=limit))
         worker = AtWork(one)
@@ -181,7 +181,7 @@ def test_c24_allow_runs_all_side_by_side_as_far_as_its_limit_goes(limit: int, sk
     story_of(story)
 
 
-def test_c24_what_waits_longer_than_its_window_is_missed() -> None:
+def test_c24_a_run_that_waits_past_its_window_is_missed() -> None:
     async def story(one: Voter) -> None:
         catch_up = schedule_spec.CatchUp(window_s=70)
         await one.apply(spec(trigger=MINUTELY, overlap="queue_one", catch_up=catch_up))
@@ -194,7 +194,7 @@ def test_c24_what_waits_longer_than_its_window_is_missed() -> None:
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
 @pytest.mark.slow
-def test_c24_what_is_caught_up_runs_one_after_the_other_whatever_the_policy(overlap: Any) -> None:
+def test_c24_caught_up_runs_are_serial_under_any_policy(overlap: Any) -> None:
     """Down from before minute 1 to after minute 4; all four run, oldest first, and none beside another."""
 
     async def whole() -> None:
@@ -243,7 +243,7 @@ async def _restored(one: Voter) -> None:
 
 @pytest.mark.parametrize("change", [_edited, _applied_anew, _resumed, _restored])
 @pytest.mark.slow
-def test_c19_an_instant_counts_only_if_it_is_later_than_what_planned_it(
+def test_c19_an_occurrence_runs_only_if_it_is_later_than_the_change_that_planned_it(
     change: Callable[[Voter], Awaitable[None]],
 ) -> None:
     """At noon `0 23`; at nine the next morning `0 5`, which lay between: it first runs the morning after."""

@@ -32,7 +32,7 @@ def ran(one: Voter) -> list[int]:
     return [(run.scheduled_for_ms - NOON_MS) // 1000 for run in runs if run.scheduled_for_ms is not None]
 
 
-def test_each_instant_is_on_record_and_none_runs_until_the_shadow_ends() -> None:
+def test_occurrences_are_recorded_but_not_run_until_shadow_mode_ends() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -50,7 +50,7 @@ def test_each_instant_is_on_record_and_none_runs_until_the_shadow_ends() -> None
     simulate(story)
 
 
-def test_what_was_due_while_nobody_owned_belongs_to_the_shadow_too() -> None:
+def test_occurrences_due_without_an_owner_are_shadow_skips_too() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -66,7 +66,7 @@ def test_what_was_due_while_nobody_owned_belongs_to_the_shadow_too() -> None:
     simulate(story)
 
 
-def test_time_in_which_it_was_disabled_is_not_caught_up_as_runs() -> None:
+def test_disabled_time_in_shadow_mode_is_not_caught_up_as_runs() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -80,7 +80,7 @@ def test_time_in_which_it_was_disabled_is_not_caught_up_as_runs() -> None:
     simulate(story)
 
 
-def test_a_trigger_runs_in_the_shadow() -> None:
+def test_a_manual_trigger_runs_in_shadow_mode() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -97,7 +97,7 @@ def test_a_trigger_runs_in_the_shadow() -> None:
 @pytest.mark.parametrize(
     "trigger", [Cron("*/7 * * * *"), Every(420), At((NOON_MS + 1, NOON_MS + HOUR_MS)), AnyOf((Every(60), Every(90)))]
 )
-def test_the_shadow_has_the_instants_that_would_run_and_the_calendar_s_own_skips(trigger: TriggerSpec) -> None:
+def test_shadow_mode_records_would_be_runs_and_keeps_calendar_skips(trigger: TriggerSpec) -> None:
     free = compile_exclusions([parse_exclusion("sun 13:00-14:00")], {})  # the day of `NOON_MS` is a Sunday
     when = Timing(trigger, "UTC", NOON_MS, exclusions=free)
     until_ms = NOON_MS + 3 * HOUR_MS
@@ -107,7 +107,7 @@ def test_the_shadow_has_the_instants_that_would_run_and_the_calendar_s_own_skips
     assert (shadow.due, shadow.until_ms, shadow.next_ms) == ((), until_ms, real.next_ms)
 
 
-def test_a_plan_of_the_shadow_says_when_to_look_again() -> None:
+def test_a_shadow_plan_returns_the_next_fire_time() -> None:
     row = schedule("s1", Every(2))
     row = replace(row, spec=replace(row.spec, shadow=True))
     ((op, fire_time),) = plan_due([row], {"s1": next_fire_time_of(row)}, NOON_MS + 5_000, 10)

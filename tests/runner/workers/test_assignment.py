@@ -51,26 +51,26 @@ def matched(runs: list[Claimable], contacts: list[Contact], **pools: int) -> lis
     return [(one.op.run_id, one.op.worker) for one in found]
 
 
-def test_claims_that_a_poll_could_not_know_of_take_its_slots() -> None:
+def test_claims_newer_than_a_poll_use_its_slots() -> None:
     mine = [attempt("r1", state=AttemptState.CLAIMED), attempt("r2"), attempt("r3", incarnation="i0")]
     assert free(contact(slots=4, held=held("r2")), attempts=mine) == {"w1": 3}
     assert free(contact(slots=1), attempts=mine) == {}
 
 
-def test_a_stop_that_waits_for_a_human_takes_no_slot_of_a_worker_that_gave_it_up() -> None:
+def test_an_unresolved_cancellation_uses_no_slot() -> None:
     stopping = attempt("r1", state=AttemptState.CANCELLING)
     assert free(contact(slots=1), attempts=[stopping]) == {}
     assert free(contact(slots=1), attempts=[replace(stopping, unresolved=True)]) == {"w1": 1}
 
 
-def test_silent_retired_and_full_workers_have_no_room() -> None:
+def test_silent_retired_and_full_workers_have_no_capacity() -> None:
     assert free(contact(slots=0)) == {}
     assert free(contact(), retired={("w1", "i1")}) == {}
     assert free(contact(served_s=0.0), served_s=10.0) == {"w1": 4}
     assert free(contact(served_s=0.0), served_s=10.1) == {}
 
 
-def test_a_call_goes_only_to_a_program_that_has_the_task() -> None:
+def test_a_task_goes_only_to_a_worker_that_has_it() -> None:
     """Old and new copies of a program side by side, and a worker that has no task at all."""
     old, new = contact("a", tasks={"old": TaskForm("old")}), contact("b", tasks={"new": TaskForm("new")}, slots=1)
     calls = [Claimable(f"r{n}", "demo", "default", 1, task) for n, task in enumerate(("new", "old", "new", "gone"))]
@@ -80,7 +80,7 @@ def test_a_call_goes_only_to_a_program_that_has_the_task() -> None:
     assert done_by(contact(serves=frozenset({"task"}), tasks=old.tasks)) == {"old"}
 
 
-def test_a_call_goes_only_to_a_program_whose_function_takes_its_arguments() -> None:
+def test_a_task_goes_only_to_a_worker_that_accepts_its_arguments() -> None:
     """A rolling deploy: the old copy, with most room, lacks the parameter that the schedule names, or still wants another."""
     quarter, month = TaskForm("close", (Parameter("quarter"),)), TaskForm("close", (Parameter("month", ("string",)),))
     old, new = contact("old", tasks={"close": quarter}, slots=9), contact("new", tasks={"close": month}, slots=1)
@@ -96,7 +96,7 @@ def test_a_call_goes_only_to_a_program_whose_function_takes_its_arguments() -> N
     assert not acceptance_check([old, elsewhere])(calls[0])
 
 
-def test_a_remote_job_goes_only_to_a_worker_that_asks_remote_engines() -> None:
+def test_a_remote_job_goes_only_to_a_worker_that_serves_remote_jobs() -> None:
     job = Claimable("r1", "demo", "default", 1, REMOTE)
     at_the_edge, inside = contact("a", serves=frozenset({"remote"})), contact("b", serves=frozenset({"command"}))
     assert matched([job, waits("r2")], [at_the_edge]) == [("r1", "a")]
@@ -104,7 +104,7 @@ def test_a_remote_job_goes_only_to_a_worker_that_asks_remote_engines() -> None:
     assert done_by(at_the_edge) == {REMOTE}
 
 
-def test_the_worker_with_most_room_is_next() -> None:
+def test_the_worker_with_most_free_slots_is_next() -> None:
     runs = [waits(f"r{n}") for n in range(4)]
     workers = [contact("a", slots=1), contact("b", slots=2)]
     assert matched(runs, workers) == [("r0", "b"), ("r1", "b"), ("r2", "a")]
@@ -148,7 +148,7 @@ def test_namespaces_take_turns_and_within_one_the_oldest_is_first() -> None:
     assert turns(many[::-1], 6) == ["r00-0000", "r01-0000", "r02-0000", "r00-0001", "r01-0001", "r00-0002"]
 
 
-def test_the_namespace_whose_last_claim_is_longest_ago_begins() -> None:
+def test_the_least_recently_served_namespace_goes_first() -> None:
     many = waiting(a=100, b=1, c=1)
     assert turns(many, 1) == ["r00-0000"]
     assert turns(many, 1, {"a": 1}) == ["r01-0000"]
@@ -189,14 +189,14 @@ def test_no_namespace_gets_two_claims_more_than_another_that_still_could(
         assert not left, "no room stays empty while something fits"
 
 
-def test_only_workers_that_send_webhooks_have_room_for_them() -> None:
+def test_only_webhook_workers_have_capacity_for_webhooks() -> None:
     sends = contact("a", slots=3, pools=frozenset({"gpu"}), serves=frozenset({"webhook"}))
     both, runs_commands = contact("b"), contact("c", slots=8, serves=frozenset({"command"}))
     found = delivery_filter(roomy(sends, both, runs_commands), {"default": pool(), "gpu": pool("gpu")})
     assert found.by_pool == {"default": 4, "gpu": 7}
 
 
-def test_pools_with_room_are_read_of_the_namespaces_that_somebody_serves() -> None:
+def test_only_served_namespaces_of_pools_with_capacity_are_read() -> None:
     pools = {"default": pool(), "gpu": pool("gpu"), "full": pool("full", 1, 1)}
     both = [contact("a", pools=frozenset({"gpu", "full"})), contact("b", namespaces=frozenset({"x"}))]
     assert served(*both, pools=pools) == {"gpu": None, "default": frozenset({"x"})}

@@ -51,13 +51,13 @@ def test_the_defaults_are_those_of_the_table() -> None:
     assert Limits().stop_grace_s == TIMING.stop_grace_s, "what the engine gives is what the owner waits for"
 
 
-def test_a_claim_made_before_the_takeover_is_fenced_15_s_after_it() -> None:
+def test_a_claim_made_before_a_takeover_is_fenced_15_s_after_the_takeover() -> None:
     row = attempt(state=S.CLAIMED)
     assert why(row, since_s=0.0, served_s=14.9) is None
     assert why(row, since_s=0.0, served_s=15.0) == (FenceOp, "claim_deadline")
 
 
-def test_a_claim_is_fenced_15_s_after_the_claim_or_the_last_ask() -> None:
+def test_a_claim_is_fenced_15_s_after_the_claim_or_last_permit_request() -> None:
     row = attempt(state=S.CLAIMED)
     by = contact(served_s=114.0)
     assert why(row, by=by, served_s=114.9) is None
@@ -79,7 +79,7 @@ def test_a_silent_worker_is_lost_after_30_s(state: AttemptState) -> None:
 
 
 @pytest.mark.parametrize("state", [S.ADMITTED, S.ACCEPTED, S.CANCELLING])
-def test_a_worker_never_heard_is_silent_since_the_takeover(state: AttemptState) -> None:
+def test_an_unseen_worker_counts_as_silent_since_the_takeover(state: AttemptState) -> None:
     assert why(attempt(state=state), since_s=0.0, served_s=29.9) is None
     assert why(attempt(state=state), since_s=0.0, served_s=30.0) == (LoseOp, "worker_out_of_contact")
 
@@ -119,7 +119,7 @@ def test_a_stop_that_is_not_confirmed_is_unresolved_after_grace_and_deadline() -
     assert why(attempt(state=S.CANCELLING, unresolved=True), by=by, served_s=900.0) is None
 
 
-def test_evidence_says_what_was_heard() -> None:
+def test_evidence_describes_the_last_contact() -> None:
     row = attempt(state=S.ACCEPTED)
     watches = update_timers({}, [row], 0.0)
     told = contact(incarnation="i2", held=held(phase="consumed", observable=False))
@@ -130,7 +130,7 @@ def test_evidence_says_what_was_heard() -> None:
         assert words in op.evidence
 
 
-def test_a_watch_starts_anew_with_each_state_and_ends_with_the_attempt() -> None:
+def test_a_timer_restarts_with_each_state_and_is_dropped_with_the_attempt() -> None:
     first = update_timers({}, [attempt(state=S.CLAIMED), attempt("r2")], 1.0)
     second = update_timers(first, [attempt(state=S.ADMITTED)], 5.0)
     assert {key: seen.since_s for key, seen in first.items()} == {("r1", 1): 1.0, ("r2", 1): 1.0}
@@ -138,7 +138,7 @@ def test_a_watch_starts_anew_with_each_state_and_ends_with_the_attempt() -> None
     assert update_timers(second, [attempt(state=S.ADMITTED)], 9.0) == second
 
 
-def test_what_a_worker_left_as_planned_is_awaited_for_ten_minutes_under_any_owner() -> None:
+def test_a_handed_over_attempt_is_awaited_for_ten_minutes_under_any_owner() -> None:
     """Its run stays Active, and a cancel waits for the worker's return."""
     before, minutes = contact(incarnation="i1", served_s=10.0), 60_000
     for state in (S.ADMITTED, S.ACCEPTED, S.CANCELLING):
@@ -148,7 +148,7 @@ def test_what_a_worker_left_as_planned_is_awaited_for_ten_minutes_under_any_owne
             assert why(row, by=known, served_s=500.0, now_ms=1_000 + 10 * minutes) == (LoseOp, "worker_out_of_contact")
 
 
-def test_a_worker_that_came_back_is_awaited_no_longer() -> None:
+def test_the_handover_grace_ends_when_the_worker_returns() -> None:
     row = attempt(state=S.ACCEPTED, handed_by="i1", handed_ms=1_000)
     back = contact(incarnation="i2", held=held(), served_s=100.0)
     assert why(row, by=back, served_s=129.0, now_ms=2_000) is None
@@ -156,7 +156,7 @@ def test_a_worker_that_came_back_is_awaited_no_longer() -> None:
     assert why(row, by=contact(incarnation="i2", served_s=100.0), now_ms=2_000) == (LoseOp, "incarnation_replaced")
 
 
-def test_a_stop_has_its_time_from_when_its_worker_came_back() -> None:
+def test_the_stop_deadline_counts_from_the_workers_return() -> None:
     row = attempt(state=S.CANCELLING, handed_by="i1", handed_ms=1_000)
     back = contact(incarnation="i2", held=held(), since_s=400.0, served_s=439.0)
     assert why(row, by=back, since_s=0.0, served_s=439.0, now_ms=2_000) is None

@@ -15,7 +15,7 @@ def piece(of: OutputWanted, data: bytes = b"so far") -> OutputPiece:
     return OutputPiece(of.id, of.offset, b64encode(data).decode(), may_grow=True, is_known=True)
 
 
-def test_a_question_answers_the_held_poll_at_once_and_its_answer_reaches_who_asked() -> None:
+def test_an_output_request_wakes_the_held_poll_and_its_reply_reaches_the_reader() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -40,7 +40,7 @@ def test_a_question_answers_the_held_poll_at_once_and_its_answer_reaches_who_ask
     simulate(story)
 
 
-def test_a_worker_that_is_away_or_does_not_answer_is_named() -> None:
+def test_an_unreachable_or_unresponsive_worker_is_reported() -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
@@ -55,7 +55,7 @@ def test_a_worker_that_is_away_or_does_not_answer_is_named() -> None:
     simulate(story)
 
 
-def test_so_many_readers_wait_at_once_and_no_more() -> None:
+def test_concurrent_readers_are_bounded() -> None:
     async def story() -> None:
         requests = OutputRequests()
         woken: list[str] = []

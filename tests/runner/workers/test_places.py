@@ -54,14 +54,14 @@ def given_out(wanted: Sequence[Work], *workers: Contact, claimed: Sequence[Attem
     return [(each.op.worker, known[each.op.run_id]) for each in found]
 
 
-def test_a_host_for_eight_commands_takes_thousands_of_remote_jobs_beside_them() -> None:
+def test_remote_jobs_do_not_use_command_slots() -> None:
     edge = worker(Places(10, {"command": 8, "remote": 2_000}))
     wanted: list[Work] = [("remote", "default")] * 600 + [("command", "default")] * 20 + [("webhook", "default")] * 20
     got = Counter(kind for _, (kind, _) in given_out(wanted, edge))
     assert got == {"remote": 600, "command": 8, "webhook": 10}
 
 
-def test_a_pool_has_its_place_to_itself_whatever_else_waits() -> None:
+def test_a_pools_dedicated_slot_is_reserved_for_it() -> None:
     places = Places(8, pools={"gpu": 1})
     default, gpu = ("command", "default"), ("command", "gpu")
     assert Counter(work for _, work in given_out([default] * 20 + [gpu] * 20, worker(places))) == {default: 7, gpu: 1}
@@ -70,7 +70,7 @@ def test_a_pool_has_its_place_to_itself_whatever_else_waits() -> None:
     assert given_out([default], worker(Places(1, pools={"gpu": 1}))) == [("w1", default)], "the only place is for all"
 
 
-def test_a_claim_that_the_last_poll_could_not_know_of_takes_a_place_of_its_own_kind() -> None:
+def test_a_claim_newer_than_the_last_poll_uses_a_slot_of_its_kind() -> None:
     places = Places(1, {"remote": 1})
     new = attempt("r1", state=AttemptState.CLAIMED, kind="remote")
     assert given_out([("remote", "default"), ("command", "default")], worker(places), claimed=[new]) == [
@@ -78,7 +78,7 @@ def test_a_claim_that_the_last_poll_could_not_know_of_takes_a_place_of_its_own_k
     ]
 
 
-def test_only_work_is_read_that_finds_a_place() -> None:
+def test_only_work_with_a_free_slot_is_read() -> None:
     """Else the many runs that wait for a full kind would hide the few of another one."""
     full: list[Work] = [("remote", "default")] * 2
     room = worker_capacities([worker(Places(3, {"remote": 2}, {"gpu": 1}), full)], {}, (), served_s=0.0, poll_s=5.0)
@@ -94,7 +94,7 @@ def test_only_work_is_read_that_finds_a_place() -> None:
     assert run_filters(shared, LIMITS).keys() == {"command"}, "one look is enough where all share their places"
 
 
-def test_hanging_commands_of_one_namespace_leave_another_a_place_for_commands() -> None:
+def test_hung_commands_of_one_namespace_leave_a_command_slot_for_another() -> None:
     """However many places are free for other work."""
     places, hang = Places(5, {"command": 3}), [attempt(f"h{n}", namespace="a") for n in range(2)]
     mine = {key: row for each in hang for key, row in held(each.run_id).items()}
@@ -129,9 +129,7 @@ def reached(places: Places, at_work: Counter[Work], wanted: Work) -> bool:
 
 
 @given(places=st.lists(some_places, min_size=1, max_size=3), rounds=st.lists(st.lists(work, max_size=25), max_size=4))
-def test_no_limit_is_ever_exceeded_and_no_place_idles_that_all_limits_allow(
-    places: list[Places], rounds: list[list[Work]]
-) -> None:
+def test_no_limit_is_exceeded_and_no_usable_slot_is_idle(places: list[Places], rounds: list[list[Work]]) -> None:
     """Nothing ends, so the places fill up; each round's claims are known to the next one's polls."""
     at_work = {f"w{n}": Counter[Work]() for n in range(len(places))}
     by_name = dict(zip(at_work, places, strict=True))
@@ -153,7 +151,7 @@ def test_no_limit_is_ever_exceeded_and_no_place_idles_that_all_limits_allow(
 
 @given(places=some_places, others=st.lists(work, max_size=60), wanted=work)
 @pytest.mark.slow
-def test_no_kind_and_no_pool_takes_the_places_that_another_has_for_itself(
+def test_dedicated_slots_are_never_taken_by_another_kind_or_pool(
     places: Places, others: list[Work], wanted: Work
 ) -> None:
     """Everything else came first, and never ends."""

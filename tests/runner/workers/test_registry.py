@@ -45,7 +45,7 @@ def test_an_older_or_repeated_poll_changes_nothing() -> None:
     assert hear(contacts, poll(6, slots=9)).slots == 9
 
 
-def test_a_later_life_of_one_ledger_takes_the_name_and_no_earlier_one_gets_it_back_while_it_polls() -> None:
+def test_a_later_incarnation_takes_the_name_and_keeps_it_while_polling() -> None:
     contacts = WorkerRegistry()
     hear(contacts, poll(50, "i1", life=1))
     assert hear(contacts, poll(1, "i2", life=2)).incarnation == "i2"
@@ -57,7 +57,7 @@ def test_a_later_life_of_one_ledger_takes_the_name_and_no_earlier_one_gets_it_ba
     assert hear(contacts, poll(1, "i1"), worker="w2").incarnation == "i1"
 
 
-def test_a_late_poll_of_a_dead_life_does_not_lock_the_living_one_out() -> None:
+def test_a_late_poll_of_a_dead_incarnation_does_not_lock_out_the_live_one() -> None:
     """At a takeover nothing is known: whichever poll comes first, the present life gets its name."""
     contacts = WorkerRegistry()
     hear(contacts, poll(50, "i1", life=1))
@@ -67,7 +67,7 @@ def test_a_late_poll_of_a_dead_life_does_not_lock_the_living_one_out() -> None:
     assert hear(contacts, poll(2, "i2", life=2)).incarnation == "i2"
 
 
-def test_of_two_ledgers_under_one_name_the_one_in_contact_stands_until_it_is_silent() -> None:
+def test_the_connected_ledger_keeps_a_shared_name_until_it_goes_silent() -> None:
     contacts = WorkerRegistry()
     hear(contacts, poll(1, "i1", ledger="l1"))
     with pytest.raises(IncarnationRefused, match="incarnation i1, with a different ledger"):
@@ -80,14 +80,14 @@ def test_of_two_ledgers_under_one_name_the_one_in_contact_stands_until_it_is_sil
         hear(contacts, poll(3, "i1", ledger="l1"), served_s=56.0)
 
 
-def test_a_copied_ledger_is_two_hosts_under_one_name_too() -> None:
+def test_a_copied_ledger_is_rejected_as_a_second_host() -> None:
     contacts = WorkerRegistry()
     hear(contacts, poll(1, "i1", life=4))
     with pytest.raises(IncarnationRefused):
         hear(contacts, poll(1, "i2", life=4))
 
 
-def test_what_the_older_incarnation_was_told_is_not_known_to_the_newer() -> None:
+def test_a_new_incarnation_does_not_inherit_the_last_answer() -> None:
     contacts = WorkerRegistry()
     old = hear(contacts, poll(1, "i1"))
     contacts.record_answer(old, [("r1", 1)])
@@ -97,7 +97,7 @@ def test_what_the_older_incarnation_was_told_is_not_known_to_the_newer() -> None
     assert contacts.last_answer("w1") == frozenset()
 
 
-def test_what_an_overtaken_poll_was_answered_is_not_known_to_its_worker() -> None:
+def test_the_answer_to_a_superseded_poll_is_not_recorded() -> None:
     contacts = WorkerRegistry()
     given_up = hear(contacts, poll(1, "i1"))
     hear(contacts, poll(2, "i1"))
@@ -112,7 +112,7 @@ def test_a_full_list_of_held_rows_is_not_taken_as_complete() -> None:
     assert hear(contacts, poll(2, held=rows[:-1])).complete
 
 
-async def test_a_newer_poll_ends_the_one_that_is_held_back() -> None:
+async def test_a_newer_poll_releases_the_held_one() -> None:
     contacts = WorkerRegistry()
     first = contacts.polls.hold("w1")
     second = contacts.polls.hold("w1")
@@ -124,14 +124,14 @@ async def test_a_newer_poll_ends_the_one_that_is_held_back() -> None:
     contacts.polls.wake("w1")
 
 
-async def test_ringing_all_wakes_every_poll_without_ending_it() -> None:
+async def test_wake_all_wakes_every_poll_without_ending_it() -> None:
     contacts = WorkerRegistry()
     bells = [contacts.polls.hold(name) for name in ("w1", "w2")]
     contacts.polls.wake_all()
     assert [(bell.changed.is_set(), bell.due) for bell in bells] == [(True, False)] * 2
 
 
-def test_asks_are_kept_for_open_attempts_only() -> None:
+def test_permit_requests_are_kept_only_for_open_attempts() -> None:
     contacts = WorkerRegistry()
     contacts.record_permit_request(("r1", 1), PermitRequestSeen("i1", 1, 0.0))
     contacts.record_permit_request(("r2", 1), PermitRequestSeen("i1", 2, 0.0))
@@ -139,7 +139,7 @@ def test_asks_are_kept_for_open_attempts_only() -> None:
     assert list(contacts.permit_requests) == [("r2", 1)]
 
 
-def test_served_time_counts_turns_that_could_commit_and_no_stall() -> None:
+def test_served_time_excludes_stalls_and_turns_that_could_not_commit() -> None:
     served = ServedTime(max_gap_s=2.0)
     for mono_s, could_commit in ((100.0, True), (101.0, True), (102.5, False), (103.0, True), (163.0, True)):
         served.record_turn(mono_s, could_commit=could_commit)
@@ -165,7 +165,7 @@ def test_a_process_may_narrow_the_pools_of_its_credential_and_never_adds_one(
     assert heard.pools == serves
 
 
-def test_who_sees_the_work_or_has_still_to_tell_of_it_stands_against_a_statement() -> None:
+def test_a_worker_that_sees_or_has_yet_to_report_the_job_blocks_attestation() -> None:
     seen, unseen = (replace(in_state(AttemptState.UNKNOWN), run_id=run_id, worker="w1") for run_id in ("r1", "r2"))
     told = replace(unseen, last_word="gone")
     known = WorkerRegistry()
@@ -180,7 +180,7 @@ def test_who_sees_the_work_or_has_still_to_tell_of_it_stands_against_a_statement
     assert liveness.why_any_may_be_running(known, [seen, unseen], 1_000.0, Timing()) is None, "that word is too old"
 
 
-def test_copies_of_a_program_that_have_long_gone_are_forgotten_and_no_other_worker_is() -> None:
+def test_only_long_gone_instances_are_evicted() -> None:
     contacts = WorkerRegistry()
     for worker in ("w1", "web/00000001", "web/00000002", "web/00000003"):
         hear(contacts, poll(), worker=worker, served_s=1.0)
@@ -189,7 +189,7 @@ def test_copies_of_a_program_that_have_long_gone_are_forgotten_and_no_other_work
     assert [one.worker for one in contacts] == ["w1", "web/00000002", "web/00000003"]
 
 
-def test_a_worker_that_ends_as_planned_is_forgotten_once_it_works_on_nothing() -> None:
+def test_a_leaving_worker_is_evicted_once_it_has_no_attempts() -> None:
     contacts = WorkerRegistry()
     hear(contacts, poll(slots=0, leaves=True, held=[Held("r1", 1, "accepted", observable=True)]), "runs")
     hear(contacts, poll(slots=0, leaves=True, held=[Held("r2", 1, "ended", observable=True)]), "reports")
@@ -203,7 +203,7 @@ def task(name: str, size: int = 10) -> TaskForm:
     return TaskForm(name, (Parameter("x", choices=("y" * 1_000,) * (size // 1_000)),))
 
 
-def test_one_credential_takes_the_room_of_so_many_copies_and_silent_ones_give_way() -> None:
+def test_instances_per_credential_are_bounded_and_silent_ones_are_evicted() -> None:
     contacts = WorkerRegistry()
     for n in range(MAX_INSTANCES):
         hear(contacts, poll(), f"web/{n:08x}", served_s=n / 100)
@@ -216,7 +216,7 @@ def test_one_credential_takes_the_room_of_so_many_copies_and_silent_ones_give_wa
     assert len(list(contacts)) == MAX_INSTANCES + 1
 
 
-def test_copies_of_a_program_tell_of_its_tasks_once_and_one_credential_tells_no_end_of_them() -> None:
+def test_task_lists_are_shared_by_instances_and_bounded_per_credential() -> None:
     contacts = WorkerRegistry()
     first = hear(contacts, poll(tasks=[task("a", 90_000)]), "web/00000000")
     for n in range(1, 100):
@@ -231,7 +231,7 @@ def test_copies_of_a_program_tell_of_its_tasks_once_and_one_credential_tells_no_
     assert hear(contacts, poll(tasks=[task("b", 90_000)]), "db1").tasks
 
 
-def test_the_copies_of_one_credential_list_so_many_rows_and_no_more() -> None:
+def test_held_rows_are_bounded_per_credential() -> None:
     contacts = WorkerRegistry()
     rows = [Held(f"r{n}", 1, "accepted", observable=True) for n in range(MAX_ITEMS)]
     for n in range(MAX_HELD // MAX_ITEMS):

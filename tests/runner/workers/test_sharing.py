@@ -48,17 +48,17 @@ def hanging(namespace: str, count: int, worker: str = "w1") -> tuple[Attempt, ..
     return tuple(attempt(f"h{namespace}{n}", worker=worker, namespace=namespace) for n in range(count))
 
 
-def test_work_of_one_namespace_leaves_a_place_for_another_that_has_no_work_yet() -> None:
+def test_one_slot_is_reserved_for_a_namespace_without_running_work() -> None:
     assert claimed(of("a", 9), contact(slots=4)) == {"a@w1": 3}
 
 
-def test_the_place_that_was_kept_is_given_at_once() -> None:
+def test_the_reserved_slot_is_assigned_at_once() -> None:
     stuck = busy(1, *hanging("a", 3))
     assert claimed(of("a", 9), stuck, hang=hanging("a", 3)) == {}
     assert claimed([*of("a", 9), *of("b", 9)], stuck, hang=hanging("a", 3)) == {"b@w1": 1}
 
 
-def test_nothing_is_kept_where_one_namespace_alone_plans_work() -> None:
+def test_no_slot_is_reserved_for_a_single_namespace() -> None:
     assert claimed(of("a", 9), contact(slots=4), planned=BOTH[:1]) == {"a@w1": 4}
     elsewhere = (BOTH[0], WorkScope("gpu", "command", "b"))
     assert claimed(of("a", 9), contact(slots=4, pools=frozenset({"default"})), planned=elsewhere) == {"a@w1": 4}
@@ -68,25 +68,25 @@ def test_nothing_is_kept_where_one_namespace_alone_plans_work() -> None:
     assert claimed(of("a", 9), contact(slots=4, serves=frozenset({"command"})), planned=webhooks) == {"a@w1": 4}
 
 
-def test_nothing_is_kept_once_every_namespace_has_a_place() -> None:
+def test_no_slot_is_reserved_once_every_namespace_has_one() -> None:
     hang = (*hanging("a", 1), *hanging("b", 1))
     assert claimed(of("a", 9), busy(2, *hang), hang=hang) == {"a@w1": 2}
 
 
-def test_a_single_place_goes_to_whoever_is_next() -> None:
+def test_a_single_slot_is_not_reserved() -> None:
     assert claimed(of("a", 9), contact(slots=1)) == {"a@w1": 1}
     given_up = replace(hanging("a", 1)[0], unresolved=True)
     assert claimed(of("a", 9), contact(slots=1), hang=(given_up,)) == {"a@w1": 1}
 
 
-def test_workers_that_take_the_same_work_keep_one_place_together() -> None:
+def test_equivalent_workers_share_one_reserved_slot() -> None:
     assert claimed(of("a", 9), contact("w1", slots=1), contact("w2", slots=1)) == {"a@w1": 1}
     assert claimed(of("a", 99), contact("w1", slots=4), contact("w2", slots=4)).total() == 7
     own = contact("w2", slots=2, namespaces=frozenset({"a"}))
     assert claimed(of("a", 9), contact("w1", slots=2), own) == {"a@w1": 1, "a@w2": 2}
 
 
-def test_a_pool_keeps_its_last_place_too() -> None:
+def test_a_pool_reserves_its_last_slot_too() -> None:
     planned = tuple(replace(each, pool="small") for each in BOTH)
     assert claimed(of("a", 9, "small"), contact(slots=9), planned=planned, small=3) == {"a@w1": 2}
 
@@ -98,9 +98,7 @@ names = st.sampled_from(["a", "b", "c"])
     slots=st.lists(st.integers(1, 4), min_size=1, max_size=3),
     rounds=st.lists(st.lists(names, max_size=12), min_size=1, max_size=5),
 )
-def test_however_work_comes_one_namespace_never_has_all_places_unless_there_is_but_one(
-    slots: list[int], rounds: list[list[str]]
-) -> None:
+def test_one_namespace_never_holds_all_of_several_slots(slots: list[int], rounds: list[list[str]]) -> None:
     """Nothing ever ends. Then each namespace that comes while one alone has work gets a place in the very next turn."""
     planned = tuple(WorkScope("default", "command", name) for name in "abc")
     opened: list[Attempt] = []
@@ -126,7 +124,7 @@ def test_however_work_comes_one_namespace_never_has_all_places_unless_there_is_b
             assert len({each.namespace for each in opened}) > 1
 
 
-def test_the_free_places_of_one_program_are_none_for_the_tasks_of_another() -> None:
+def test_slots_are_reserved_separately_for_workers_with_different_tasks() -> None:
     """Two programs that call tasks and run nothing else: what hangs in one leaves its own last place, not the other's."""
     serves = frozenset[Kind]({"task"})
     planned = (WorkScope("default", "task", "a"), WorkScope("default", "task", "b"))

@@ -25,12 +25,12 @@ CLOSE = TaskForm(
         ({"month": "last", "mnth": 1}, "no parameter 'mnth'; it takes month, kind"),
     ],
 )
-def test_a_call_is_held_against_what_a_program_says_of_its_task(args: dict[str, Any], words: str | None) -> None:
+def test_arguments_are_checked_against_the_workers_task_signature(args: dict[str, Any], words: str | None) -> None:
     found = first_argument_error(TaskTarget("close", args), CLOSE)
     assert found is None if words is None else words in str(found)
 
 
-def test_what_some_take_and_others_do_not_waits_for_nobody() -> None:
+def test_a_task_does_not_wait_if_any_worker_accepts_it() -> None:
     """A rolling deploy: the old program lacks the parameter, or the whole task."""
     old, new = contact("web/old", tasks={"close": TaskForm("close")}), contact("web/new", tasks={"close": CLOSE})
     call = TaskTarget("close", {"month": "last"})

@@ -123,7 +123,7 @@ def place(loop: VirtualLoop, folder: Path) -> Iterator[Place]:
     ledger.close()
 
 
-def test_a_row_outlives_its_retention_for_as_long_as_the_owner_keeps_the_run(place: Place) -> None:
+def test_a_row_outlives_its_retention_while_the_owner_keeps_the_run(place: Place) -> None:
     place.put("r1", CONSUME, RECEIPT, ENDED)
     place.pass_time(29.9 * DAY_S)
     assert place.owner.said == []
@@ -136,7 +136,7 @@ def test_a_row_outlives_its_retention_for_as_long_as_the_owner_keeps_the_run(pla
     assert (place.rows(), len(place.owner.said)) == ([], 2)
 
 
-def test_what_the_engine_keeps_of_an_attempt_goes_with_its_row(place: Place) -> None:
+def test_engine_files_are_deleted_with_their_row(place: Place) -> None:
     place.put("r1", CONSUME, RECEIPT, ENDED)
     place.put("r2", CONSUME, RECEIPT, ENDED)
     place.put("r3", MarkLost("why"), answer="no_such_run")
@@ -146,7 +146,7 @@ def test_what_the_engine_keeps_of_an_attempt_goes_with_its_row(place: Place) -> 
 
 
 @pytest.mark.host
-def test_what_has_still_to_be_answered_is_never_forgotten(place: Place) -> None:
+def test_an_unacknowledged_row_is_never_pruned(place: Place) -> None:
     place.owner.gone.add("r1")
     place.put("r1", CONSUME, RECEIPT, ENDED, answer=None)
     place.put("r2", CONSUME, answer=None)
@@ -154,7 +154,7 @@ def test_what_has_still_to_be_answered_is_never_forgotten(place: Place) -> None:
     assert (place.rows(), place.owner.said) == (["r1", "r2"], [])
 
 
-def test_without_an_owner_nothing_is_forgotten_and_it_is_asked_until_there_is_one(place: Place) -> None:
+def test_pruning_waits_and_retries_while_there_is_no_owner(place: Place) -> None:
     place.put("r1", CONSUME, RECEIPT, ENDED)
     place.owner.away = True
     place.owner.gone.add("r1")
@@ -165,7 +165,7 @@ def test_without_an_owner_nothing_is_forgotten_and_it_is_asked_until_there_is_on
     assert place.rows() == []
 
 
-def test_a_row_whose_answer_was_that_there_is_no_such_run_goes_unasked(place: Place) -> None:
+def test_a_no_such_run_row_is_pruned_without_asking_again(place: Place) -> None:
     place.put("r1", MarkLost("why"), answer="no_such_run")
     place.pass_time(31 * DAY_S)
     assert (place.rows(), place.owner.said) == ([], [])
@@ -182,7 +182,7 @@ def test_a_row_whose_answer_was_that_there_is_no_such_run_goes_unasked(place: Pl
         ((CONSUME, MarkLost("why")), "recorded", CannotTell),
     ],
 )
-def test_the_question_is_the_last_word_that_was_said(
+def test_the_prune_check_resends_the_last_report(
     place: Place, commands: tuple[Command, ...], answer: str, word: type
 ) -> None:
     place.put("r1", *commands, answer=answer)
@@ -192,7 +192,7 @@ def test_the_question_is_the_last_word_that_was_said(
     assert place.rows() == ["r1"]
 
 
-def test_many_rows_go_a_batch_at_a_time(place: Place) -> None:
+def test_rows_are_pruned_in_batches(place: Place) -> None:
     for n in range(2 * BATCH + 1):
         place.put(f"r{n:04d}", CONSUME, RECEIPT, ENDED)
     place.owner.gone.update(f"r{n:04d}" for n in range(0, 2 * BATCH + 1, 2))
@@ -201,7 +201,7 @@ def test_many_rows_go_a_batch_at_a_time(place: Place) -> None:
     assert len(place.owner.said) == 2 * BATCH + 1, "each was asked for once"
 
 
-def test_of_too_many_rows_the_oldest_go_as_soon_as_the_owner_has_forgotten_their_runs(
+def test_excess_rows_are_pruned_oldest_first_once_the_owner_has_pruned_them(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pruning, "MAX_ANSWERED_ROWS", 10)
@@ -222,7 +222,7 @@ def test_of_too_many_rows_the_oldest_go_as_soon_as_the_owner_has_forgotten_their
     assert place.owner.said == []
 
 
-def test_rows_are_counted_anew_when_a_ledger_is_opened(place: Place, folder: Path) -> None:
+def test_rows_are_recounted_when_a_ledger_is_opened(place: Place, folder: Path) -> None:
     place.put("r1", CONSUME, RECEIPT, ENDED)
     place.put("r2", CONSUME, RECEIPT, ENDED)
     place.put("r3", CONSUME, answer=None)

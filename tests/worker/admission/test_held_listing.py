@@ -60,7 +60,7 @@ def heard(registry: WorkerRegistry, poll: Poll) -> Contact:
 )
 @example(story=RETURNING)
 @pytest.mark.slow
-def test_a_listing_that_passes_for_whole_is_what_the_worker_holds(story: list[tuple[str, int | str]]) -> None:
+def test_a_listing_marked_complete_matches_the_held_rows(story: list[tuple[str, int | str]]) -> None:
     """Rows come, change and go, polls and answers are lost, and two voters take turns to own; each remembers what it heard."""
     with (
         closing(VirtualLoop()) as loop,

@@ -60,7 +60,7 @@ async def closed_port() -> str:
         return url
 
 
-async def test_a_message_arrives_whole_with_its_bearer() -> None:
+async def test_a_message_arrives_intact_with_its_token() -> None:
     seen: list[tuple[str, str, Permits]] = []
 
     async def handle(request: web.BaseRequest) -> web.StreamResponse:
@@ -73,7 +73,7 @@ async def test_a_message_arrives_whole_with_its_bearer() -> None:
     assert seen == [("/v1/permits", f"Bearer {TOKEN.decode()}", PERMITS)]
 
 
-async def test_a_list_that_is_too_long_for_one_body_goes_in_several() -> None:
+async def test_an_oversized_list_is_split_across_requests() -> None:
     sizes: list[int] = []
 
     async def handle(request: web.BaseRequest) -> web.StreamResponse:
@@ -102,7 +102,7 @@ async def test_a_poll_carries_claims() -> None:
         assert await admission.poll(poll) == reply
 
 
-async def test_it_finds_the_owner_and_stays_with_it() -> None:
+async def test_the_client_finds_the_owner_and_stays_with_it() -> None:
     asked: list[str] = []
 
     def counting(name: str, handler: Handler) -> Handler:
@@ -179,7 +179,7 @@ async def test_kinds_of_failure(handler: Handler, kind: type[RequestFailed], sai
 
 
 @pytest.mark.parametrize(("said", "pause_s"), [("7", 7.0), ("9999", 30.0), ("soon", None), ("-1", None)])
-async def test_retry_after_is_heard_within_bounds(said: str, pause_s: float | None) -> None:
+async def test_retry_after_is_honored_within_bounds(said: str, pause_s: float | None) -> None:
     handler = answering({"certainty": "not_done"}, 503, **{"Retry-After": said})
     async with voter(handler) as url, HttpAdmission([url], TOKEN) as admission:
         with pytest.raises(Rejected) as caught:
@@ -187,7 +187,7 @@ async def test_retry_after_is_heard_within_bounds(said: str, pause_s: float | No
     assert caught.value.retry_after_s == pause_s
 
 
-async def test_after_a_loss_the_next_message_goes_elsewhere() -> None:
+async def test_the_next_message_after_a_lost_response_goes_to_another_voter() -> None:
     async with (
         voter(cut) as bad,
         voter(answering(GRANTED)) as good,
@@ -225,7 +225,7 @@ def test_hinted_urls_come_first_and_failed_ones_last() -> None:
         UrlOrder([])
 
 
-async def test_a_renewed_bearer_is_taken_up_when_the_old_one_is_refused() -> None:
+async def test_a_rotated_token_is_reloaded_when_the_old_one_is_rejected() -> None:
     bearers = [b"the-one-it-began-with", TOKEN]
     seen: list[str] = []
 
@@ -240,7 +240,7 @@ async def test_a_renewed_bearer_is_taken_up_when_the_old_one_is_refused() -> Non
         assert seen == [f"Bearer {bearer.decode()}" for bearer in (*bearers, TOKEN)]
 
 
-async def test_a_bearer_that_nobody_knows_is_presented_once_a_message() -> None:
+async def test_an_unknown_token_is_rejected_with_401() -> None:
     async with voter(answering({}, status=401)) as url, HttpAdmission([url], TOKEN) as admission:
         with pytest.raises(Rejected, match="401"):
             await admission.permits(PERMITS)

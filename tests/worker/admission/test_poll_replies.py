@@ -25,7 +25,7 @@ def said(**changes: object) -> bytes:
 
 
 @pytest.mark.parametrize("target", LATER_TARGETS)
-def test_a_claim_whose_target_cannot_be_read_stands_for_something_that_no_digest_fits(target: object) -> None:
+def test_an_unreadable_target_becomes_a_placeholder_that_matches_no_digest(target: object) -> None:
     known, strange = msgspec.to_builtins([KNOWN, STRANGE])
     reply = read_poll_reply(said(claims=[{**strange, "target": target}, known], mood="fine"))
     assert reply.claims == [msgspec.structs.replace(STRANGE, target=UNREADABLE), KNOWN]
@@ -33,14 +33,14 @@ def test_a_claim_whose_target_cannot_be_read_stands_for_something_that_no_digest
     assert target_digest(UNREADABLE) != STRANGE.binding.digest
 
 
-def test_an_endpoint_that_says_more_than_this_program_knows_is_not_asked_without_it() -> None:
+def test_an_endpoint_with_unknown_fields_makes_the_target_unreadable() -> None:
     known, strange = msgspec.to_builtins([KNOWN, STRANGE])
     endpoint = {"url": "https://tenant.example/hook", "timeout_ms": 1, "method": "PUT"}
     reply = read_poll_reply(said(claims=[known, {**strange, "endpoint": endpoint}]))
     assert reply.claims == [KNOWN, msgspec.structs.replace(STRANGE, target=UNREADABLE)]
 
 
-def test_what_is_strange_in_other_ways_is_left_out() -> None:
+def test_other_unreadable_items_are_dropped() -> None:
     known, strange = msgspec.to_builtins([KNOWN, STRANGE])
     bound = {**strange, "binding": {**strange["binding"], "seal": "x"}}
     stop, asked = msgspec.to_builtins([REPLY.stops[0], REPLY.wanted[0]])
@@ -51,12 +51,12 @@ def test_what_is_strange_in_other_ways_is_left_out() -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"[]", b"{}", said(epoch="IV"), said(claims=[7], cluster_id=None)])
-def test_what_is_no_reply_is_none(raw: bytes) -> None:
+def test_a_malformed_reply_raises(raw: bytes) -> None:
     with pytest.raises(msgspec.MsgspecError):
         read_poll_reply(raw)
 
 
-def test_a_worker_gives_back_what_it_cannot_read_says_why_and_launches_the_rest(
+def test_a_worker_returns_unreadable_claims_with_a_reason_and_launches_the_rest(
     loop: VirtualLoop, world: World
 ) -> None:
     def later(reply: PollReply) -> PollReply:

@@ -51,16 +51,16 @@ def row(state: RowState, **fields: object) -> LedgerRow:
         (row(RowState.LOST, evidence="gone", answer="recorded"), ()),
     ],
 )
-def test_what_a_row_has_to_say(row: LedgerRow, said: tuple[object, ...]) -> None:
+def test_pending_reports_by_row_state(row: LedgerRow, said: tuple[object, ...]) -> None:
     assert pending_reports(row) == said
 
 
-def test_an_end_that_came_before_the_stop_is_the_result_though_the_stop_was_noted_first() -> None:
+def test_an_outcome_before_the_stop_is_reported_as_the_result() -> None:
     done = row(RowState.ENDED, outcome=replace(SUCCESS, before_stop=True), stop_noted_ms=8)
     assert pending_reports(done) == (Finish(**WHO, succeeded=True, exit_code=0, ended_ms=9),)
 
 
-def test_after_a_noted_stop_an_end_is_a_confirmed_stop() -> None:
+def test_an_outcome_after_a_recorded_stop_is_a_confirmed_stop() -> None:
     stopped = row(RowState.ENDED, receipt=RECEIPT, accept_answered=True, outcome=SUCCESS, stop_noted_ms=8)
     (said,) = pending_reports(stopped)
     assert isinstance(said, ConfirmStopped)
@@ -83,7 +83,9 @@ def test_after_a_noted_stop_an_end_is_a_confirmed_stop() -> None:
         (row(RowState.FENCED), 9, 0.0),
     ],
 )
-def test_only_a_fresh_acceptance_waits_for_an_end_that_says_it_too(row: LedgerRow, now_ms: int, held_s: float) -> None:
+def test_only_a_fresh_acceptance_is_delayed_to_merge_with_the_finish(
+    row: LedgerRow, now_ms: int, held_s: float
+) -> None:
     assert report_delay_s(row, now_ms) == pytest.approx(held_s)
 
 
@@ -95,7 +97,7 @@ def test_a_stop_before_consumption_is_a_confirmed_stop_that_was_never_consumed()
 
 
 @pytest.mark.parametrize("kind", ["recorded", "evidence", "no_such_run"])
-def test_final_answers_settle(kind: str) -> None:
+def test_final_answers_acknowledge_the_row(kind: str) -> None:
     report = CannotTell(**WHO)
     assert command_for_answer(report, Answer(kind)) == Acknowledge(kind)
 
@@ -111,7 +113,7 @@ def test_final_answers_settle(kind: str) -> None:
         (Accept(**WHO, execution_id="x", started_ms=4), Answer("evidence"), AcknowledgeAccept()),
     ],
 )
-def test_what_other_answers_mean(report: object, answer: Answer, change: object) -> None:
+def test_command_for_other_answers(report: object, answer: Answer, change: object) -> None:
     assert command_for_answer(report, answer) == change
 
 
@@ -128,17 +130,17 @@ def test_what_other_answers_mean(report: object, answer: Answer, change: object)
         (row(RowState.LOST, consumed_ms=2, receipt=RECEIPT), "accepted", False),
     ],
 )
-def test_how_a_poll_lists_a_row(row: LedgerRow, phase: str, observable: bool) -> None:
+def test_poll_entry_by_row_state(row: LedgerRow, phase: str, observable: bool) -> None:
     assert poll_entry(row, "i1") == Held(run_id="r1", attempt=1, phase=phase, observable=observable)
 
 
 @pytest.mark.parametrize("state", [RowState.RESERVED, RowState.CONSUMED, RowState.ACCEPTED])
-def test_work_of_another_life_is_not_observable(state: RowState) -> None:
+def test_work_of_another_incarnation_is_not_observable(state: RowState) -> None:
     assert not poll_entry(row(state), "i2").observable
     assert poll_entry(row(RowState.ENDED, outcome=SUCCESS), "i2").observable, "its recorded end is"
 
 
-def test_the_longest_words_fit_the_protocol() -> None:
+def test_the_longest_reports_fit_the_protocol() -> None:
     long = "\u2028" * 5_000
     outcome = Outcome(succeeded=False, reason="exit", exit_code=1, ended_ms=9, tail="t" * 1024, evidence=long)
     for each in (

@@ -13,7 +13,7 @@ PAUSE_S = 7.0
 
 
 @pytest.mark.parametrize("kind", ["poll", "permits", "reports"])
-def test_the_pause_that_was_asked_for_is_kept(kind: str, loop: VirtualLoop, world: World) -> None:
+def test_retry_after_is_honored_for_every_message(kind: str, loop: VirtualLoop, world: World) -> None:
     times: list[float] = []
     real: Callable[[Any], Awaitable[Any]] = getattr(world, kind)
 

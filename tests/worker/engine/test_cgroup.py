@@ -56,7 +56,7 @@ class Life:
         self._process.communicate()
 
 
-def test_an_earlier_life_is_gone_once_the_last_of_what_it_started_is(unit: Path) -> None:
+def test_an_earlier_incarnations_cgroup_is_empty_once_its_last_process_exits(unit: Path) -> None:
     one = Life(unit)
     own = one.ask("enter")
     assert Path(own).parent == unit
@@ -75,7 +75,7 @@ def test_an_earlier_life_is_gone_once_the_last_of_what_it_started_is(unit: Path)
     two.kill()
 
 
-def test_what_moved_out_of_an_earlier_life_may_be_anywhere_beside_it(unit: Path) -> None:
+def test_a_process_moved_to_a_sibling_cgroup_prevents_an_empty_verdict(unit: Path) -> None:
     one = Life(unit)
     own = one.ask("enter")
     (unit / "elsewhere").mkdir()
@@ -87,7 +87,7 @@ def test_what_moved_out_of_an_earlier_life_may_be_anywhere_beside_it(unit: Path)
     two.kill()
 
 
-def test_a_process_that_is_not_alone_in_its_cgroup_gets_none_of_its_own(unit: Path) -> None:
+def test_a_process_that_shares_its_cgroup_cannot_enter_a_new_one(unit: Path) -> None:
     stranger, one = Life(unit), Life(unit)
     assert stranger.ask("empty", "x") == "False"
     assert one.ask("enter").startswith("refused:")
@@ -95,7 +95,7 @@ def test_a_process_that_is_not_alone_in_its_cgroup_gets_none_of_its_own(unit: Pa
     one.kill()
 
 
-def test_the_root_of_all_cgroups_is_nobodys_own() -> None:
+def test_the_root_cgroup_is_not_a_dedicated_cgroup() -> None:
     if Path("/proc/self/cgroup").read_text().splitlines()[-1] != "0::/":
         pytest.skip("this process is in another one")
     with pytest.raises(OSError, match="not in a dedicated cgroup"):

@@ -66,7 +66,7 @@ def holding(folder: Path, words: bytes) -> list[Path]:
     return [path for path in folder.rglob("*") if path.is_file() and words in path.read_bytes()]
 
 
-async def test_a_variable_may_name_a_secret_which_reaches_the_command_alone(folder: Path) -> None:
+async def test_a_secret_variable_reaches_only_the_command(folder: Path) -> None:
     write_secret(folder, "api", "s3cret")
     outcome = await shell(folder, 'test "$TOKEN" = s3cret && exit 7', env={"TOKEN": SecretName("api")})
     assert outcome.exit_code == 7
@@ -75,13 +75,13 @@ async def test_a_variable_may_name_a_secret_which_reaches_the_command_alone(fold
         await shell(folder, "true", env={"TOKEN": SecretName("absent")})
 
 
-async def test_argv_goes_through_no_shell_and_cwd_is_taken(folder: Path) -> None:
+async def test_argv_bypasses_the_shell_and_cwd_is_applied(folder: Path) -> None:
     work = await start(folder, "printf", "%s|", "$HOME", "a b", "*", cwd=str(folder))
     assert (await work.observe()).succeeded
     assert output(folder).read_text() == "$HOME|a b|*|"
 
 
-async def test_without_a_cwd_it_runs_where_the_worker_does(folder: Path) -> None:
+async def test_cwd_defaults_to_the_workers_directory(folder: Path) -> None:
     assert (await shell(folder, "pwd -P")).succeeded
     assert output(folder).read_text() == f"{Path.cwd()}\n"
 
@@ -89,7 +89,7 @@ async def test_without_a_cwd_it_runs_where_the_worker_does(folder: Path) -> None
 ROOT_ONLY = pytest.mark.skipif(os.geteuid() != 0, reason="only root can start a command as somebody else")
 
 
-async def test_limits_and_umask_are_the_command_s_and_nobody_else_s(folder: Path) -> None:
+async def test_limits_and_umask_apply_only_to_the_command(folder: Path) -> None:
     one = engine(folder)
     limits = {"umask": "027", "nofile": 99, "memory_mib": 512, "cpu_s": 77}
     for number, given in enumerate((limits, {})):
@@ -110,7 +110,7 @@ async def test_a_command_that_uses_up_its_cpu_is_killed(folder: Path) -> None:
 
 
 @ROOT_ONLY
-async def test_a_command_runs_as_a_user_that_the_worker_allows_and_as_no_other(folder: Path) -> None:
+async def test_a_command_runs_only_as_an_allowed_user(folder: Path) -> None:
     one = engine(folder, users={"nobody"})
     assert (
         await run_to_completion(one, folder.name, "sh", "-c", "id -un; id -Gn; cd /; echo $HOME $USER", user="nobody")
@@ -147,7 +147,7 @@ async def test_ended_by_a_signal(folder: Path) -> None:
         (("true", "x" * (4 << 20)), {}, "too long"),
     ],
 )
-async def test_what_cannot_start_is_refused(
+async def test_a_command_that_cannot_start_is_refused(
     folder: Path, argv: tuple[str, ...], target: dict[str, object], why: str
 ) -> None:
     one = engine(folder)
@@ -159,13 +159,13 @@ async def test_what_cannot_start_is_refused(
     assert (await run_to_completion(one, "after", "true")).succeeded
 
 
-async def test_output_that_cannot_be_kept_does_not_disturb_the_command(folder: Path) -> None:
+async def test_an_output_write_failure_does_not_affect_the_command(folder: Path) -> None:
     (folder / "output").touch()
     outcome = await shell(folder, "echo out; echo broken >&2; exit 3")
     assert (outcome.exit_code, outcome.tail) == (3, "broken"), "its end is known all the same"
 
 
-async def test_a_disk_that_is_nearly_full_has_no_room_for_more(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_has_disk_space_has_a_reserve_and_hysteresis(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     one, free_mib = engine(folder), [0]
     monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=free_mib[0], f_frsize=1 << 20))
     said = []
@@ -183,7 +183,7 @@ async def test_a_spent_capability_starts_nothing(folder: Path) -> None:
     assert not (folder / "started").exists()
 
 
-async def test_c52c_a_flood_is_cut_and_the_exit_code_is_kept(folder: Path) -> None:
+async def test_c52c_flooding_output_is_truncated_and_the_exit_code_is_kept(folder: Path) -> None:
     outcome = await shell(folder, "echo first; head -c 20000000 /dev/zero; echo last; exit 5")
     assert (outcome.reason, outcome.exit_code) == ("exit", 5)
     first, *_, last = sorted(output(folder).parent.iterdir(), key=lambda part: (len(part.name), part.name))
@@ -192,7 +192,7 @@ async def test_c52c_a_flood_is_cut_and_the_exit_code_is_kept(folder: Path) -> No
     assert sum(part.stat().st_size for part in output(folder).parent.iterdir()) <= MAX_BYTES
 
 
-async def test_nothing_is_left_of_many_commands_in_a_row(folder: Path) -> None:
+async def test_many_sequential_commands_leak_nothing(folder: Path) -> None:
     one = engine(folder)
     await run_to_completion(one, "first", "true")
     (keeper,) = keepers(folder)
@@ -206,7 +206,7 @@ async def test_nothing_is_left_of_many_commands_in_a_row(folder: Path) -> None:
     assert not host.descendants(keeper), "not even a zombie"
 
 
-async def test_the_receipt_names_the_process_and_proves_its_end(folder: Path) -> None:
+async def test_the_receipt_identifies_the_process_and_proves_its_exit(folder: Path) -> None:
     so_far = fifo(folder)
     work = await start(folder, "sh", "-c", f"echo up > {so_far}; sleep 1000")
     await wait_until_up(so_far)
@@ -227,7 +227,7 @@ async def test_the_receipt_names_the_process_and_proves_its_end(folder: Path) ->
     assert "the job is not running" in engine(folder).check_liveness(restarted).description
 
 
-def test_a_stranger_under_the_same_pid_is_not_signalled() -> None:
+def test_a_reused_pid_is_not_signalled() -> None:
     child = subprocess.Popen(["sleep", "1000"])
     found = host.read_process(child.pid)
     assert found is not None
@@ -238,7 +238,7 @@ def test_a_stranger_under_the_same_pid_is_not_signalled() -> None:
     host.send_signal(found.key, signal.SIGKILL)
 
 
-def test_a_stranger_under_the_same_pid_is_not_named_as_what_is_alive(folder: Path) -> None:
+def test_a_reused_pid_is_not_reported_as_alive(folder: Path) -> None:
     child = subprocess.Popen(["sleep", "1000"], start_new_session=True)
     try:
         found = host.read_process(child.pid)
@@ -252,7 +252,7 @@ def test_a_stranger_under_the_same_pid_is_not_named_as_what_is_alive(folder: Pat
         child.wait()
 
 
-def test_what_is_known_by_the_number_of_its_session_alone_is_called_perhaps(folder: Path) -> None:
+def test_a_match_by_session_id_alone_is_reported_as_possibly_alive(folder: Path) -> None:
     """Its leader has ended: nobody can tell any more whose session it is."""
     script = "sleep 1000 > /dev/null & echo $!; cut -d ' ' -f 22 /proc/$$/stat"
     shell = subprocess.Popen(["sh", "-c", script], start_new_session=True, stdout=subprocess.PIPE, text=True)
@@ -266,7 +266,7 @@ def test_what_is_known_by_the_number_of_its_session_alone_is_called_perhaps(fold
         os.kill(left, signal.SIGKILL)
 
 
-async def test_a_command_meets_the_signals_of_its_host_and_cannot_end_its_keeper(folder: Path) -> None:
+async def test_a_command_gets_default_signal_handling_and_cannot_kill_its_keeper(folder: Path) -> None:
     """Its keeper ignores signals and the worker's Python ignores SIGPIPE: neither is the command's."""
     show = ["grep", "^Sig[IB]", "/proc/self/status"]
     expected = await asyncio.to_thread(subprocess.run, show, capture_output=True, check=True)

@@ -44,7 +44,7 @@ async def observing(rig: EngineHarness, work: Work) -> "asyncio.Task[Outcome]":
     return task
 
 
-async def test_a_permission_is_good_for_one_submission_of_its_own_attempt(rig: EngineHarness) -> None:
+async def test_a_capability_allows_one_submission_of_its_own_attempt(rig: EngineHarness) -> None:
     async with rig.incarnation() as engine:
         with pytest.raises(CapabilityMisuse):
             await engine.submit(LaunchCapability("r2", 1, 7, mint=MINT), rig.claim())
@@ -58,7 +58,7 @@ async def test_a_permission_is_good_for_one_submission_of_its_own_attempt(rig: E
         assert rig.launch_count() == 1
 
 
-async def test_nothing_begins_once_its_permission_is_void(rig: EngineHarness) -> None:
+async def test_nothing_starts_with_an_expired_capability(rig: EngineHarness) -> None:
     async with rig.incarnation() as engine:
         try:
             outcome = await end_of(
@@ -71,7 +71,7 @@ async def test_nothing_begins_once_its_permission_is_void(rig: EngineHarness) ->
         assert rig.launch_count() == 0
 
 
-async def test_what_cannot_be_started_is_refused_and_spends_its_permission(rig: EngineHarness) -> None:
+async def test_a_refused_submission_spends_its_capability(rig: EngineHarness) -> None:
     async with rig.incarnation() as engine:
         once = permission(rig)
         with pytest.raises(Refused):
@@ -81,7 +81,7 @@ async def test_what_cannot_be_started_is_refused_and_spends_its_permission(rig: 
         assert rig.launch_count() == 0
 
 
-async def test_a_stop_is_confirmed_when_nothing_of_the_work_is_alive(rig: EngineHarness) -> None:
+async def test_a_stop_is_confirmed_once_no_work_is_alive(rig: EngineHarness) -> None:
     async with rig.incarnation() as engine:
         work = await engine.submit(permission(rig), rig.claim())
         ended = await observing(rig, work)
@@ -93,7 +93,7 @@ async def test_a_stop_is_confirmed_when_nothing_of_the_work_is_alive(rig: Engine
         assert not outcome.before_stop
 
 
-async def test_work_that_is_stopped_at_once_ends_or_never_begins(rig: EngineHarness) -> None:
+async def test_work_that_is_stopped_immediately_exits_or_never_starts(rig: EngineHarness) -> None:
     async with rig.incarnation() as engine:
         work = await engine.submit(permission(rig), rig.claim())
         work.stop()
@@ -102,7 +102,7 @@ async def test_work_that_is_stopped_at_once_ends_or_never_begins(rig: EngineHarn
 
 
 @pytest.mark.parametrize("receipt_kept", [True, False])
-async def test_the_next_life_sees_the_real_end_or_knows_that_it_cannot(
+async def test_the_next_incarnation_gets_the_real_outcome_or_reports_unknown(
     rig: EngineHarness, *, receipt_kept: bool
 ) -> None:
     async with rig.incarnation() as engine:

@@ -46,7 +46,7 @@ INSIDE = [
 
 
 @pytest.mark.parametrize("url", INSIDE)
-async def test_c68_no_spelling_of_an_inside_address_is_dialled(
+async def test_c68_no_spelling_of_a_private_address_is_dialled(
     tmp_path: Path, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def connects(*_: object) -> None:
@@ -75,9 +75,7 @@ def answers(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> list[str]:
     return asked
 
 
-async def test_c68_a_name_with_one_inside_address_among_public_ones_is_refused(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_c68_a_name_with_any_private_address_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = answers(monkeypatch, "93.184.215.14", "127.0.0.1")
     async with receiver() as at, webhook_engine(tmp_path, allowed_networks=()) as engine:
         outcome = await run_delivery(engine, delivery_claim(f"http://mixed.example:{at.port}/"))
@@ -86,7 +84,7 @@ async def test_c68_a_name_with_one_inside_address_among_public_ones_is_refused(
     assert "networks" in outcome.tail
 
 
-async def test_c68_an_address_is_judged_when_it_is_dialled_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_c68_an_address_is_checked_again_at_connect_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The name was public when it was looked up: only the socket's own judge is left."""
     answers(monkeypatch, "127.0.0.1")
     real = address_filter.check_address
@@ -114,11 +112,11 @@ async def test_allowed_networks_are_reached_by_name_and_number(tmp_path: Path, m
 @pytest.mark.parametrize(
     "public", ["93.184.215.14", "2606:2800:21f:cb07::1", "::ffff:93.184.215.14", "64:ff9b::5db8:d70e"]
 )
-def test_public_addresses_are_open_to_all(public: str) -> None:
+def test_public_addresses_are_always_allowed(public: str) -> None:
     check_address(public, ())
 
 
-def test_an_allowed_network_opens_itself_alone() -> None:
+def test_an_allowed_network_does_not_allow_other_private_addresses() -> None:
     check_address("10.1.2.3", [ip_network("10.1.0.0/16")])
     check_address("::ffff:10.1.2.3", [ip_network("10.1.0.0/16")])
     for other in ("10.2.0.1", "fd00::1", "127.0.0.1"):
@@ -126,9 +124,7 @@ def test_an_allowed_network_opens_itself_alone() -> None:
             check_address(other, [ip_network("10.1.0.0/16")])
 
 
-async def test_a_name_whose_servers_are_silent_holds_up_no_other(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_hung_dns_lookup_does_not_block_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     release = threading.Event()
 
     def getaddrinfo(host: str, port: int, *_: object, **__: object) -> list[object]:

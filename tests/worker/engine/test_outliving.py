@@ -97,7 +97,7 @@ async def until_dead(key: host.Key) -> None:
 
 
 @pytest.mark.parametrize("code", [0, 3])
-async def test_the_next_life_reports_the_real_result_and_all_of_the_output(folder: Path, code: int) -> None:
+async def test_the_next_incarnation_reports_the_real_result_and_all_output(folder: Path, code: int) -> None:
     go = fifo(folder)
     await killed_worker(folder, f"echo before; read go < {go}; head -c 300000 /dev/zero; echo after; exit {code}")
     work = taken_up(folder)
@@ -112,7 +112,7 @@ async def test_the_next_life_reports_the_real_result_and_all_of_the_output(folde
     assert list((folder / "keepers").iterdir()) == [], "nothing is kept of what was told"
 
 
-async def test_what_ended_while_no_worker_was_there_is_known(folder: Path) -> None:
+async def test_a_command_that_finished_without_a_worker_has_a_known_outcome(folder: Path) -> None:
     go = fifo(folder)
     await killed_worker(folder, f"read go < {go}; echo broken >&2; exit 7")
     (keeper,) = keepers(folder)
@@ -122,7 +122,7 @@ async def test_what_ended_while_no_worker_was_there_is_known(folder: Path) -> No
     assert (outcome.exit_code, outcome.tail) == (7, "broken")
 
 
-async def test_the_next_life_stops_it(folder: Path) -> None:
+async def test_the_next_incarnation_can_stop_the_command(folder: Path) -> None:
     so_far = fifo(folder)
     await killed_worker(folder, f"setsid env -i sh -c 'echo up > {so_far}; sleep 303' & sleep 600")
     await wait_until_up(so_far)
@@ -133,13 +133,13 @@ async def test_the_next_life_stops_it(folder: Path) -> None:
     assert live_processes(folder) == []
 
 
-async def test_its_time_limit_holds_without_a_worker(folder: Path) -> None:
+async def test_the_timeout_applies_without_a_worker(folder: Path) -> None:
     await killed_worker(folder, "sleep 600", timeout_ms=700)
     outcome = await end_of(taken_up(folder))
     assert (outcome.succeeded, outcome.reason) == (False, "timeout")
 
 
-async def test_a_later_life_may_die_too(folder: Path) -> None:
+async def test_a_command_survives_a_second_worker_crash(folder: Path) -> None:
     go = fifo(folder)
     await killed_worker(folder, f"read go < {go}")
     for _ in range(2):
@@ -150,7 +150,7 @@ async def test_a_later_life_may_die_too(folder: Path) -> None:
     assert (await end_of(work)).succeeded
 
 
-async def test_both_killed_leaves_no_outcome_and_nothing_that_can_be_found(folder: Path) -> None:
+async def test_killing_worker_and_keeper_leaves_unknown_and_no_processes(folder: Path) -> None:
     await killed_worker(folder, "sleep 600 & sleep 600")
     (keeper,) = keepers(folder)
     host.send_signal(keeper, signal.SIGKILL)
@@ -160,7 +160,7 @@ async def test_both_killed_leaves_no_outcome_and_nothing_that_can_be_found(folde
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-async def test_an_end_that_is_proved_late_is_known_after_all(folder: Path, *, restarted: bool) -> None:
+async def test_an_outcome_that_is_proved_late_is_reported(folder: Path, *, restarted: bool) -> None:
     """A process outside of its tree held its output open, and nobody could tell."""
     so_far, go = fifo(folder), folder / "go"
     os.mkfifo(go)
@@ -188,7 +188,7 @@ async def test_an_end_that_is_proved_late_is_known_after_all(folder: Path, *, re
     assert keeper not in keepers(folder)
 
 
-async def test_a_command_that_was_handed_over_and_not_begun_never_begins_late(folder: Path) -> None:
+async def test_a_handed_over_unstarted_command_never_starts_late(folder: Path) -> None:
     """Its keeper stands still while the worker hands it over and ends."""
     one = engine(folder)
     await run_to_completion(one, "before", "true")
@@ -218,7 +218,7 @@ keeper.main()
 
 
 @pytest.mark.parametrize("worker", ["lives", "ended"])
-async def test_a_keeper_that_stood_still_just_before_the_start_never_begins_late(
+async def test_a_keeper_paused_just_before_the_start_never_starts_late(
     folder: Path, monkeypatch: pytest.MonkeyPatch, worker: str
 ) -> None:
     """It had looked whether the command is wanted, and goes on long after everybody gave that up."""
@@ -244,7 +244,7 @@ async def test_a_keeper_that_stood_still_just_before_the_start_never_begins_late
             await asked
 
 
-async def test_a_command_whose_worker_died_as_it_was_about_to_begin_is_no_failure_of_it(folder: Path) -> None:
+async def test_a_command_whose_worker_died_just_before_the_start_is_not_started(folder: Path) -> None:
     """Its keeper has taken the job, and finds the worker gone."""
     one = engine(folder)
     await run_to_completion(one, "before", "true")
@@ -261,7 +261,7 @@ async def test_a_command_whose_worker_died_as_it_was_about_to_begin_is_no_failur
     assert not (folder / "started").exists()
 
 
-async def test_a_permission_that_is_void_by_now_begins_nothing(folder: Path) -> None:
+async def test_an_expired_capability_starts_nothing(folder: Path) -> None:
     """A worker that stood still after it had used its permission may ask for a start long after."""
     made = claim(("r1", 1), incarnation="i", ledger="l", target=CommandTarget(argv=("touch", str(folder / "started"))))
     void = LaunchCapability("r1", 1, 7, mint=MINT, expires_at_s=time.clock_gettime(time.CLOCK_BOOTTIME) - 0.001)
@@ -290,7 +290,7 @@ async def test_an_exit_that_came_before_the_stop_is_the_result(folder: Path) -> 
     assert live_processes(folder) == []
 
 
-async def test_an_exit_wins_though_its_keeper_meets_it_together_with_the_stop(folder: Path) -> None:
+async def test_an_exit_wins_when_the_keeper_sees_it_together_with_the_stop(folder: Path) -> None:
     go = fifo(folder)
     work = await start(folder, "sh", "-c", f"read go < {go}")
     ((keeper, command),) = [(key, each.key) for key in keepers(folder) for each in live_processes(folder)]
@@ -303,7 +303,7 @@ async def test_an_exit_wins_though_its_keeper_meets_it_together_with_the_stop(fo
     assert (outcome.succeeded, outcome.before_stop) == (True, True)
 
 
-async def test_what_a_cleanup_starts_has_the_same_grace(folder: Path) -> None:
+async def test_processes_started_during_cleanup_get_the_same_grace_period(folder: Path) -> None:
     so_far, cleaned = fifo(folder), folder / "cleaned"
     script = f"trap \"sh -c 'sleep 0.6; echo cleaned > {cleaned}'; exit 0\" TERM; echo up > {so_far}; while :; do sleep 0.05; done"
     work = await start(folder, "sh", "-c", script)
@@ -313,7 +313,7 @@ async def test_what_a_cleanup_starts_has_the_same_grace(folder: Path) -> None:
     assert cleaned.read_text() == "cleaned\n"
 
 
-async def test_a_late_stop_meets_no_other_command(folder: Path) -> None:
+async def test_the_keeper_of_a_stopped_command_is_not_reused(folder: Path) -> None:
     """The keeper of a command that was told to stop serves no other one."""
     one = engine(folder)
     work = await submit(one, "r1", "true")
@@ -325,7 +325,7 @@ async def test_a_late_stop_meets_no_other_command(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("who", ["keeper", "nursery"])
-async def test_the_next_command_starts_though_what_would_start_it_was_killed(folder: Path, who: str) -> None:
+async def test_the_next_command_starts_after_the_idle_keeper_or_nursery_is_killed(folder: Path, who: str) -> None:
     one = engine(folder)
     await run_to_completion(one, "r1", "true")
     (keeper,) = keepers(folder)
@@ -339,7 +339,7 @@ async def test_the_next_command_starts_though_what_would_start_it_was_killed(fol
 
 
 @pytest.mark.parametrize("who", ["worker", "keeper"])
-async def test_a_host_without_room_refuses_one_command_and_no_more(
+async def test_running_out_of_descriptors_refuses_only_one_command(
     folder: Path, monkeypatch: pytest.MonkeyPatch, who: str
 ) -> None:
     """Every descriptor that it may have is in use."""
@@ -375,7 +375,7 @@ async def test_a_late_stop_never_hits_the_next_command_of_the_same_keeper(folder
     assert (outcome.exit_code, outcome.before_stop) == (3, True)
 
 
-async def test_a_keeper_that_had_no_room_does_not_speak_for_the_one_that_started_it(folder: Path) -> None:
+async def test_a_refusing_keepers_record_does_not_override_the_running_one(folder: Path) -> None:
     """Each attempt has two records here, whose files are met in no order in particular."""
     kept = folder / "keepers"
     kept.mkdir(parents=True)

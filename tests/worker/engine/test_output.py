@@ -25,7 +25,7 @@ def kept(folder: Path, chunks: list[bytes], *, part_bytes: int = 10) -> list[tup
 
 @pytest.mark.parametrize("size", [0, 1, 9, 10, 11, 39, 40])
 @pytest.mark.parametrize("step", [1, 3, 100])
-def test_what_fits_is_kept_whole(folder: Path, size: int, step: int) -> None:
+def test_output_within_the_limit_is_kept_whole(folder: Path, size: int, step: int) -> None:
     content = bytes(range(65, 65 + size))
     found = kept(folder, [content[at : at + step] for at in range(0, size, step)])
     assert b"".join(piece for _, piece in found) == content
@@ -33,9 +33,7 @@ def test_what_fits_is_kept_whole(folder: Path, size: int, step: int) -> None:
 
 @pytest.mark.parametrize("size", [41, 57, 100, 1003])
 @pytest.mark.parametrize("step", [1, 7, 10, 5000])
-def test_the_first_and_the_last_bytes_are_kept_and_each_piece_says_where_it_belongs(
-    folder: Path, size: int, step: int
-) -> None:
+def test_head_and_tail_are_kept_with_their_offsets(folder: Path, size: int, step: int) -> None:
     content = bytes(at % 251 for at in range(size))
     found = kept(folder, [content[at : at + step] for at in range(0, size, step)])
     assert all(content[at : at + len(piece)] == piece for at, piece in found)
@@ -46,7 +44,7 @@ def test_the_first_and_the_last_bytes_are_kept_and_each_piece_says_where_it_belo
 
 @pytest.mark.parametrize("size", [0, 1, 10, 40, 41, 57, 1003])
 @pytest.mark.parametrize("most", [1, 7, 10, 25, 5000])
-def test_from_the_end_back_one_reads_the_same_bytes(folder: Path, size: int, most: int) -> None:
+def test_reading_backward_returns_the_same_bytes(folder: Path, size: int, most: int) -> None:
     content = bytes(at % 251 for at in range(size))
     onward = kept(folder, [content])
     outputs, end, back = OutputFolder(folder), 10**15, list[tuple[int, bytes]]()
@@ -69,7 +67,7 @@ def test_the_files_stay_below_their_limit_while_they_are_written(folder: Path) -
     assert all(file.stat().st_mode & 0o077 == 0 for file in folder.iterdir())
 
 
-def test_a_full_disk_ends_the_keeping_and_nothing_else() -> None:
+def test_a_full_disk_stops_storing_output_but_keeps_the_tail() -> None:
     sink = BoundedOutput("/dev/full")
     sink.write(b"kept nowhere, but its end is known")
     sink.write(b", still")
@@ -77,7 +75,7 @@ def test_a_full_disk_ends_the_keeping_and_nothing_else() -> None:
     sink.close()
 
 
-def test_output_stands_in_a_folder_of_its_run_s_day_and_goes_with_it(folder: Path) -> None:
+def test_output_is_stored_in_a_folder_per_day_and_deleted_with_it(folder: Path) -> None:
     outputs = OutputFolder(folder)
     for attempt in (1, 2):
         sink = BoundedOutput(str(outputs.directory(RUN, attempt) / "err"))
@@ -101,7 +99,7 @@ def test_output_stands_in_a_folder_of_its_run_s_day_and_goes_with_it(folder: Pat
         ((b"\xff\xfe",), "\ufffd\ufffd"),
     ],
 )
-def test_the_tail_is_the_first_stream_that_says_anything(streams: tuple[bytes, ...], said: str) -> None:
+def test_the_tail_comes_from_the_first_non_blank_stream(streams: tuple[bytes, ...], said: str) -> None:
     assert tail_text(*streams) == said
 
 

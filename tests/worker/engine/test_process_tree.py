@@ -56,7 +56,7 @@ async def until_orphaned(folder: Path) -> None:
 
 
 @ESCAPES
-async def test_c50_an_escapee_ends_with_a_stop(folder: Path, escape: str) -> None:
+async def test_c50_an_escaped_process_is_killed_on_stop(folder: Path, escape: str) -> None:
     so_far = fifo(folder)
     work = await start(folder, "sh", "-c", f"{escape.format(so_far=so_far)} sleep 600", limits=SHORT)
     escaped = await read_process_from(so_far)
@@ -68,7 +68,7 @@ async def test_c50_an_escapee_ends_with_a_stop(folder: Path, escape: str) -> Non
 
 
 @ESCAPES
-async def test_c50_an_escapee_ends_with_a_timeout(folder: Path, escape: str) -> None:
+async def test_c50_an_escaped_process_is_killed_on_timeout(folder: Path, escape: str) -> None:
     so_far = fifo(folder)
     script = f"kill -STOP $PPID; {escape.format(so_far=so_far)} sleep 600"  # no timeout before the escape
     starting = asyncio.ensure_future(start(folder, "sh", "-c", script, limits=SHORT, timeout_ms=1_500))
@@ -82,7 +82,7 @@ async def test_c50_an_escapee_ends_with_a_timeout(folder: Path, escape: str) -> 
 
 
 @ESCAPES
-async def test_c50_an_escapee_ends_with_its_command(folder: Path, escape: str) -> None:
+async def test_c50_an_escaped_process_is_killed_when_its_command_exits(folder: Path, escape: str) -> None:
     so_far, go = fifo(folder), folder / "go"
     os.mkfifo(go)
     work = await start(folder, "sh", "-c", f"{escape.format(so_far=so_far)} read go < {go}", limits=SHORT)
@@ -95,7 +95,7 @@ async def test_c50_an_escapee_ends_with_its_command(folder: Path, escape: str) -
     assert live_processes(folder) == []
 
 
-async def test_two_attempts_at_once_never_end_each_others_processes(folder: Path) -> None:
+async def test_concurrent_attempts_never_kill_each_others_processes(folder: Path) -> None:
     folders = [folder / "one", folder / "two"]
     works, escaped = [], []
     for each in folders:
@@ -140,7 +140,7 @@ async def test_a_tree_that_lost_its_keeper_has_no_outcome(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("stopped", [True, False])
-async def test_what_sigkill_does_not_end_in_time_is_named(folder: Path, *, stopped: bool) -> None:
+async def test_a_process_that_survives_sigkill_is_reported(folder: Path, *, stopped: bool) -> None:
     """With no time at all for SIGKILL, anything is late."""
     so_far, go = fifo(folder), folder / "go"
     os.mkfifo(go)
@@ -171,7 +171,7 @@ async def test_a_process_outside_the_tree_that_holds_the_output_is_named(folder:
     outsider.wait()
 
 
-async def test_c50_a_stop_ends_children_and_grandchildren(folder: Path) -> None:
+async def test_c50_a_stop_kills_children_and_grandchildren(folder: Path) -> None:
     so_far = fifo(folder)
     work = await start(folder, "sh", "-c", f'sleep 1000 & sh -c "sleep 1000 & echo up > {so_far}; wait" & wait')
     await wait_until_up(so_far)
@@ -184,7 +184,7 @@ async def test_c50_a_stop_ends_children_and_grandchildren(folder: Path) -> None:
     assert live_processes(folder) == []
 
 
-async def test_c50_a_child_that_left_the_session_is_ended_too(folder: Path) -> None:
+async def test_c50_a_child_that_left_the_session_is_killed_too(folder: Path) -> None:
     so_far = fifo(folder)
     work = await start(folder, "sh", "-c", f"setsid sh -c 'echo up > {so_far}; sleep 1000' & wait")
     await wait_until_up(so_far)
@@ -194,7 +194,7 @@ async def test_c50_a_child_that_left_the_session_is_ended_too(folder: Path) -> N
     assert live_processes(folder) == []
 
 
-async def test_a_stop_is_felt_by_what_ignores_sigterm_after_the_grace(folder: Path) -> None:
+async def test_a_process_that_ignores_sigterm_is_killed_after_the_grace_period(folder: Path) -> None:
     so_far = fifo(folder)
     deaf = f"trap '' TERM; echo up > {so_far}; while :; do sleep 1; done"
     script = f'trap "" TERM; sh -c "{deaf}" & while :; do wait; done'
@@ -229,7 +229,7 @@ async def test_c52a_a_grandchild_that_holds_stdout_does_not_hang_it(folder: Path
     assert live_processes(folder) == []
 
 
-async def test_c52b_a_timeout_ends_the_tree(folder: Path) -> None:
+async def test_c52b_a_timeout_kills_the_tree(folder: Path) -> None:
     outcome = await shell(folder, "sleep 300 & wait", timeout_ms=100)
     assert (outcome.succeeded, outcome.reason) == (False, "timeout")
     assert live_processes(folder) == []
@@ -279,7 +279,9 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("receipt", [True, False], ids=["receipt kept", "no receipt"])
-async def test_after_kill_9_of_the_worker_the_next_life_sees_the_whole_tree(folder: Path, *, receipt: bool) -> None:
+async def test_after_kill_9_of_the_worker_the_next_incarnation_sees_the_whole_tree(
+    folder: Path, *, receipt: bool
+) -> None:
     so_far = fifo(folder)
     script = f"{DAEMON.format(so_far=so_far)} exec sleep 600"
     arguments = [sys.executable, "-c", GONE, str(folder), str(Path(__file__).parents[3]), script]

@@ -69,13 +69,13 @@ async def end_of(
 
 
 @pytest.mark.parametrize("lost", [CUT, BUSY, b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"])
-async def test_after_a_lost_answer_the_engine_is_asked_by_the_submission_key(folder: Path, lost: bytes) -> None:
+async def test_a_lost_response_is_resolved_by_the_submission_key(folder: Path, lost: bytes) -> None:
     script = Script(POST=lost, GET=standing("succeeded"))
     assert (await end_of(folder, script)).succeeded
     assert script.asked == {"POST": 1, "/jobs?team=a": 1, "GET": 1, "/jobs?team=a&submission=c/r1/1": 1}
 
 
-async def test_once_the_engine_says_that_it_has_the_job_its_acceptance_is_known(folder: Path) -> None:
+async def test_acceptance_is_known_once_the_engine_reports_the_job(folder: Path) -> None:
     answers = iter([UNHEARD_OF, standing("running"), standing("running"), standing("succeeded")])
     script = Script(POST=CUT, GET=lambda: next(answers))
     async with receiver(script) as at, remote_engine(folder) as engine, asyncio.timeout(20):
@@ -89,7 +89,7 @@ async def test_once_the_engine_says_that_it_has_the_job_its_acceptance_is_known(
         assert outcome.succeeded
 
 
-async def test_what_is_not_found_after_a_lost_answer_is_unknown_and_never_not_launched(folder: Path) -> None:
+async def test_not_found_after_a_lost_response_is_unknown_not_unlaunched(folder: Path) -> None:
     script = Script(POST=CUT, GET=UNHEARD_OF)
     with pytest.raises(OutcomeUnknown, match="cannot find the job"):
         await end_of(folder, script)
@@ -97,7 +97,7 @@ async def test_what_is_not_found_after_a_lost_answer_is_unknown_and_never_not_la
     assert script.asked["GET"] > 1, "it may still be on its way"
 
 
-async def test_an_engine_that_is_not_found_for_a_moment_is_asked_on(folder: Path) -> None:
+async def test_polling_continues_through_transient_errors(folder: Path) -> None:
     answers = iter(
         [UNHEARD_OF, BUSY, CUT, standing("half done"), standing("running"), standing("succeeded", "42 rows")]
     )
@@ -108,7 +108,7 @@ async def test_an_engine_that_is_not_found_for_a_moment_is_asked_on(folder: Path
 @pytest.mark.parametrize(
     ("status", "raised"), [(409, Refused), (404, Refused), (307, Refused), (429, TemporarilyRefused)]
 )
-async def test_a_refusal_says_that_nothing_was_started(folder: Path, status: int, raised: type[Exception]) -> None:
+async def test_a_refusal_means_not_started(folder: Path, status: int, raised: type[Exception]) -> None:
     words = f"a job of {TOKEN}"
     answer = f"HTTP/1.1 {status} No\r\nContent-Length: {len(words)}\r\n\r\n{words}".encode()
     with pytest.raises(Refused) as refused:
@@ -118,7 +118,7 @@ async def test_a_refusal_says_that_nothing_was_started(folder: Path, status: int
     assert f"answered {status}: a job of [hidden]" in str(refused.value)
 
 
-async def test_where_nobody_listens_nothing_was_started(folder: Path) -> None:
+async def test_a_refused_connection_means_not_started(folder: Path) -> None:
     async with receiver() as at:
         url = at.url
     async with remote_engine(folder) as engine:
@@ -126,7 +126,7 @@ async def test_where_nobody_listens_nothing_was_started(folder: Path) -> None:
             await submitted(engine, remote_claim(url))
 
 
-async def test_no_answer_leads_the_secrets_of_an_endpoint_to_another_host(folder: Path) -> None:
+async def test_no_response_can_send_endpoint_secrets_to_another_host(folder: Path) -> None:
     async with receiver(standing("succeeded")) as elsewhere:
         script = Script(POST=accepted(f"{elsewhere.url}/jobs/1"), GET=standing("succeeded"))
         assert (await end_of(folder, script)).succeeded
@@ -134,7 +134,7 @@ async def test_no_answer_leads_the_secrets_of_an_endpoint_to_another_host(folder
         assert elsewhere.received == []
 
 
-async def test_a_stop_is_confirmed_by_the_state_alone(folder: Path) -> None:
+async def test_only_the_job_state_confirms_a_stop(folder: Path) -> None:
     answers = iter([*[standing("running")] * 4, standing("stopped")])
     script = Script(POST=accepted(), GET=lambda: next(answers), DELETE=standing("stopped"))
     outcome = await end_of(folder, script, stops=True)
@@ -143,7 +143,7 @@ async def test_a_stop_is_confirmed_by_the_state_alone(folder: Path) -> None:
     assert script.asked["DELETE"] >= 1
 
 
-async def test_an_end_that_came_before_the_stop_stays_what_it_was(folder: Path) -> None:
+async def test_an_outcome_before_the_stop_is_kept(folder: Path) -> None:
     outcome = await end_of(folder, Script(POST=accepted(), GET=standing("succeeded")), stops=True)
     assert (outcome.succeeded, outcome.before_stop) == (True, True)
 
@@ -155,7 +155,7 @@ async def test_a_job_that_takes_too_long_is_stopped(folder: Path) -> None:
     assert (outcome.succeeded, outcome.reason, outcome.before_stop) == (False, "timeout", True)
 
 
-async def test_an_engine_that_is_silent_for_long_leaves_it_unknown_until_it_speaks(folder: Path) -> None:
+async def test_a_long_engine_outage_is_unknown_until_the_engine_responds(folder: Path) -> None:
     script = Script(POST=accepted(), GET=BUSY)
     async with receiver(script) as at, remote_engine(folder) as engine, asyncio.timeout(20):
         script.received = at.received
@@ -187,7 +187,7 @@ class Patient(RemoteEngine):
 
 @pytest.mark.parametrize("is_new", [True, pytest.param(False, marks=pytest.mark.host)])
 @pytest.mark.slow
-def test_thousands_of_jobs_are_asked_after_in_turn(folder: Path, is_new: bool) -> None:
+def test_thousands_of_jobs_are_polled_in_turn(folder: Path, is_new: bool) -> None:
     """So many questions at once would take all connections and the whole core. A short job is still noticed soon."""
 
     async def story() -> None:
@@ -216,7 +216,7 @@ def test_thousands_of_jobs_are_asked_after_in_turn(folder: Path, is_new: bool) -
 
 
 @pytest.mark.slow
-async def test_jobs_that_wait_cost_neither_a_connection_nor_a_task_each(folder: Path) -> None:
+async def test_waiting_jobs_need_no_connection_or_task_each(folder: Path) -> None:
     script = Script(POST=accepted(), GET=standing("running", head="Retry-After: 3600\r\n"))
     async with receiver(script) as at, remote_engine(folder, PollSettings()) as engine, asyncio.timeout(60):
         script.received = at.received

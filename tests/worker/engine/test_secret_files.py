@@ -11,7 +11,7 @@ from fencepost.worker.protocol import SecretName
 from tests.rigs.receiver import write_secret
 
 
-def test_a_value_stands_for_itself_and_a_name_for_its_file(tmp_path: Path) -> None:
+def test_a_literal_resolves_to_itself_and_a_secret_name_to_its_file(tmp_path: Path) -> None:
     write_secret(tmp_path, "slack", "https://hooks.example/T0")
     secrets = SecretFiles(tmp_path / "secrets")
     assert secrets.resolve("demo", "plain") == "plain"
@@ -31,7 +31,7 @@ def test_a_name_is_never_a_path(tmp_path: Path, namespace: str, name: str) -> No
         SecretFiles(tmp_path / "secrets").read(namespace, name)
 
 
-def test_what_is_no_secret_is_refused_without_a_word_of_its_content(tmp_path: Path) -> None:
+def test_an_invalid_secret_is_rejected_without_showing_its_content(tmp_path: Path) -> None:
     secrets = SecretFiles(tmp_path / "secrets")
     write_secret(tmp_path, "open", "s3cret")
     place = tmp_path / "secrets" / "demo"

@@ -42,7 +42,7 @@ async def called(folder: Path, function: Callable[..., object], **args: Any) -> 
         return await (await submitted(made, **args)).observe()
 
 
-async def test_a_function_is_given_its_run_and_its_arguments_as_it_wants_them(tmp_path: Path) -> None:
+async def test_a_function_receives_its_run_and_converted_arguments(tmp_path: Path) -> None:
     seen: list[tuple[Run, date, str]] = []
 
     async def work(run: Run, day: date, kind: str = "daily") -> int:
@@ -61,7 +61,7 @@ async def test_a_function_is_given_its_run_and_its_arguments_as_it_wants_them(tm
 
 
 @pytest.mark.parametrize("is_async", [True, False])
-async def test_of_an_exception_a_line_and_the_end_of_the_traceback_are_on_record(
+async def test_an_exception_is_recorded_as_a_summary_and_traceback_tail(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, *, is_async: bool
 ) -> None:
     def blocking(_: Run) -> None:
@@ -79,7 +79,7 @@ async def test_of_an_exception_a_line_and_the_end_of_the_traceback_are_on_record
     assert "\n" not in outcome.evidence
 
 
-async def test_an_exception_that_cannot_be_shown_is_a_result_too(tmp_path: Path) -> None:
+async def test_an_unprintable_exception_is_still_a_result(tmp_path: Path) -> None:
     class Mute(Exception):
         def __str__(self) -> str:
             raise RuntimeError
@@ -94,7 +94,7 @@ async def test_an_exception_that_cannot_be_shown_is_a_result_too(tmp_path: Path)
 
 @pytest.mark.parametrize("leaving", [SystemExit(3), KeyboardInterrupt, asyncio.CancelledError, GeneratorExit])
 @pytest.mark.parametrize("is_async", [True, False])
-async def test_no_function_ends_the_program_that_it_runs_in(
+async def test_exit_exceptions_in_a_task_do_not_stop_the_host_program(
     tmp_path: Path, leaving: type[BaseException], *, is_async: bool
 ) -> None:
     def blocking(_: Run) -> None:
@@ -128,7 +128,7 @@ async def test_a_thread_that_ignores_its_stop_is_watched_until_it_ends(tmp_path:
                 await asyncio.sleep(0.005)
 
 
-async def test_a_cancelled_function_is_not_over_before_the_threads_that_it_used(tmp_path: Path) -> None:
+async def test_a_cancelled_function_is_not_finished_until_its_threads_are(tmp_path: Path) -> None:
     begun, may_end, is_alive = threading.Event(), threading.Event(), True
 
     def used() -> None:
@@ -156,9 +156,7 @@ async def test_a_cancelled_function_is_not_over_before_the_threads_that_it_used(
 
 
 @pytest.mark.parametrize("steps", range(4))
-async def test_a_function_that_is_stopped_in_the_instant_before_its_call_is_never_called(
-    tmp_path: Path, steps: int
-) -> None:
+async def test_a_function_stopped_just_before_its_call_is_never_called(tmp_path: Path, steps: int) -> None:
     called = 0
 
     async def work(_: Run) -> None:
@@ -178,7 +176,7 @@ async def test_a_function_that_is_stopped_in_the_instant_before_its_call_is_neve
         assert not made.calls
 
 
-async def test_time_that_is_up_is_told_to_the_function_and_is_its_result(tmp_path: Path) -> None:
+async def test_a_timeout_cancels_the_function_and_is_its_result(tmp_path: Path) -> None:
     def work(run: Run) -> None:
         while not run.cancelled:
             threading.Event().wait(0.001)
@@ -189,7 +187,7 @@ async def test_time_that_is_up_is_told_to_the_function_and_is_its_result(tmp_pat
     assert "was asked to stop" in outcome.evidence
 
 
-async def test_a_coroutine_that_a_decorator_hides_is_a_failure_and_no_success(tmp_path: Path) -> None:
+async def test_a_coroutine_hidden_by_a_decorator_is_a_failure(tmp_path: Path) -> None:
     awaited = False
 
     async def hidden(_: Run) -> None:
@@ -200,7 +198,7 @@ async def test_a_coroutine_that_a_decorator_hides_is_a_failure_and_no_success(tm
     assert (awaited, outcome.reason) == (False, "raised"), "never a success of what nobody ran"
 
 
-async def test_a_call_that_does_not_fit_is_refused_and_one_of_another_program_is_given_back(tmp_path: Path) -> None:
+async def test_invalid_arguments_are_refused_and_an_unregistered_task_is_returned(tmp_path: Path) -> None:
     async def work(_: Run, kind: Literal["daily", "weekly"]) -> None:
         del kind
 
@@ -224,7 +222,7 @@ async def test_a_call_that_does_not_fit_is_refused_and_one_of_another_program_is
         ),
     ],
 )
-async def test_the_next_life_says_what_is_proved_and_no_more(
+async def test_the_next_incarnation_reports_only_what_is_proved(
     tmp_path: Path, receipt: Receipt | None, words: str, *, quiet: bool
 ) -> None:
     state = RowState.CONSUMED if receipt is None else RowState.ACCEPTED
@@ -237,7 +235,7 @@ async def test_the_next_life_says_what_is_proved_and_no_more(
     assert (noted.alive, noted.quiet) == (False, quiet)
 
 
-def test_a_signature_tells_the_owner_names_types_and_choices() -> None:
+def test_a_signature_exposes_names_types_and_choices() -> None:
     def work(run: Run, month: str, days: int | None = None, *, kind: Literal["a", "b"] = "a", rest: Any = None) -> None:
         del run, month, days, kind, rest
 
@@ -249,7 +247,7 @@ def test_a_signature_tells_the_owner_names_types_and_choices() -> None:
     )
 
 
-def test_what_no_schedule_can_write_is_refused_before_anything_starts() -> None:
+def test_an_unsupported_signature_is_rejected_at_startup() -> None:
     def stream(run: Run, to: threading.Event) -> None:
         del run, to
 
@@ -271,7 +269,7 @@ def test_what_no_schedule_can_write_is_refused_before_anything_starts() -> None:
             signatures({"work": function})
 
 
-def test_a_name_belongs_to_one_function() -> None:
+def test_task_names_are_unique() -> None:
     def one(run: Run) -> None:
         del run
 
@@ -287,7 +285,7 @@ def test_a_name_belongs_to_one_function() -> None:
     assert registered()["test.name"] is one
 
 
-def test_to_name_a_task_loads_neither_voter_nor_worker() -> None:
+def test_importing_task_loads_neither_voter_nor_worker() -> None:
     import subprocess  # noqa: PLC0415
 
     code = (
@@ -299,7 +297,7 @@ def test_to_name_a_task_loads_neither_voter_nor_worker() -> None:
     assert done.stdout == "[]\n"
 
 
-def test_a_task_without_a_parameter_for_the_run_is_refused_where_it_stands() -> None:
+def test_a_task_without_a_run_parameter_is_rejected_at_definition() -> None:
     with pytest.raises(TypeError, match=r"task test\.bare: bare\(\) has no parameter for the run; write bare\(run\)"):
 
         @task("test.bare")  # type: ignore[arg-type]

@@ -28,7 +28,7 @@ KEYS = [f"whsec_{b64encode(word.encode()).decode()}" for word in ("0123456789abc
 BODY = '{"text":"ž😀\u2028e\u0301","n":1.0,"big":9007199254740993}'
 
 
-async def test_c63_an_endpoint_gets_the_body_as_it_is_written_and_can_verify_it(tmp_path: Path) -> None:
+async def test_c63_an_endpoint_gets_the_exact_body_and_can_verify_its_signature(tmp_path: Path) -> None:
     write_secret(tmp_path, "new", KEYS[0])
     write_secret(tmp_path, "old", KEYS[1])
     async with receiver() as at, webhook_engine(tmp_path) as engine:
@@ -66,7 +66,7 @@ async def test_a_url_is_sent_byte_for_byte(tmp_path: Path, written: str, sent_as
     assert at.received[0].line == f"POST {sent_as} HTTP/1.1"
 
 
-async def test_an_endpoints_own_headers_stand_beside_ours_and_never_in_their_place(tmp_path: Path) -> None:
+async def test_custom_headers_are_added_but_never_override_ours(tmp_path: Path) -> None:
     write_secret(tmp_path, "token", "Bearer t0ken")
     own = {
         "Authorization": SecretName("token"),
@@ -123,7 +123,7 @@ async def hang_up(writer: asyncio.StreamWriter) -> None:
         (reset, "no_answer", None, "without a response"),
     ],
 )
-async def test_only_a_whole_2xx_is_success(
+async def test_only_a_complete_2xx_is_success(
     tmp_path: Path,
     answer: bytes | Callable[[asyncio.StreamWriter], Awaitable[None]],
     reason: str | None,
@@ -149,7 +149,7 @@ async def test_c61_a_redirect_is_a_failure_that_shows_where_it_leads(tmp_path: P
     assert other.received == []
 
 
-async def test_one_limit_holds_for_all_of_a_try(tmp_path: Path) -> None:
+async def test_one_timeout_covers_the_whole_attempt(tmp_path: Path) -> None:
     async def drips(writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
         while True:
@@ -176,7 +176,7 @@ async def test_one_limit_holds_for_all_of_a_try(tmp_path: Path) -> None:
         assert "0.2 s" in outcome.tail
 
 
-async def test_gigabytes_of_an_answer_are_not_read(tmp_path: Path) -> None:
+async def test_a_huge_response_is_not_read_in_full(tmp_path: Path) -> None:
     written = 0
 
     async def gushes(writer: asyncio.StreamWriter) -> None:
@@ -198,7 +198,7 @@ async def test_gigabytes_of_an_answer_are_not_read(tmp_path: Path) -> None:
         assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before < 32 << 10  # KiB
 
 
-async def test_whatever_comes_back_is_an_outcome(tmp_path: Path) -> None:
+async def test_every_response_yields_an_outcome(tmp_path: Path) -> None:
     draw = Random(15)
     whole = b"HTTP/1.1 503 Busy\r\nRetry-After: 7\r\nSet-Cookie: a=b\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"
     pieces = [
@@ -222,7 +222,7 @@ async def test_whatever_comes_back_is_an_outcome(tmp_path: Path) -> None:
             assert outcome.succeeded or outcome.reason in {"http", "no_answer"}, bytes(answer)
 
 
-async def test_an_answer_is_shown_but_for_what_may_be_secret(tmp_path: Path) -> None:
+async def test_a_response_is_shown_with_secrets_masked(tmp_path: Path) -> None:
     said = b"HTTP/1.1 409 X\r\n\r\nledger T0B1x9 of abcdefgh is closed for production: /hooks/ledger/T0B1x9"
     async with receiver(said) as at, webhook_engine(tmp_path) as engine:
         made = delivery_claim(f"{at.url}/hooks/ledger/T0B1x9", headers={"X-Password": "abcdefgh"})
@@ -233,7 +233,7 @@ async def test_an_answer_is_shown_but_for_what_may_be_secret(tmp_path: Path) -> 
 # ---- stopping, and what is not sent at all
 
 
-async def test_a_stop_closes_the_connection_and_what_was_answered_before_counts(tmp_path: Path) -> None:
+async def test_a_stop_closes_the_connection_but_an_earlier_response_counts(tmp_path: Path) -> None:
     async def waits(_: asyncio.StreamWriter) -> None:
         await asyncio.Event().wait()
 
@@ -288,7 +288,7 @@ async def test_a_capability_sends_one_delivery_of_its_own_attempt(tmp_path: Path
         ({"sign_with": ("words",)}, "words"),
     ],
 )
-async def test_what_cannot_be_sent_is_refused_with_what_to_do(tmp_path: Path, wrong: dict, words: str) -> None:
+async def test_an_unsendable_webhook_is_refused_with_advice(tmp_path: Path, wrong: dict, words: str) -> None:
     write_secret(tmp_path, "weak", "whsec_c2hvcnQ=")
     write_secret(tmp_path, "words", "correct horse battery staple, and more")
     async with receiver() as at, webhook_engine(tmp_path) as engine:
@@ -313,7 +313,7 @@ def marked(at: Receiver) -> dict:
     }
 
 
-async def test_c84_no_secret_is_shown_whatever_an_endpoint_does_with_it(
+async def test_c84_no_secret_is_shown_however_an_endpoint_echoes_it(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     write_secret(tmp_path, "api", f"{MARK}/api+key")

@@ -37,13 +37,13 @@ def test_retry_after(text: str | None, expected_ms: int | None, monkeypatch: pyt
     assert retry_after_ms(text, None, now_ms=NOW_MS) == expected_ms
 
 
-def test_an_instant_is_of_the_clock_that_wrote_it() -> None:
+def test_a_retry_after_date_is_relative_to_the_servers_date_header() -> None:
     """The endpoint's clock is an hour ahead."""
     until, written = "Sun, 06 Nov 1994 09:49:37 GMT", "Sun, 06 Nov 1994 09:49:07 GMT"
     assert retry_after_ms(until, written, now_ms=NOW_MS) == 30_000
 
 
-def test_an_excerpt_is_cut_at_a_whole_character_and_hides_before_it_cuts() -> None:
+def test_an_excerpt_is_masked_then_cut_at_a_character_boundary() -> None:
     outcome = response_outcome(500, {}, b"x" * 1_020 + "s3cret-žž".encode(), hidden={"s3cret-žž"}, now_ms=0)
     assert outcome.tail == "x" * 1_020 + "[hid"
     assert response_outcome(500, {}, b"\xff" * 2_000, hidden=(), now_ms=0).tail == "\ufffd" * 341

@@ -16,7 +16,7 @@ def opened(folder: Path) -> tuple[Ledger, Path]:
     return open_instance(folder, credential="web", clock=FrozenClock(), randomness=RANDOM)
 
 
-def test_each_copy_has_a_name_and_a_ledger_of_its_own(tmp_path: Path) -> None:
+def test_each_instance_has_its_own_name_and_ledger(tmp_path: Path) -> None:
     (one, at), (other, beside) = opened(tmp_path / "web"), opened(tmp_path / "web")
     assert one.worker == f"web/{at.name}"
     assert other.worker == f"web/{beside.name}"
@@ -26,7 +26,7 @@ def test_each_copy_has_a_name_and_a_ledger_of_its_own(tmp_path: Path) -> None:
     other.close()
 
 
-def test_the_ledger_of_a_process_that_has_ended_is_taken_up_again(tmp_path: Path) -> None:
+def test_the_ledger_of_an_exited_process_is_reused(tmp_path: Path) -> None:
     (one, _), (other, _) = opened(tmp_path), opened(tmp_path)
     one.close()
     next_life, _ = opened(tmp_path)
@@ -35,7 +35,7 @@ def test_the_ledger_of_a_process_that_has_ended_is_taken_up_again(tmp_path: Path
     other.close()
 
 
-def test_while_a_function_still_runs_nobody_takes_its_ledger(tmp_path: Path) -> None:
+def test_a_ledger_is_not_reused_while_a_task_still_runs(tmp_path: Path) -> None:
     one, _ = opened(tmp_path)
     one.close(keep_lock=True)
     other, _ = opened(tmp_path)
@@ -55,7 +55,7 @@ def test_a_corrupt_ledger_is_logged_and_a_locked_one_is_not(tmp_path):
     assert str(folder / "ledger.db") in line["why"]
 
 
-def test_what_else_lies_in_the_folder_is_left_alone(tmp_path: Path) -> None:
+def test_other_files_in_the_folder_are_left_alone(tmp_path: Path) -> None:
     for name in ("output", "keepers", "0123456"):
         (tmp_path / name).mkdir()
     one, _ = opened(tmp_path)
@@ -63,6 +63,6 @@ def test_what_else_lies_in_the_folder_is_left_alone(tmp_path: Path) -> None:
     assert not any((tmp_path / name / "ledger.db").exists() for name in ("output", "keepers", "0123456"))
 
 
-def test_a_folder_that_cannot_be_used_is_said(tmp_path: Path) -> None:
+def test_an_unusable_folder_is_reported(tmp_path: Path) -> None:
     with pytest.raises(Unfit, match="cannot be used"):
         opened(tmp_path / "absent" / "web")

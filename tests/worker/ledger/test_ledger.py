@@ -73,7 +73,7 @@ def test_every_commit_is_synced(folder: Path) -> None:
     ledger.close()
 
 
-async def test_consuming_makes_one_capability_for_ever(folder: Path) -> None:
+async def test_a_permit_yields_only_one_capability_even_across_restarts(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
     assert isinstance(await ledger.consume("r1", 1, CONSUME, asked_mono_s=0), LaunchCapability)
@@ -123,7 +123,7 @@ def bindings(count: int) -> list[Binding]:
     return [replace(BINDING, run_id=f"r{n}") for n in range(count)]
 
 
-async def test_steps_that_come_together_share_one_commit_and_nobody_goes_on_before_it(folder: Path) -> None:
+async def test_concurrent_steps_share_one_commit_and_wait_for_it(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     commits: list[str] = []
     ledger._db.set_trace_callback(lambda statement: commits.append(statement) if statement == "COMMIT" else None)
@@ -153,7 +153,7 @@ async def test_several_attempts_share_a_page_of_the_file(folder: Path) -> None:
     )
 
 
-async def test_a_failed_write_stops_all_that_wait_for_it(folder: Path) -> None:
+async def test_a_failed_write_fails_all_waiters(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     await ledger.steps([((binding.run_id, 1), Reserve(binding, "x1")) for binding in bindings(3)])
     ledger._db.execute("PRAGMA query_only = ON")
@@ -164,7 +164,7 @@ async def test_a_failed_write_stops_all_that_wait_for_it(folder: Path) -> None:
     ledger.close()
 
 
-async def test_whoever_is_cancelled_holds_up_nobody_that_shares_its_commit(folder: Path) -> None:
+async def test_a_cancelled_waiter_does_not_block_a_shared_commit(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     steps = [asyncio.ensure_future(ledger.step(each.run_id, 1, Reserve(each, "x1"))) for each in bindings(3)]
     await asyncio.sleep(0)
@@ -179,7 +179,7 @@ async def test_whoever_is_cancelled_holds_up_nobody_that_shares_its_commit(folde
 
 
 @pytest.mark.parametrize("seed", range(10))
-async def test_what_it_knows_is_what_the_next_life_reads(folder: Path, seed: int) -> None:
+async def test_in_memory_rows_match_the_file_after_a_restart(folder: Path, seed: int) -> None:
     random, ledger = Random(seed), open_ledger(folder / "w1")
     outcome = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9)
     ways = (
@@ -206,7 +206,7 @@ async def test_what_it_knows_is_what_the_next_life_reads(folder: Path, seed: int
     again.close()
 
 
-async def test_only_rows_answered_long_ago_are_offered_and_only_settled_ones_go(folder: Path) -> None:
+async def test_only_old_acknowledged_rows_are_offered_and_deleted(folder: Path) -> None:
     clock = FrozenClock()
     ledger = open_ledger(folder / "w1", clock=clock)
     for attempt in (1, 2, 3):
@@ -272,7 +272,7 @@ def test_a_newer_format_is_refused_unchanged(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"this is not a database, and long enough to be looked at" * 40])
-def test_what_is_no_ledger_is_refused_unchanged(folder: Path, content: bytes) -> None:
+def test_a_file_that_is_not_a_ledger_is_refused_unchanged(folder: Path, content: bytes) -> None:
     (folder / "w1").mkdir()
     (folder / "w1" / "ledger.db").write_bytes(content)
     with pytest.raises(Unfit, match="cannot be used as a ledger"):
@@ -312,13 +312,13 @@ def test_another_database_is_refused(folder: Path) -> None:
         open_ledger(folder / "w1")
 
 
-def test_an_empty_file_of_a_cut_off_start_is_made_a_ledger(folder: Path) -> None:
+def test_an_empty_file_from_an_interrupted_start_is_initialized(folder: Path) -> None:
     (folder / "w1").mkdir()
     (folder / "w1" / "ledger.db").touch()
     open_ledger(folder / "w1").close()
 
 
-def test_a_folder_that_cannot_be_made_is_one_clear_line(folder: Path) -> None:
+def test_a_folder_that_cannot_be_created_gives_a_one_line_error(folder: Path) -> None:
     (folder / "file").touch()
     with pytest.raises(Unfit, match="cannot be used"):
         open_ledger(folder / "file" / "w1")
@@ -326,7 +326,7 @@ def test_a_folder_that_cannot_be_made_is_one_clear_line(folder: Path) -> None:
         open_ledger(folder / "missing" / "w1")
 
 
-async def test_a_row_that_came_back_as_something_else_than_text_is_left_out(folder: Path) -> None:
+async def test_a_row_that_is_not_text_is_skipped(folder: Path) -> None:
     """A byte that says of what type a value is may change like any other."""
     ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))

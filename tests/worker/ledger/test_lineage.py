@@ -30,9 +30,7 @@ RUN: Key = ("r1", 1)
         (("c", 1), ("", 9), LineageRelation.FOREIGN),
     ],
 )
-def test_what_an_owner_is_to_a_ledger(
-    known: tuple[str, int], heard: tuple[str, int], relation: LineageRelation
-) -> None:
+def test_compare_lineages(known: tuple[str, int], heard: tuple[str, int], relation: LineageRelation) -> None:
     assert compare_lineages(Lineage(*known), Lineage(*heard)) is relation
 
 
@@ -55,7 +53,7 @@ async def lineage_after(world: World, polls: int = 3) -> Lineage:
         ledger.close()
 
 
-def test_every_message_says_which_lineage_the_ledger_knows(loop: VirtualLoop, world: World) -> None:
+def test_every_message_includes_the_ledgers_lineage(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     loop.run_until_complete(world.run_incarnation())
     polls = [(m.cluster_id, m.generation) for m in world.sent if isinstance(m, Poll)]
@@ -79,7 +77,7 @@ def test_an_owner_of_another_cluster_is_refused_for_ever(loop: VirtualLoop, worl
     assert world.owner.attempts[RUN].state == "Succeeded"
 
 
-def test_an_earlier_generation_is_ignored_in_this_life_and_the_next(loop: VirtualLoop, world: World) -> None:
+def test_an_earlier_generation_is_ignored_across_restarts(loop: VirtualLoop, world: World) -> None:
     answered_by(world, generation=3)
     assert loop.run_until_complete(lineage_after(world)) == Lineage("c", 3)
     answered_by(world, generation=2, retired=True)
@@ -88,9 +86,7 @@ def test_an_earlier_generation_is_ignored_in_this_life_and_the_next(loop: Virtua
     assert world.submitted == {}
 
 
-def test_what_was_reserved_under_an_earlier_generation_is_fenced_and_never_launched(
-    loop: VirtualLoop, world: World
-) -> None:
+def test_a_reservation_from_an_earlier_generation_is_fenced_and_never_launched(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.owner.denial = "not_due"  # so that it keeps asking
     rows = []
@@ -116,7 +112,7 @@ def test_what_was_reserved_under_an_earlier_generation_is_fenced_and_never_launc
     assert world.submitted[RUN] == 0
 
 
-def test_running_work_goes_on_and_is_reported_as_it_ended(loop: VirtualLoop, world: World) -> None:
+def test_running_work_continues_and_its_outcome_is_reported(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.work_s = 20.0
 
@@ -133,7 +129,7 @@ def test_running_work_goes_on_and_is_reported_as_it_ended(loop: VirtualLoop, wor
     assert world.owner.attempts[RUN].state == "Succeeded"
 
 
-def test_a_claim_of_another_lineage_than_the_owner_says_is_not_taken(loop: VirtualLoop, world: World) -> None:
+def test_a_claim_whose_lineage_differs_from_the_owners_is_ignored(loop: VirtualLoop, world: World) -> None:
     def foreign(reply: PollReply) -> PollReply:
         claims = [replace(claim, binding=replace(claim.binding, generation=2)) for claim in reply.claims]
         return replace(reply, claims=claims)
@@ -145,7 +141,7 @@ def test_a_claim_of_another_lineage_than_the_owner_says_is_not_taken(loop: Virtu
     assert world.count_unanswered_rows() == 0
 
 
-async def test_a_lineage_is_on_disk_with_the_fences_that_it_brings(folder: Path) -> None:
+async def test_a_new_lineage_is_persisted_together_with_its_fences(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     assert ledger.lineage == Lineage()
     ledger.adopt_lineage(Lineage("c", 1), "first")
@@ -168,7 +164,7 @@ async def test_a_lineage_is_on_disk_with_the_fences_that_it_brings(folder: Path)
 
 
 @pytest.mark.parametrize("with_row", [True, False])
-async def test_a_ledger_of_the_format_before_learns_its_lineage_from_its_rows(folder: Path, *, with_row: bool) -> None:
+async def test_an_old_format_ledger_derives_its_lineage_from_its_rows(folder: Path, *, with_row: bool) -> None:
     ledger = open_ledger(folder / "w1")
     if with_row:
         await ledger.step("r1", 1, Reserve(replace(BINDING, run_id="r1", cluster_id="c7", generation=3), "x"))

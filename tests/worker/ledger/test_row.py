@@ -60,7 +60,7 @@ NEWS = "StoreOutcome>ended MarkLost>lost"
 """What may be said of a lost attempt once what was said of it before is answered."""
 
 
-def test_the_commands_are_all_there() -> None:
+def test_every_command_type_is_covered() -> None:
     assert {type(command) for command in COMMANDS} == set(Command.__args__)
 
 
@@ -79,14 +79,14 @@ def test_every_pair_of_state_and_command(row: LedgerRow | None, command: Command
         assert after.state.value == target
 
 
-def test_permission_is_consumed_only_once_and_only_from_a_reservation() -> None:
+def test_a_permit_is_consumed_only_once_and_only_from_a_reservation() -> None:
     into = {state for (state, _), target in TRANSITIONS.items() if target is RowState.CONSUMED and state is not target}
     assert into == {RowState.RESERVED}
     back = {state for (state, _), target in TRANSITIONS.items() if target is RowState.RESERVED}
     assert back == {None}, "nothing leads back to a reservation"
 
 
-def test_another_life_never_consumes() -> None:
+def test_another_incarnation_never_consumes() -> None:
     row, decision = step(ROW, Consume("i2", 7, 1.0, 60.0), now_ms=5)
     assert decision == Denied(Reason.OTHER_INCARNATION, RowState.RESERVED)
     assert row == ROW
@@ -99,7 +99,7 @@ def test_a_late_grant_is_dropped(waited_s: float, expected: object) -> None:
 
 
 @pytest.mark.parametrize("command", COMMANDS[:-1], ids=lambda command: type(command).__name__)
-def test_a_settled_row_changes_no_more_unless_there_is_news_of_what_was_lost(command: Command) -> None:
+def test_an_acknowledged_row_is_final_unless_a_lost_one_gets_new_evidence(command: Command) -> None:
     for row in ROWS[1:]:
         assert row is not None
         settled = replace(row, answer="recorded", answered_ms=20)
@@ -114,7 +114,7 @@ def test_a_settled_row_changes_no_more_unless_there_is_news_of_what_was_lost(com
 
 
 @pytest.mark.parametrize("state", [RowState.ENDED, RowState.FENCED, RowState.LOST])
-def test_a_settled_row_may_be_remembered_and_an_open_one_may_not(state: RowState) -> None:
+def test_only_an_acknowledged_row_can_extend_its_retention(state: RowState) -> None:
     open_row = replace(ROW, state=state)
     settled = replace(open_row, answer="recorded", answered_ms=20)
     assert step(settled, ExtendRetention(), now_ms=50) == (replace(settled, answered_ms=50), Done())

@@ -55,7 +55,7 @@ def test_hazard_06_j1_ours_has_applied_once_when_a_callback_raises(make_cluster:
 # ---- 7, J2: a command that apply cannot bear
 
 
-def test_hazard_07_j2_ours_refuses_it_and_goes_on(make_cluster: NewOurs) -> None:
+def test_hazard_07_j2_ours_rejects_a_failing_command_and_continues(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     told: list[Outcome] = []
@@ -115,7 +115,7 @@ def test_hazard_15_i_ours_forwards_nothing_and_refuses_at_once(make_cluster: New
     assert rig.violations == set()
 
 
-def test_hazard_15_i_ours_denies_nothing_that_a_successor_may_apply(make_cluster: NewOurs) -> None:
+def test_hazard_15_i_ours_never_rejects_a_command_that_a_successor_may_apply(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     op = rig.propose(ONE)
@@ -130,7 +130,7 @@ def test_hazard_15_i_ours_denies_nothing_that_a_successor_may_apply(make_cluster
     assert rig.violations == set()
 
 
-def test_hazard_15_i_ours_lets_no_command_wait_for_a_leader(make_cluster: NewOurs) -> None:
+def test_hazard_15_i_ours_does_not_queue_commands_without_a_leader(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     op = rig.propose(ONE)
@@ -159,7 +159,7 @@ def pending_under_a_snapshot(rig: ScriptedCluster) -> str:
     return op
 
 
-def test_hazard_15_i_ours_has_answered_before_a_snapshot_jumps_over_anything(make_cluster: NewOurs) -> None:
+def test_hazard_15_i_ours_answers_pending_proposals_before_installing_a_snapshot(make_cluster: NewOurs) -> None:
     rig = make_cluster(bounds=SMALL)
     assert rig.answers(pending_under_a_snapshot(rig)) == [UNKNOWN]
     assert rig.violations == set()
@@ -168,7 +168,7 @@ def test_hazard_15_i_ours_has_answered_before_a_snapshot_jumps_over_anything(mak
 # ---- 20, V: a version that is not known here
 
 
-def test_hazard_20_v_ours_stops_before_a_version_that_it_does_not_know(make_cluster: NewOurs) -> None:
+def test_hazard_20_v_ours_stops_at_an_unknown_version(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     rig.propose(ONE)
@@ -185,7 +185,7 @@ def test_hazard_20_v_ours_stops_before_a_version_that_it_does_not_know(make_clus
     assert [op.split()[0] for op in follower.replica.read(appended)] == ["op1"]
 
 
-def test_hazard_20_v_ours_raises_the_version_only_once_all_know_it(make_cluster: NewOurs) -> None:
+def test_hazard_20_v_ours_raises_the_version_only_once_all_voters_support_it(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.world.versions |= {ONE: 2, TWO: 2}
     rig.begin()
@@ -210,7 +210,7 @@ def reads_behind_a_successor(rig: ScriptedCluster) -> str:
     return op
 
 
-def test_hazard_23_h_ours_lets_nobody_read_behind_a_barrier_that_a_majority_did_not_pass(make_cluster: NewOurs) -> None:
+def test_hazard_23_h_ours_completes_a_barrier_only_with_a_majority(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     op = reads_behind_a_successor(rig)
     told: list[Outcome] = []
@@ -227,7 +227,7 @@ def test_hazard_23_h_ours_lets_nobody_read_behind_a_barrier_that_a_majority_did_
     assert op in rig.state(leader)
 
 
-def test_hazard_23_h_ours_shows_readers_only_what_is_committed(make_cluster: NewOurs) -> None:
+def test_hazard_23_h_ours_shows_readers_only_committed_state(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     op = rig.propose(ONE)
@@ -242,7 +242,7 @@ def test_hazard_23_h_ours_shows_readers_only_what_is_committed(make_cluster: New
     assert rig.state(ONE) == [op]
 
 
-def test_hazard_23_h_ours_answers_only_once_a_reader_sees_it(make_cluster: NewOurs) -> None:
+def test_hazard_23_h_ours_answers_only_once_the_result_is_readable(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     seen: list[list[str]] = []

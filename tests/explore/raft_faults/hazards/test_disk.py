@@ -89,7 +89,7 @@ def photographed(rig: ScriptedCluster, act: Callable[[], None]) -> list[Path]:
 # ---- 4, L1: state and log do not start at the same entry
 
 
-def test_hazard_04_l1_ours_keeps_its_log_whatever_checkpoint_lies_beside_it(make_cluster: NewOurs) -> None:
+def test_hazard_04_l1_ours_keeps_its_log_regardless_of_the_checkpoint(make_cluster: NewOurs) -> None:
     rig = make_cluster(bounds=SMALL)
     eight_commands(rig)
     before = works_with_two(rig)
@@ -101,7 +101,7 @@ def test_hazard_04_l1_ours_keeps_its_log_whatever_checkpoint_lies_beside_it(make
     assert rig.violations == set()
 
 
-def test_hazard_04_l1_ours_drops_nothing_from_the_log_that_the_checkpoint_may_lose(make_cluster: NewOurs) -> None:
+def test_hazard_04_l1_ours_compacts_only_entries_that_are_durable_in_the_checkpoint(make_cluster: NewOurs) -> None:
     """A reader holds the WAL of checkpoint.db: what came after it is not synced, and power loss takes it."""
     rig = make_cluster(bounds=SMALL)
     rig.begin()
@@ -133,7 +133,7 @@ def test_hazard_04_l1_ours_drops_nothing_from_the_log_that_the_checkpoint_may_lo
 
 
 @pytest.mark.slow
-def test_hazard_05_l2_ours_may_die_at_any_place_of_a_compaction(make_cluster: NewOurs) -> None:
+def test_hazard_05_l2_ours_survives_a_crash_at_any_point_of_compaction(make_cluster: NewOurs) -> None:
     rig = make_cluster(bounds=SMALL)
     eight_commands(rig)
     before = works_with_two(rig)
@@ -156,7 +156,7 @@ def test_hazard_05_l2_ours_may_die_at_any_place_of_a_compaction(make_cluster: Ne
 # ---- 8, D: nothing is synced
 
 
-def test_hazard_08_d_ours_has_on_disk_whatever_it_has_said(make_cluster: NewOurs) -> None:
+def test_hazard_08_d_ours_syncs_state_before_sending_messages_about_it(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     eight_commands(rig)
     rig.deliver(TWO, ONE)
@@ -181,7 +181,7 @@ def test_hazard_08_d_ours_has_on_disk_whatever_it_has_said(make_cluster: NewOurs
             assert log.last_index >= said
 
 
-def test_hazard_08_d_ours_keeps_through_power_loss_what_is_acknowledged(make_cluster: NewOurs) -> None:
+def test_hazard_08_d_ours_keeps_acknowledged_entries_through_power_loss(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     eight_commands(rig)
     works_with_two(rig)
@@ -203,7 +203,7 @@ def loses_power_after_its_vote(rig: ScriptedCluster) -> None:
     rig.elect(ONE, [TWO])
 
 
-def test_hazard_08_d_ours_votes_once_in_a_term_whatever_happens(make_cluster: NewOurs) -> None:
+def test_hazard_08_d_ours_votes_at_most_once_per_term(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     loses_power_after_its_vote(rig)
     assert rig.term(ONE) > rig.term(THREE)
@@ -211,7 +211,7 @@ def test_hazard_08_d_ours_votes_once_in_a_term_whatever_happens(make_cluster: Ne
     assert rig.violations == set()
 
 
-def test_hazard_08_d_ours_says_no_vote_before_it_is_on_disk(make_cluster: NewOurs) -> None:
+def test_hazard_08_d_ours_syncs_a_vote_before_sending_it(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     rig.cut(ONE, THREE)
@@ -255,7 +255,7 @@ def all_lose_power(rig: ScriptedCluster) -> str:
     return op
 
 
-def test_hazard_09_p_ours_acknowledges_only_once_others_have_it(make_cluster: NewOurs) -> None:
+def test_hazard_09_p_ours_acknowledges_only_after_replication(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     op = all_lose_power(rig)
     assert rig.answers(op) == []
@@ -264,7 +264,7 @@ def test_hazard_09_p_ours_acknowledges_only_once_others_have_it(make_cluster: Ne
     assert len(rig.state(TWO)) == 7
 
 
-def test_hazard_09_p_ours_starts_from_no_more_than_was_committed(make_cluster: NewOurs) -> None:
+def test_hazard_09_p_ours_restarts_from_committed_entries_only(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     rig.cut_off(ONE)

@@ -58,7 +58,7 @@ def comes_back_after_a_long_time(rig: ScriptedCluster) -> int:
     return term
 
 
-def test_hazard_22_g_ours_goes_on_when_somebody_comes_back(make_cluster: NewOurs) -> None:
+def test_hazard_22_g_ours_keeps_its_leader_when_a_voter_returns(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     term = comes_back_after_a_long_time(rig)
     assert rig.is_leader(ONE)

@@ -105,7 +105,7 @@ def leader_goes(rig: ScriptedCluster) -> None:
     rig.heal()
 
 
-def test_hazard_02_a_ours_cuts_off_nothing_that_matches(make_cluster: NewOurs) -> None:
+def test_hazard_02_a_ours_never_truncates_matching_entries(make_cluster: NewOurs) -> None:
     rig = make_cluster(batch_bytes=80)
     before = asks_back_twice(rig)
     rig.deliver(THREE, TWO, 1)
@@ -137,7 +137,7 @@ def acknowledged_in_parts(rig: ScriptedCluster) -> int:
     return rig.log(TWO)[-1][0]
 
 
-def test_hazard_02_a_ours_sends_nothing_again_that_is_on_its_way(make_cluster: NewOurs) -> None:
+def test_hazard_02_a_ours_does_not_resend_entries_in_flight(make_cluster: NewOurs) -> None:
     rig = make_cluster(batch_bytes=100)
     before = acknowledged_in_parts(rig)
     end = rig.network.end(ONE, TWO)
@@ -156,7 +156,7 @@ def test_hazard_02_a_ours_sends_nothing_again_that_is_on_its_way(make_cluster: N
 # ---- 3, A': the same with one whole batch, and a process that dies between cutting off and adding
 
 
-def test_hazard_03_a_ours_may_die_at_any_place_while_it_takes_a_batch_again(make_cluster: NewOurs) -> None:
+def test_hazard_03_a_ours_survives_a_crash_at_any_point_of_a_resent_batch(make_cluster: NewOurs) -> None:
     for place in range(1, 100):
         rig = make_cluster()
         before = asks_back_twice(rig)

@@ -20,7 +20,7 @@ ONE, TWO, THREE = "node1", "node2", "node3"
 # ---- a whole journal in one tick
 
 
-def test_hazard_24_o_ours_applies_a_bounded_part_in_each_tick(make_cluster: NewOurs) -> None:
+def test_hazard_24_o_ours_bounds_the_entries_applied_per_tick(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     for _ in range(600):
@@ -44,7 +44,7 @@ def test_hazard_24_o_ours_applies_a_bounded_part_in_each_tick(make_cluster: NewO
 # ---- a write that fails
 
 
-def test_hazard_24_o_ours_ends_at_a_write_that_fails_and_has_said_nothing_of_it(make_cluster: NewOurs) -> None:
+def test_hazard_24_o_ours_stops_on_a_failed_write_without_acknowledging_it(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     before = rig.log(TWO)[-1]
@@ -68,7 +68,7 @@ def test_hazard_24_o_ours_ends_at_a_write_that_fails_and_has_said_nothing_of_it(
 # ---- a file that is no journal
 
 
-def test_hazard_24_o_ours_opens_only_what_is_a_log(make_cluster: NewOurs) -> None:
+def test_hazard_24_o_ours_rejects_a_log_file_that_is_not_a_database(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     rig.kill(TWO)
@@ -94,7 +94,7 @@ def test_hazard_24_o_ours_stores_a_command_as_it_was_given(make_cluster: NewOurs
 # ---- everything grows
 
 
-def test_hazard_24_o_ours_takes_so_much_and_no_more(make_cluster: NewOurs) -> None:
+def test_hazard_24_o_ours_bounds_pending_proposals(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     rig.cut_off(ONE)
@@ -104,7 +104,7 @@ def test_hazard_24_o_ours_takes_so_much_and_no_more(make_cluster: NewOurs) -> No
     assert {answer for op in ops for answer in rig.answers(op)} == {REFUSED}
 
 
-def test_hazard_24_o_ours_takes_no_command_that_is_too_large(make_cluster: NewOurs) -> None:
+def test_hazard_24_o_ours_rejects_an_oversized_command(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     assert rig.answers(rig.propose(ONE, MAX_COMMAND_BYTES)) == [REFUSED]

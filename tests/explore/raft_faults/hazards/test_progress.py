@@ -34,7 +34,7 @@ def comes_back_with_another_tail(rig: ScriptedCluster, seconds: float) -> bool:
     return len(rig.state(ONE)) == 60
 
 
-def test_hazard_16_r_ours_finds_where_the_logs_part_and_sends_the_rest_once(make_cluster: NewOurs) -> None:
+def test_hazard_16_r_ours_finds_the_log_divergence_and_sends_the_rest_once(make_cluster: NewOurs) -> None:
     rig = make_cluster(batch_bytes=200)
     assert comes_back_with_another_tail(rig, 1.0)
     assert rig.network.sent_bytes < 30_000
@@ -68,7 +68,7 @@ def lags_behind_the_log(rig: ScriptedCluster) -> None:
     rig.compact(ONE)
 
 
-def test_hazard_18_f_ours_tells_the_follower_once_a_heartbeat(make_cluster: NewOurs) -> None:
+def test_hazard_18_f_ours_sends_a_lagging_follower_one_message_per_heartbeat(make_cluster: NewOurs) -> None:
     rig = make_cluster(bounds=SMALL)
     lags_behind_the_log(rig)
     rig.join(ONE, THREE)
@@ -79,7 +79,7 @@ def test_hazard_18_f_ours_tells_the_follower_once_a_heartbeat(make_cluster: NewO
         assert rig.network.sent - before <= 4 + 4 * beats
 
 
-def test_hazard_18_f_ours_puts_no_more_on_its_way_than_a_window(
+def test_hazard_18_f_ours_bounds_bytes_in_flight_to_the_window(
     make_cluster: NewOurs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("fencepost.cluster.raft.progress.MAX_WINDOW_BYTES", 1000)

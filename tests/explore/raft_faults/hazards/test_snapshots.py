@@ -53,7 +53,7 @@ def whole(rig: ScriptedCluster, name: str) -> bool:
 # ---- 11, L3: what could not be loaded is acknowledged, with the follower's own end
 
 
-def test_hazard_11_l3_ours_installs_and_acknowledges_only_what_was_announced(make_cluster: NewOurs) -> None:
+def test_hazard_11_l3_ours_installs_and_acknowledges_only_the_announced_snapshot(make_cluster: NewOurs) -> None:
     rig = make_cluster(bounds=SMALL)
     needs_a_snapshot(rig, tail=30)
     outgoing = rig.world.disks[TWO].folder / OUTGOING
@@ -76,7 +76,7 @@ def test_hazard_11_l3_ours_installs_and_acknowledges_only_what_was_announced(mak
     assert rig.violations == set()
 
 
-def test_hazard_11_l3_ours_acknowledges_what_matches_and_not_where_its_own_log_ends(make_cluster: NewOurs) -> None:
+def test_hazard_11_l3_ours_acknowledges_the_matched_index_not_its_last_index(make_cluster: NewOurs) -> None:
     rig = make_cluster(batch_bytes=1)
     rig.begin()
     rig.propose(ONE)
@@ -105,7 +105,7 @@ def test_hazard_11_l3_ours_acknowledges_what_matches_and_not_where_its_own_log_e
 # ---- 12, L4: a transfer goes on over another connection
 
 
-def test_hazard_12_l4_ours_begins_anew_over_the_next_connection(make_cluster: NewOurs) -> None:
+def test_hazard_12_l4_ours_restarts_a_transfer_on_a_new_connection(make_cluster: NewOurs) -> None:
     rig = make_cluster(bounds=SMALL)
     needs_a_snapshot(rig, tail=30)
     receiving = rig.process(ONE).replica._maintenance._receiver
@@ -155,7 +155,7 @@ def answers_come(rig: ScriptedCluster) -> None:
         rig.deliver(ONE, THREE)
 
 
-def test_hazard_13_l5_ours_keeps_what_its_log_holds_behind_a_snapshot(make_cluster: NewOurs) -> None:
+def test_hazard_13_l5_ours_keeps_log_entries_after_the_snapshot(make_cluster: NewOurs) -> None:
     rig = make_cluster(bounds=SMALL)
     copy_and_log_arrive(rig)
     answers_come(rig)

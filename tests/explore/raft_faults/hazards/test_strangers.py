@@ -67,7 +67,7 @@ def unwelcome(session: str, term: int, last: int) -> list[bytes]:
     ]
 
 
-def test_hazard_21_sec_ours_is_unmoved_by_what_no_voter_would_send(make_cluster: NewOurs) -> None:
+def test_hazard_21_sec_ours_ignores_invalid_frames(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     rig.propose(ONE)
@@ -89,7 +89,7 @@ def test_hazard_21_sec_ours_is_unmoved_by_what_no_voter_would_send(make_cluster:
 @pytest.mark.parametrize(
     "word", [PreVote(1 << 20, 99), RequestVote(1 << 20, 99, by_leader_transfer=True), Append(1, 1, 0, ())]
 )
-def test_hazard_21_sec_ours_takes_no_stranger_in(make_cluster: NewOurs, word: Consensus) -> None:
+def test_hazard_21_sec_ours_rejects_non_members(make_cluster: NewOurs, word: Consensus) -> None:
     rig = make_cluster()
     rig.begin()
     before = standing(rig)
@@ -103,7 +103,7 @@ def test_hazard_21_sec_ours_takes_no_stranger_in(make_cluster: NewOurs, word: Co
     assert rig.violations == set()
 
 
-def test_hazard_21_sec_ours_drops_what_comes_over_an_older_link(make_cluster: NewOurs) -> None:
+def test_hazard_21_sec_ours_drops_frames_from_an_older_link(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
     old = rig.process(ONE).replica._peers.links[TWO]

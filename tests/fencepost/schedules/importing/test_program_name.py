@@ -24,5 +24,5 @@ from fencepost.schedules.importing.program_name import program_name
         ("X=1", None),
     ],
 )
-def test_a_line_is_called_by_what_does_its_work(line: str, name: str | None) -> None:
+def test_a_schedule_is_named_after_the_program_not_its_wrapper(line: str, name: str | None) -> None:
     assert program_name(line) == name
