@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from fencepost.client.decoding import decode
-from tests.contracts import test_management_answers as scenario
+from tests.contracts import test_management_responses as scenario
 from tests.contracts.management_operations import OPERATIONS
 from tests.rigs.incident import build_incident
 

@@ -62,8 +62,8 @@ def test_replay_detects_a_reworded_notification(monkeypatch):
     monkeypatch.setitem(
         legacy_text._TEXTS, "failed", legacy_text._TEXTS["failed"].replace("its run of", "run scheduled for")
     )
-    with pytest.raises(AssertionError, match=r"test_notices::.*: (result|rows) of"):
-        assert_same_replay(PREVIOUS, "test_notices")
+    with pytest.raises(AssertionError, match=r"test_noti(ces|fications)::.*: (result|rows) of"):
+        assert_same_replay(PREVIOUS, ("test_notices", "test_notifications"))  # renamed after 3f39708
 
 
 def test_replay_detects_a_reworded_audit_event(monkeypatch):

@@ -28,7 +28,7 @@ from tests.rigs.alert_services import ROUTING_KEY, is_valid_payload
 from tests.rigs.checkpoint import spec, webhook_checkpoint, webhook_spec
 from tests.rigs.console import console
 from tests.rigs.management import OPERATOR, TENANT, decoded
-from tests.runner.checkpoint.test_notices import RULE_ID, ended, notices, sent
+from tests.runner.checkpoint.test_notifications import RULE_ID, ended, notices, sent
 
 PAGERDUTY = {"body": "pagerduty", "routing_key": {"secret": "key"}}
 COMMAND = {"endpoint": None, "command": {"argv": ["true"]}}
