@@ -5,8 +5,8 @@ import os
 import signal
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -272,8 +272,11 @@ def _process_table() -> dict[int, Process]:
     """
     table = {}
     for pid in _pids():
-        with _skipping_unreadable():
+        try:
             table[pid] = _read_stat(pid)
+        except OSError as fault:
+            if is_exhausted(fault):
+                raise
     return table
 
 
@@ -282,19 +285,12 @@ def initial_environment(pid: int) -> list[bytes]:
 
     Raises OSError if this process is out of descriptors or memory.
     """
-    with _skipping_unreadable():
-        return (_PROC / str(pid) / "environ").read_bytes().split(b"\0")
-    return []
-
-
-@contextmanager
-def _skipping_unreadable() -> Iterator[None]:
-    """Suppress errors about the process being read, but not this process's own lack of resources."""
     try:
-        yield
+        return (_PROC / str(pid) / "environ").read_bytes().split(b"\0")
     except OSError as fault:
         if is_exhausted(fault):
             raise
+        return []
 
 
 def _has_attempt_variables(pid: int, run_id: str, attempt: int) -> bool:
