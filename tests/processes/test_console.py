@@ -65,7 +65,9 @@ async def test_live_output_and_cancel_stay_accurate_while_the_owner_dies(tmp_pat
         async with browser() as chromium, page(chromium, url) as window:
             await signed_in(window, cluster, url)
             await window.goto(f"{url}runs/{run_id}")
-            await window.wait_for_selector(".out >> text=line 5")
+            await window.wait_for_selector(".out:has-text('line ')")
+            newest = int(re.findall(r"line (\d+)", await window.inner_text(".out"))[-1])
+            await window.wait_for_selector(f".out:has-text('line {newest + 5}')")
             await window.evaluate(WATCH)
             owner = cluster.wait_for_owner()
             dead = [owner, next(name for name in cluster.voters if name != owner)]
