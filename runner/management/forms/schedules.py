@@ -37,7 +37,11 @@ _REQUIRED: Final = [field.name for field in msgspec.structs.fields(ScheduleForm)
 _ANY_TRIGGER: Final = Every(1)
 _ANY_WEBHOOK: Final = WebhookTarget("any")
 _ANY_TASK: Final = TaskTarget("any")
+_INDIVIDUAL: Final = frozenset({"namespace", "name", "schedule_id", "trigger", "target", "calendars", "params"})
+_SETTINGS: Final = tuple(name for name in ScheduleSpec.__struct_fields__ if name not in _INDIVIDUAL)
+"""The fields of a definition that many schedules have in common. All are hashable."""
 
+_shared_settings: Final = attrgetter(*_SETTINGS)
 _timestamp: Final = lru_cache(maxsize=1_024)(format_timestamp)  # schedules are applied and planned in batches
 
 
@@ -99,7 +103,7 @@ def schedule_form(
     last = max(latest_results, key=attrgetter("run_id")) if latest_results else None
     succeeded = [end.at_ms for end in latest_results if end.state is RunState.SUCCEEDED]
     return replace(
-        _form_template(_shared_settings(spec)),
+        _form_template(_shared_settings(spec), is_webhook=isinstance(spec.target, WebhookTarget)),
         namespace=spec.namespace,
         name=spec.name,
         cron=simple.cron,
@@ -108,6 +112,7 @@ def schedule_form(
         triggers=tuple(map(_trigger_body, parts)) if parts else None,
         after=trigger.schedule if isinstance(trigger, After) else None,
         manual=isinstance(trigger, Manual) or UNSET,
+        params=spec.params,
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,
         endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget | RemoteTarget) else UNSET,
@@ -130,18 +135,11 @@ def schedule_form(
     )
 
 
-def _shared_settings(spec: ScheduleSpec) -> bytes:
-    """Encode a definition with placeholders for its identity, trigger, target and calendars, so that many are equal."""
-    target = _ANY_WEBHOOK if isinstance(spec.target, WebhookTarget) else _ANY_TASK
-    return msgspec.json.encode(
-        replace(spec, namespace="any", name="any", schedule_id="", trigger=_ANY_TRIGGER, target=target, calendars=())
-    )
-
-
 @lru_cache(maxsize=1_024)
-def _form_template(shared_settings: bytes) -> ScheduleForm:
-    """Return a list entry with only the `_shared_settings` filled in. The caller must replace all other fields."""
-    body = body_of(msgspec.json.decode(shared_settings, type=ScheduleSpec))
+def _form_template(shared_settings: tuple[Any, ...], *, is_webhook: bool) -> ScheduleForm:
+    """Return a list entry with only the `_SETTINGS` filled in. The caller must replace all other fields."""
+    target, shared = _ANY_WEBHOOK if is_webhook else _ANY_TASK, dict(zip(_SETTINGS, shared_settings, strict=True))
+    body = body_of(ScheduleSpec(namespace="", name="", schedule_id="", trigger=_ANY_TRIGGER, target=target, **shared))
     # msgspec omits a default only if it is the identical object, so equal values must not be passed.
     settings: dict[str, Any] = {
         name: value for name in ScheduleSettings.__struct_fields__ if (value := getattr(body, name)) != _DEFAULT[name]
