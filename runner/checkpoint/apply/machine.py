@@ -128,11 +128,11 @@ class Checkpoint:
 
     def schedule(self, db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
         """Return one schedule, or None; `db` is the connection that commands are applied on."""
-        return self._cache_on(db).schedule(schedule_id)
+        return self._cache_for_read(db).schedule(schedule_id)
 
     def run(self, db: sqlite3.Connection, run_id: str) -> Run | None:
         """Return one run, or None; `db` is the connection that commands are applied on."""
-        return self._cache_on(db).run(run_id)
+        return self._cache_for_read(db).run(run_id)
 
     def pools(self, db: sqlite3.Connection) -> dict[str, Pool]:
         """Return all pools by name, with cached slot counts; `db` is the connection that commands are applied on."""
@@ -141,6 +141,12 @@ class Checkpoint:
     def run_counts(self) -> Mapping[RunCount, int]:
         """Return a read-only view of run counts per schedule and state since this process started."""
         return self._run_counts.read()
+
+    def _cache_for_read(self, db: sqlite3.Connection) -> Cache:
+        """Return the cache, cleared if it is full. A new owner reads every schedule, and no flush may follow."""
+        cache = self._cache_on(db)
+        cache.evict_if_full()
+        return cache
 
     def _cache_on(self, db: sqlite3.Connection) -> Cache:
         """Return the cache, creating it on first use. `db` must be the same connection until `clear_caches`."""

@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
 from fencepost.runner.ids import is_job
 
 MAX_CACHED: Final = 20_000
-"""The cache is cleared after a flush if it holds more runs and schedules than this."""
+"""The cache is cleared after a flush, or before a read between commands, if it holds more runs and schedules than this."""
 
 SENDING: Final = frozenset({RunState.ACTIVE, RunState.CANCELLING})
 """States of a delivery with an attempt in flight."""
@@ -156,7 +156,11 @@ class Cache:
         for run_id in changes.ended:
             cached.runs.pop(run_id, None)
             cached.attempts.pop(run_id, None)
-        if cached.size > MAX_CACHED:
+        self.evict_if_full()
+
+    def evict_if_full(self) -> None:
+        """Clear the cache if it is over the limit and has no unflushed changes."""
+        if self._cached.size > MAX_CACHED and not self._changes:
             self._cached = _CachedRows()
 
     # Reads. Rows that are not cached are current in the tables.

@@ -10,7 +10,7 @@ from fencepost.cluster.storage.sqlite import open_reader, open_writer
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.tables import cache
 from tests.explore.simulate.twins import find_divergence
-from tests.rigs.checkpoint import CLUSTER, CheckpointDriver, owned_checkpoint, spec
+from tests.rigs.checkpoint import CLUSTER, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
 from tests.rigs.scenarios import SCENARIO_FILES, run_scenario
 
 
@@ -47,6 +47,22 @@ def test_the_cache_is_bounded_without_affecting_results(monkeypatch: pytest.Monk
         known = driver.machine._cache
         assert known is not None
         assert known._cached.size <= 2
+
+
+def test_reads_without_a_command_do_not_grow_the_cache(monkeypatch):
+    monkeypatch.setattr(cache, "MAX_CACHED", 2)
+    driver = owned_checkpoint(*(spec(f"s{n}", schedule_id=f"id{n}") for n in range(9)))
+    names = [driver.machine.schedule(driver.db, f"id{n}").spec.name for n in range(9)]
+    assert names == [f"s{n}" for n in range(9)]
+    assert driver.machine._cache._cached.size <= 3
+
+
+def test_a_read_does_not_evict_unflushed_changes(monkeypatch):
+    driver = owned_checkpoint()
+    rows = driver.machine._cache
+    rows.update_schedule(SCHEDULE, revision=9, watermark_ms=7_000)
+    monkeypatch.setattr(cache, "MAX_CACHED", 0)
+    assert driver.machine.schedule(driver.db, SCHEDULE).watermark_ms == 7_000
 
 
 def test_an_uncommitted_claim_is_not_published(tmp_path: Path) -> None:
