@@ -17,7 +17,7 @@ class Service:
     """An application whose handlers report their progress in `arrived`, and the clients of its listener."""
 
     def __init__(self, port, stack):
-        self.port, self.stack = port, stack
+        self.port, self.stack, self.writers = port, stack, []
         self.arrived, self.finish = asyncio.Queue(), asyncio.Event()
 
     async def handle(self, request):
@@ -36,6 +36,7 @@ class Service:
 
     async def connect(self, sent=b""):
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
+        self.writers.append(writer)  # from Python 3.12, collecting a writer closes its connection
         self.stack.callback(writer.transport.abort)
         writer.write(sent)
         return reader, writer
