@@ -197,6 +197,7 @@ def use_existing_features(cluster, name):
     """Check that requests which the old release supports do not wait for the new cluster version."""
     schedule = f"test/{name}"
     definition = MANUAL.format(name=name, target='timezone = "Europe/Berlin"\ncommand.argv = ["false"]')
+    definition = definition.replace("2096", "2024")  # backfill does not reach back before `start`
     cluster.apply(definition)
     cluster.run("backfill", schedule, "--from", "2024-02-01T00:00:00Z", "--to", "2024-03-01T00:00:00Z")
     (run,) = cluster.runs("--schedule", schedule, "--state", "Failed")
