@@ -72,7 +72,7 @@ def test_growing_a_single_machine_cluster_loses_nothing(tmp_path: Path, monkeypa
         wait_for("the schedules", lambda: "demo/long created" in said.read_text())
         person.says("join", "anna", told=person.says("credential", "add", "anna", "--role", "viewer"))
         person.says("trigger", "demo/long", "--key", key)
-        wait_for("its command", lambda: "Active" in person.says("runs"))
+        wait_for("its command", lambda: '"started_at": "' in person.says("runs", "--schedule", "demo/long", "--json"))
         wait_for("what it wrote", lambda: "begun" in person.says("logs", "demo/long"))
         token, before = person.token(), person.json("runs")
     grow, again = commands("On the same machine")
