@@ -5,12 +5,13 @@ import os
 import subprocess
 import sys
 from collections import Counter
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from fencepost import Client
 from fencepost.runner.authorization import MANAGEMENT
 from tests.contracts.management_examples import BODIES
 from tests.rigs.processes import ENVIRON, ROOT, Cluster
@@ -80,7 +81,10 @@ def test_fuzzed_requests_get_only_documented_responses(tmp_path: Path) -> None:
         cluster.start_voters()
         cluster.apply(SCHEDULES)
         assert cluster.cli("trigger", "ops/ping").returncode == 0
-        told = setting(cluster, cluster.runs()[0]["run_id"])
+        run_id = cluster.runs()[0]["run_id"]
+        with Client.from_config(cluster.dir / "operator.toml") as client:  # a job that the valid parameters name
+            client.submit("ops.noop", namespace="ops", id=run_id, delay=timedelta(days=1))
+        told = setting(cluster, run_id)
         words = ["--url", f"http://127.0.0.1:{cluster.base + 201}", "--checks", ",".join(CHECKS), "--seed", "1"]
         words += ["--phases", "coverage,fuzzing", "--max-examples", "10", "--continue-on-failure", "--no-shrink"]
         words += ["--generation-database", "none", "--suppress-health-check", "all", "--warnings", "off", "--no-color"]
