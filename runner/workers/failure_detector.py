@@ -34,12 +34,18 @@ class StateTimer(Struct, frozen=True, gc=False):
 def update_timers(
     before: Mapping[AttemptKey, StateTimer], attempts: Sequence[Attempt], served_s: float
 ) -> dict[AttemptKey, StateTimer]:
-    """Return a timer for each open attempt, restarting it if the state has changed."""
+    """Return a timer for each open attempt, restarting it if the state has changed.
+
+    A webhook attempt's timer is not restarted once it has a permit, because it measures that permit's age.
+    """
     timers: dict[AttemptKey, StateTimer] = {}
     for attempt in attempts:
         key = (attempt.run_id, attempt.n)
         known = before.get(key)
-        timers[key] = known if known and known.state is attempt.state else StateTimer(attempt.state, served_s)
+        if known and attempt.timeout_ms is not None and known.state is not AttemptState.CLAIMED:
+            timers[key] = known
+        else:
+            timers[key] = known if known and known.state is attempt.state else StateTimer(attempt.state, served_s)
     return timers
 
 
@@ -69,6 +75,10 @@ def overdue_attempt_ops(
         if attempt.timeout_ms is not None
         and _response_deadline_passed(attempt, now_ms)
         and not _may_still_send(attempt, contact := contact_of(attempt.worker), served_s, timing.contact_s)
+        and (
+            _has_outlived_permit(attempt, served_s - timers[attempt.run_id, attempt.n].since_s)
+            or _is_released_by_worker(attempt, contact, permit_requests.get((attempt.run_id, attempt.n)), epoch)
+        )
     ]
     silence_s = timing.contact_s if lose_silent else float("inf")
     for attempt in attempts:
@@ -129,6 +139,27 @@ def _may_still_send(attempt: Attempt, contact: Contact | None, served_s: float, 
         return False
     row = None if contact is None else contact.held.get((attempt.run_id, attempt.n))
     return contact is None or (not contact.complete if row is None else row.phase != "ended")
+
+
+def _has_outlived_permit(attempt: Attempt, waited_s: float) -> bool:
+    """Whether this owner has watched a webhook attempt for its permit's lifetime plus its request timeout.
+
+    The worker measures both on its monotonic clock, so a forward step of cluster time does not shorten them.
+    """
+    until_ms = in_flight_until_ms(attempt)
+    assert until_ms is not None
+    assert attempt.admitted_ms is not None
+    return waited_s * 1000 >= until_ms - attempt.admitted_ms
+
+
+def _is_released_by_worker(
+    attempt: Attempt, contact: Contact | None, permit_request: PermitRequestSeen | None, epoch: int
+) -> bool:
+    """Whether the worker's last poll shows that it has finished or abandoned a webhook attempt."""
+    row = None if contact is None else contact.held.get((attempt.run_id, attempt.n))
+    if row is not None:
+        return row.phase == "ended"
+    return _abandoned_reason(attempt, contact, permit_request, epoch) is not None
 
 
 def _is_exempt_from_loss(attempt: Attempt, contact: Contact | None, now_ms: int) -> bool:

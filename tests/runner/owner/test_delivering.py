@@ -90,7 +90,9 @@ def test_cannot_tell_leads_to_a_retry_without_attestation() -> None:
     story_of(story)
 
 
-def test_a_new_owner_retries_a_lost_attempt_after_the_contact_timeout() -> None:
+def test_a_new_owner_retries_a_lost_attempt_after_a_full_permit_lifetime() -> None:
+    """It cannot tell whether the clocks were stepped before it took over."""
+
     async def whole() -> None:
         log = FakeLog()
         one, two = voter(log), voter(log, name="node2")
@@ -104,7 +106,9 @@ def test_a_new_owner_retries_a_lost_attempt_after_the_contact_timeout() -> None:
             two.node.elect()
             await two.wait_until_owner()
             other = FakeWorker(two, name="w2", incarnation="i2", ledger="l2")
-            assert await _claimed_within(other, 30 + 3) == (run_id, 2)
+            began_s = elapsed_s()
+            assert await _claimed_within(other, LOST_S + 3) == (run_id, 2)
+            assert elapsed_s() - began_s > LOST_S - 2
 
     simulate(whole)
 
@@ -124,7 +128,7 @@ def test_an_attempt_survives_a_forward_clock_step_during_failover() -> None:
             two.node.elect()
             await two.wait_until_owner()
             worker.voter = two
-            for _ in range(8):
+            for _ in range(26):  # longer than the attempt's 120 s, so that only the worker's listing keeps it open
                 assert (await worker.poll(5.0)).claims == []
             assert states(two, run_id) == ["Active", "Admitted"]
             await worker.report(worker.http_result(claim))

@@ -161,3 +161,31 @@ def test_the_stop_deadline_counts_from_the_workers_return() -> None:
     back = contact(incarnation="i2", held=held(), since_s=400.0, served_s=439.0)
     assert why(row, by=back, since_s=0.0, served_s=439.0, now_ms=2_000) is None
     assert why(row, by=back, since_s=0.0, served_s=440.0, now_ms=2_000) == (LoseOp, "stop_deadline")
+
+
+STEPPED_MS = 200_000  # cluster time, well past the response deadline of `webhook_attempt`
+
+
+def webhook_attempt(state: AttemptState = S.ADMITTED) -> Attempt:
+    """Return a webhook attempt that can be in flight for 61 s."""
+    return attempt(state=state, admitted_ms=0, timeout_ms=1_000)
+
+
+@pytest.mark.parametrize("by", [None, LISTED], ids=["never_polled", "listed"])
+def test_a_clock_step_does_not_expire_a_silent_workers_webhook(by: Contact | None) -> None:
+    assert why(webhook_attempt(), by=by, served_s=160.9, now_ms=STEPPED_MS) is None
+    assert why(webhook_attempt(), by=by, served_s=161.0, now_ms=STEPPED_MS) == (LoseOp, "no_answer")
+
+
+def test_a_clock_step_expires_an_unlisted_webhook_only_if_the_poll_followed_its_permit_request() -> None:
+    row, by = webhook_attempt(), contact(served_s=100.0)
+    ask = PermitRequestSeen(incarnation=by.incarnation, number=by.number, served_s=100.0)
+    assert why(row, by=by, ask=ask, now_ms=STEPPED_MS) is None
+    assert why(row, by=by, now_ms=STEPPED_MS) == (LoseOp, "no_answer")
+
+
+def test_a_webhooks_timer_runs_from_its_permit() -> None:
+    timers = update_timers({}, [attempt(state=S.CLAIMED, timeout_ms=1_000)], 1.0)
+    for served_s, state in ((2.0, S.ADMITTED), (3.0, S.ACCEPTED), (4.0, S.CANCELLING)):
+        timers = update_timers(timers, [webhook_attempt(state)], served_s)
+        assert timers["r1", 1].since_s == 2.0
