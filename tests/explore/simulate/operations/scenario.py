@@ -178,6 +178,9 @@ class Scenario:
         span_s = START_S + from_s, int(min(START_S + to_s, self._planned_until_s(intent)))
         if span_s[0] > span_s[1]:
             return
+        # Expire overdue queued runs now. Otherwise the backfill's own turn skips them, and the repeat runs them.
+        self.cluster.pulse_in(0)
+        await asyncio.sleep(0.01)
         await self.do_why(name, from_s, to_s)
         body = {"from": timestamp(span_s[0]), "to": timestamp(span_s[1]), **options}
         may_refuse = intent.definition.get("shadow") or "max_runs" in intent.definition
