@@ -9,7 +9,7 @@ from importlib.util import cache_from_source
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-COPIED = ("cluster", "fencepost", "runner", "worker", "tests", "docs", "contracts", "examples", "sdk")
+COPIED = ("cluster", "fencepost", "runner", "worker", "tests", "docs", "contracts", "deploy", "examples", "sdk")
 
 
 @dataclass(frozen=True)
