@@ -70,15 +70,10 @@ def overdue_attempt_ops(
         lose_silent: whether silence makes a worker lost. False while messages are queued or a transfer is due.
     """
     ops: list[FenceOp | LoseOp] = [
-        _lose_op(attempt, NO_ANSWER, contact)
+        _lose_op(attempt, NO_ANSWER, contact_of(attempt.worker))
         for attempt in attempts
-        if attempt.timeout_ms is not None
-        and _response_deadline_passed(attempt, now_ms)
-        and not _may_still_send(attempt, contact := contact_of(attempt.worker), served_s, timing.contact_s)
-        and (
-            _has_outlived_permit(attempt, served_s - timers[attempt.run_id, attempt.n].since_s)
-            or _is_released_by_worker(attempt, contact, permit_requests.get((attempt.run_id, attempt.n)), epoch)
-        )
+        if attempt.timeout_ms is not None and _response_deadline_passed(attempt, now_ms)
+        if _is_unsendable(attempt, contact_of(attempt.worker), timers, permit_requests, epoch, served_s, timing)
     ]
     silence_s = timing.contact_s if lose_silent else float("inf")
     for attempt in attempts:
@@ -139,6 +134,23 @@ def _may_still_send(attempt: Attempt, contact: Contact | None, served_s: float, 
         return False
     row = None if contact is None else contact.held.get((attempt.run_id, attempt.n))
     return contact is None or (not contact.complete if row is None else row.phase != "ended")
+
+
+def _is_unsendable(
+    attempt: Attempt,
+    contact: Contact | None,
+    timers: Mapping[AttemptKey, StateTimer],
+    permit_requests: Mapping[AttemptKey, PermitRequestSeen],
+    epoch: int,
+    served_s: float,
+    timing: Timing,
+) -> bool:
+    """Whether a webhook attempt's worker can no longer send it, judging by polls and monotonic time alone."""
+    key = (attempt.run_id, attempt.n)
+    return not _may_still_send(attempt, contact, served_s, timing.contact_s) and (
+        _has_outlived_permit(attempt, served_s - timers[key].since_s)
+        or _is_released_by_worker(attempt, contact, permit_requests.get(key), epoch)
+    )
 
 
 def _has_outlived_permit(attempt: Attempt, waited_s: float) -> bool:
