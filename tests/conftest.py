@@ -15,7 +15,7 @@ from hypothesis.internal.conjecture import providers
 from xdist.scheduler import LoadScopeScheduling
 
 import fencepost.main
-from tests.rigs.steady_loop import SteadyLoop
+from tests.support.steady_loop import SteadyLoop
 
 settings.register_profile("repeatable", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("repeatable")

@@ -3,7 +3,7 @@ import sqlite3
 import pytest
 
 from bench.support.cells import ABSENT, Cells, CompareAndSet, encode
-from tests.rigs.in_memory import InMemory
+from tests.support.in_memory import InMemory
 
 
 @pytest.fixture

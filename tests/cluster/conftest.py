@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.database_cleanup import closing_databases
+from tests.support.database_cleanup import closing_databases
 
 
 @pytest.fixture(autouse=True)

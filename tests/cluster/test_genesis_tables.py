@@ -9,9 +9,9 @@ import pytest
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import Tables, create_disk
-from tests.rigs.node import open_node, run_linked, wait_for_leader
-from tests.rigs.raft import identity
-from tests.rigs.state_machine import appended
+from tests.support.node import open_node, run_linked, wait_for_leader
+from tests.support.raft import identity
+from tests.support.state_machine import appended
 
 NAMES = ("node1", "node2", "node3")
 

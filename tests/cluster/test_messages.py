@@ -34,7 +34,7 @@ from fencepost.cluster.messages import (
     encode_goodbye,
     encode_hello,
 )
-from tests.rigs.raft import CLUSTER, identity
+from tests.support.raft import CLUSTER, identity
 
 HELLO = Hello(PROTOCOL_VERSION, CLUSTER, 1, "node2", f"{2:032x}", 4, 7, bytes(16))
 MESSAGES: list[Message] = [

@@ -11,8 +11,8 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Leadership
 from fencepost.cluster.raft import applying
 from fencepost.cluster.storage.disk_space import unlimited_space
-from tests.rigs.node import create_data_dir, link_nodes, open_node, run_linked, wait_for_leader
-from tests.rigs.state_machine import appended
+from tests.support.node import create_data_dir, link_nodes, open_node, run_linked, wait_for_leader
+from tests.support.state_machine import appended
 
 
 async def appending(node: Node) -> None:

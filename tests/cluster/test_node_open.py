@@ -9,8 +9,8 @@ import pytest
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.node import Node
 from fencepost.cluster.storage.disk_identity import create_disk
-from tests.rigs.node import open_node, wait_for_leader
-from tests.rigs.raft import CLUSTER, identity
+from tests.support.node import open_node, wait_for_leader
+from tests.support.raft import CLUSTER, identity
 
 OTHER = "99999999-2222-4333-8444-555555555555"
 

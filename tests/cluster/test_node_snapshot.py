@@ -15,9 +15,9 @@ from fencepost.cluster.ports import Timing
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.cluster.storage.disk_space import LOW_BYTES
-from tests.rigs.node import HostClock, create_data_dir, link_nodes, open_node, wait_for_leader
-from tests.rigs.raft import CLUSTER
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.node import HostClock, create_data_dir, link_nodes, open_node, wait_for_leader
+from tests.support.raft import CLUSTER
+from tests.support.state_machine import AppendMachine, appended
 
 NAMES = ("node1", "node2", "node3")
 

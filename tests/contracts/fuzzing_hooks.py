@@ -11,7 +11,7 @@ from typing import Any
 
 import schemathesis
 
-from tests.rigs.processes import fresh_key
+from tests.support.processes import fresh_key
 
 SETTING: dict[str, Any] = json.loads(os.environ["FUZZING"])
 """`tokens` by role, valid `bodies` by path, valid `parameters` by name, and `seen`, the response log's path."""

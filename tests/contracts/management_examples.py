@@ -1,4 +1,4 @@
-"""A valid body for each mutation, in the scenario of `rigs/incident.py`."""
+"""A valid body for each mutation, in the scenario of `support/incident.py`."""
 
 from hashlib import sha256
 from typing import Any, Final

@@ -38,8 +38,8 @@ from fencepost.worker.protocol.slots import Places, Taken
 from tests.contracts.admission_document import OPERATIONS, document, text
 from tests.contracts.altered import altered
 from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
-from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
-from tests.rigs.runner import Voter, running, tick, trigger_run, voter
+from tests.support.raw_http import RawResponse, request_bytes, send_raw
+from tests.support.runner import Voter, running, tick, trigger_run, voter
 
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "admission.yaml"
 DOCUMENT = document()

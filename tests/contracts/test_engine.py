@@ -12,8 +12,8 @@ from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.remote import PollSettings
 from tests.contracts.engine_document import HEADERS, OPTIONAL, document, text
 from tests.contracts.schema_check import resolved, validation_errors
-from tests.rigs.receiver import receiver
-from tests.rigs.remote_engines import TOKEN, RemoteService, remote_claim, remote_engine
+from tests.support.receiver import receiver
+from tests.support.remote_engines import TOKEN, RemoteService, remote_claim, remote_engine
 
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "engine.yaml"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}

@@ -14,7 +14,7 @@ import pytest
 from fencepost import Client
 from fencepost.runner.authorization import MANAGEMENT
 from tests.contracts.management_examples import BODIES
-from tests.rigs.processes import ENVIRON, ROOT, Cluster
+from tests.support.processes import ENVIRON, ROOT, Cluster
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(900)]
 

@@ -14,7 +14,7 @@ import pytest
 from fencepost.client.decoding import decode
 from tests.contracts import test_management_responses as scenario
 from tests.contracts.management_operations import OPERATIONS
-from tests.rigs.incident import build_incident
+from tests.support.incident import build_incident
 
 DOCUMENT = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"
 

@@ -16,7 +16,7 @@ from tests.contracts.altered import altered
 from tests.contracts.management_document import document, text
 from tests.contracts.management_examples import BODIES
 from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
-from tests.rigs.management import OPERATOR
+from tests.support.management import OPERATOR
 
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"
 DOCUMENT = document()

@@ -33,11 +33,11 @@ from tests.contracts.management_document import document
 from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED, PING, STATEMENT
 from tests.contracts.management_operations import OPERATIONS
 from tests.contracts.schema_check import resolved, validation_errors
-from tests.rigs import occurrences
-from tests.rigs.incident import NOW_MS, BusyOwner, IncidentDriver, build_incident, voters
-from tests.rigs.live_management import change, live_cluster
-from tests.rigs.management import TOKENS, Voter, insert_run
-from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
+from tests.support import occurrences
+from tests.support.incident import NOW_MS, BusyOwner, IncidentDriver, build_incident, voters
+from tests.support.live_management import change, live_cluster
+from tests.support.management import TOKENS, Voter, insert_run
+from tests.support.raw_http import RawResponse, request_bytes, send_raw
 
 DOCUMENT = document()
 

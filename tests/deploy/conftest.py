@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.explore.storms.network import Namespaces
-from tests.rigs.debian_hosts import ROOT
+from tests.support.debian_hosts import ROOT
 
 
 @pytest.fixture(scope="session")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import HANG_S, ROOT, wait_for
+from tests.support.processes import HANG_S, ROOT, wait_for
 
 
 @pytest.mark.processes

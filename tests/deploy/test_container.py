@@ -13,8 +13,8 @@ import pytest
 
 from fencepost.config.files import load_worker
 from fencepost.worker.engine.secret_files import SecretFiles
-from tests.rigs.containers import FOLDER, build_steps, services
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, wait_for
+from tests.support.containers import FOLDER, build_steps, services
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.timeout(600)]
 

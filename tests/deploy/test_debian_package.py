@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.debian_hosts import MISSING, ROOT, Host, running_host
-from tests.rigs.processes import never_due, wait_for
+from tests.support.debian_hosts import MISSING, ROOT, Host, running_host
+from tests.support.processes import never_due, wait_for
 
 pytestmark = [
     pytest.mark.host,

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.explore.storms.network import Namespaces
-from tests.rigs.debian_hosts import MISSING, ROOT, Host, running_host
-from tests.rigs.processes import wait_for
+from tests.support.debian_hosts import MISSING, ROOT, Host, running_host
+from tests.support.processes import wait_for
 
 pytestmark = [
     pytest.mark.host,

@@ -12,13 +12,13 @@ import pytest
 import yaml
 
 from fencepost.worker.engine.secret_files import SecretFiles
-from tests.rigs.chart_pods import ChartPod
-from tests.rigs.helm import CHART, REQUIRED_VALUES, allow_pods, helm
-from tests.rigs.kube_api import shared_api_server
-from tests.rigs.kubelet import Kubelet
-from tests.rigs.pods import MARKS
-from tests.rigs.processes import HANG_S, Cluster, wait_for
-from tests.rigs.system_calls import skip_unless_ci
+from tests.support.chart_pods import ChartPod
+from tests.support.helm import CHART, REQUIRED_VALUES, allow_pods, helm
+from tests.support.kube_api import shared_api_server
+from tests.support.kubelet import Kubelet
+from tests.support.pods import MARKS
+from tests.support.processes import HANG_S, Cluster, wait_for
+from tests.support.system_calls import skip_unless_ci
 
 pytestmark = [*MARKS, pytest.mark.timeout(600)]
 

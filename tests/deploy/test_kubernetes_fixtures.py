@@ -4,10 +4,10 @@ from functools import partial
 
 import pytest
 
-from tests.rigs.kube_api import ApiError, shared_api_server
-from tests.rigs.kubelet import Kubelet
-from tests.rigs.pods import MARKS
-from tests.rigs.processes import wait_for
+from tests.support.kube_api import ApiError, shared_api_server
+from tests.support.kubelet import Kubelet
+from tests.support.pods import MARKS
+from tests.support.processes import wait_for
 
 pytestmark = MARKS
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.one_machine import SCHEDULE
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, wait_for
+from tests.support.one_machine import SCHEDULE
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, wait_for
 
 pytestmark = [
     pytest.mark.host,

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, Cluster, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.pods import PodNamespace, one_run, pod_cluster
-from tests.rigs.processes import running_cluster, wait_for
+from tests.support.pods import PodNamespace, one_run, pod_cluster
+from tests.support.processes import running_cluster, wait_for
 
 LIMIT_MIB = 256
 

@@ -20,8 +20,8 @@ from fencepost.config.layout import NAMES_FILE
 from fencepost.errors import Failure
 from fencepost.main import main
 from fencepost.tls.authority import Authority
-from tests.rigs.processes import free_base_port
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, closed_url, responds_json, write_operator_config
+from tests.support.processes import free_base_port
+from tests.support.scripted_voter import KEY, ScriptedVoter, closed_url, responds_json, write_operator_config
 
 
 def new_ca(name: str) -> tuple[bytes, bytes]:

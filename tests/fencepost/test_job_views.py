@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from fencepost.console.pages.now import ROWS
-from tests.rigs import incident
-from tests.rigs.console import console
-from tests.rigs.jobs import submit
+from tests.support import incident
+from tests.support.console import console
+from tests.support.jobs import submit
 
 
 def test_cli_finds_jobs_by_the_callers_id():

@@ -15,8 +15,8 @@ from fencepost.main import main
 from fencepost.models.definitions import PreviewForm
 from fencepost.models.runs import EventForm, ShowForm, UnknownForm
 from fencepost.models.schedules import Triggered
-from tests.rigs.responses import complete
-from tests.rigs.scripted_voter import (
+from tests.support.responses import complete
+from tests.support.scripted_voter import (
     KEY,
     ScriptedVoter,
     closed_url,

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.alert_services import ROUTING_KEY, AlertWebhookHandler, SmtpHandler, serving
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.receiver import write_secret
+from tests.support.alert_services import ROUTING_KEY, AlertWebhookHandler, SmtpHandler, serving
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.receiver import write_secret
 
 pytestmark = pytest.mark.processes
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, ROOT, Cluster, never_due, running_cluster, wait_for
+from tests.support.processes import ENVIRON, ROOT, Cluster, never_due, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 

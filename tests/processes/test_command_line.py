@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.processes import Cluster, fresh_key, running_cluster, wait_for
-from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches
+from tests.support.processes import Cluster, fresh_key, running_cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = pytest.mark.processes
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.browser import browser, page
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import command_schedule
+from tests.support.browser import browser, page
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.side_effects import command_schedule
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(240)]
 

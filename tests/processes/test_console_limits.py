@@ -6,8 +6,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.rigs.processes import HANG_S, Cluster, events, wait_for
-from tests.rigs.raw_http import request_bytes
+from tests.support.processes import HANG_S, Cluster, events, wait_for
+from tests.support.raw_http import request_bytes
 
 pytestmark = pytest.mark.processes
 OPEN_FILES = 320

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import events, free_base_port, running_cluster, wait_for
+from tests.support.processes import events, free_base_port, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import events, running_cluster, wait_for
+from tests.support.processes import events, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.host]
 

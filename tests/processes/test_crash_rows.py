@@ -21,7 +21,7 @@ from tests.processes.crash_rows import owner_stories as owner
 from tests.processes.crash_rows import worker_stories
 from tests.processes.crash_rows.crash_cluster import CrashCluster, crash_cluster
 from tests.processes.crash_rows.crash_worker import CrashWorker
-from tests.rigs.cgroups import CAN_CREATE_CGROUPS
+from tests.support.cgroups import CAN_CREATE_CGROUPS
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(400)]
 

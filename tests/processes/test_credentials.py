@@ -15,7 +15,7 @@ import pytest
 
 from fencepost.config.invitation import Invitation
 from fencepost.tls.authority import Authority
-from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, events, running_cluster, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, Cluster, events, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 

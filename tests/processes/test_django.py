@@ -16,7 +16,7 @@ from bench.peers.postgres import Postgres
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import load_client
 from fencepost.models.schedules import TRIGGER_SCHEDULE, ManualBody
-from tests.rigs.processes import ENVIRON, HANG_S, ROOT, fresh_key, running_cluster, wait_for
+from tests.support.processes import ENVIRON, HANG_S, ROOT, fresh_key, running_cluster, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(300)]
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import STABLE_OWNER, Cluster, running_cluster, wait_for
+from tests.support.processes import STABLE_OWNER, Cluster, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 

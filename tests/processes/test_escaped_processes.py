@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches, live_pids
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches, live_pids
 
 pytestmark = pytest.mark.processes
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import STABLE_OWNER, Cluster, events, running_cluster, wait_for
+from tests.support.processes import STABLE_OWNER, Cluster, events, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 SLOW = STABLE_OWNER | {"raft_min_s": 12.0, "raft_max_s": 15.0}

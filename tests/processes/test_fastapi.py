@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.processes.test_tasks import BLOCKS, logs, programs
-from tests.rigs.processes import never_due, running_cluster, wait_for
+from tests.support.processes import never_due, running_cluster, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from fencepost.cluster.storage.disk_space import LOW_BYTES, RESERVE_BYTES, free_space_probe
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 

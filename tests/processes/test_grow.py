@@ -17,8 +17,8 @@ import pytest
 
 from fencepost.main import main
 from fencepost.process import one_machine
-from tests.rigs.one_machine import BLOCKING_SCHEDULE, child_pids, dev
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, fresh_key, wait_for
+from tests.support.one_machine import BLOCKING_SCHEDULE, child_pids, dev
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, fresh_key, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 

@@ -8,7 +8,7 @@ import pytest
 
 from fencepost import linux
 from fencepost.main import main
-from tests.rigs.processes import Cluster, free_base_port, wait_for
+from tests.support.processes import Cluster, free_base_port, wait_for
 
 
 @pytest.mark.slow

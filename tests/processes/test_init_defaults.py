@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import Cluster
+from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.processes
 

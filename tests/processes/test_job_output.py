@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, wait_for
-from tests.rigs.receiver import write_secret
+from tests.support.processes import ENVIRON, FENCEPOST, Cluster, wait_for
+from tests.support.receiver import write_secret
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(240)]
 

@@ -11,7 +11,7 @@ import pytest
 
 import fencepost
 from fencepost.config.layout import MANAGEMENT_OFFSET
-from tests.rigs.processes import Cluster, running_cluster, wait_for
+from tests.support.processes import Cluster, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.host]
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.engine import host
-from tests.rigs.attestations import is_attested
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import (
+from tests.support.attestations import is_attested
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.side_effects import (
     RECORD_LAUNCH,
     WAIT_FOR_RELEASE,
     command_schedule,

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import running_cluster, wait_for
-from tests.rigs.side_effects import WAIT_FOR_RELEASE, command_schedule, release_jobs
+from tests.support.processes import running_cluster, wait_for
+from tests.support.side_effects import WAIT_FOR_RELEASE, command_schedule, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 

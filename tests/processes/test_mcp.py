@@ -17,9 +17,9 @@ from mcp.client.stdio import StdioServerParameters
 
 from fencepost.mcp.untrusted import MARK
 from fencepost.worker.engine import host
-from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, running_cluster, wait_for
-from tests.rigs.scripted_voter import closed_url, write_operator_config
-from tests.rigs.side_effects import WAIT_FOR_RELEASE, command_schedule, release_jobs
+from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, running_cluster, wait_for
+from tests.support.scripted_voter import closed_url, write_operator_config
+from tests.support.side_effects import WAIT_FOR_RELEASE, command_schedule, release_jobs
 
 pytestmark = pytest.mark.processes
 

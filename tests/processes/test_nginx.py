@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.certificates import ClusterCA
-from tests.rigs.processes import ROOT, Cluster, events, free_base_port, running_cluster, wait_for
+from tests.support.certificates import ClusterCA
+from tests.support.processes import ROOT, Cluster, events, free_base_port, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(180)]
 
@@ -55,7 +55,7 @@ def nginx(folder: Path, site: str) -> Iterator[Path]:
 
 def test_a_worker_works_through_nginx_and_renews_its_certificate_there(tmp_path: Path) -> None:
     cluster, issuer, port = Cluster(tmp_path, voters=1, tls=True), ClusterCA(), free_base_port(1)
-    cluster.program = [sys.executable, "-m", "tests.rigs.short_certificates"]
+    cluster.program = [sys.executable, "-m", "tests.support.short_certificates"]
     own = tmp_path / "nginx"
     own.mkdir()
     (own / "ca.pem").write_bytes(issuer.ca)

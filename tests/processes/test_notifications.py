@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.processes.test_webhooks import tenant
-from tests.rigs.processes import Cluster, running_cluster, wait_for
+from tests.support.processes import Cluster, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 

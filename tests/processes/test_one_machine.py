@@ -13,8 +13,8 @@ import pytest
 from fencepost.client import sync
 from fencepost.main import main
 from fencepost.process import one_machine
-from tests.rigs.one_machine import BLOCKING_SCHEDULE, SCHEDULE, child_pids, dev, fencepost_on_reserved_ports
-from tests.rigs.processes import ENVIRON, FENCEPOST, free_base_port, wait_for
+from tests.support.one_machine import BLOCKING_SCHEDULE, SCHEDULE, child_pids, dev, fencepost_on_reserved_ports
+from tests.support.processes import ENVIRON, FENCEPOST, free_base_port, wait_for
 
 pytestmark = pytest.mark.processes
 

@@ -16,11 +16,11 @@ from urllib.request import Request, urlopen
 import pytest
 
 from fencepost.runner.authorization import MANAGEMENT
-from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
-from tests.rigs.raw_http import request_bytes, send_raw
-from tests.rigs.receiver import write_secret
-from tests.rigs.side_effects import WAIT_FOR_RELEASE, release_jobs
-from tests.rigs.webhook_receiver import SECRET, WebhookReceiver
+from tests.support.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
+from tests.support.raw_http import request_bytes, send_raw
+from tests.support.receiver import write_secret
+from tests.support.side_effects import WAIT_FOR_RELEASE, release_jobs
+from tests.support.webhook_receiver import SECRET, WebhookReceiver
 
 pytestmark = pytest.mark.processes
 

@@ -9,7 +9,7 @@ import pytest
 
 import fencepost
 from fencepost.public import operations
-from tests.rigs.processes import ENVIRON, HANG_S, ROOT, Cluster
+from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster
 
 pytestmark = pytest.mark.processes
 

@@ -17,9 +17,9 @@ from string import Template
 import pytest
 
 from fencepost.worker.engine import host
-from tests.rigs.processes import ROOT, STABLE_OWNER, Cluster, wait_for
-from tests.rigs.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, launches, release_jobs, timestamps_between
-from tests.rigs.stdin import StdinRunner
+from tests.support.processes import ROOT, STABLE_OWNER, Cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, launches, release_jobs, timestamps_between
+from tests.support.stdin import StdinRunner
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 

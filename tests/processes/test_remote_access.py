@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from tests.explore.storms.network import ip
-from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, ROOT, Cluster, wait_for
-from tests.rigs.system_calls import skip_unless_ci
+from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, ROOT, Cluster, wait_for
+from tests.support.system_calls import skip_unless_ci
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(240)]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, Cluster, running_cluster, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, Cluster, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 

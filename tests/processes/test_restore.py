@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.attestations import is_attested
-from tests.rigs.processes import ENVIRON, ROOT, Cluster, fresh_key, running_cluster, wait_for
-from tests.rigs.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
+from tests.support.attestations import is_attested
+from tests.support.processes import ENVIRON, ROOT, Cluster, fresh_key, running_cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(300)]
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import STABLE_OWNER, Cluster, events, wait_for
-from tests.rigs.side_effects import command_schedule, release_jobs
+from tests.support.processes import STABLE_OWNER, Cluster, events, wait_for
+from tests.support.side_effects import command_schedule, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 WORKERS = ("worker", "worker2")

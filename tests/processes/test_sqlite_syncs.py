@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import ENVIRON
-from tests.rigs.system_calls import STRACE, SYNCS, read_calls, skip_unless_ci
+from tests.support.processes import ENVIRON
+from tests.support.system_calls import STRACE, SYNCS, read_calls, skip_unless_ci
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(120)]
 

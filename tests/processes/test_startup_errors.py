@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, Cluster, running_cluster, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, Cluster, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.processes import STABLE_OWNER, Cluster, wait_for
-from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule
-from tests.rigs.stdin import StdinRunner
+from tests.support.processes import STABLE_OWNER, Cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, command_schedule
+from tests.support.stdin import StdinRunner
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(120)]
 

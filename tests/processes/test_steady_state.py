@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(120)]
 RUNS = 3

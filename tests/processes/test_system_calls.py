@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import STABLE_OWNER, Cluster, fresh_key, running_cluster, wait_for
-from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule
-from tests.rigs.system_calls import STRACE, SYNCS, Call, check_ordering, read_calls, skip_unless_ci
+from tests.support.processes import STABLE_OWNER, Cluster, fresh_key, running_cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, command_schedule
+from tests.support.system_calls import STRACE, SYNCS, Call, check_ordering, read_calls, skip_unless_ci
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 KINDS = {"acknowledgement", "term", "vote", "commit", "answer", "answer backed"}

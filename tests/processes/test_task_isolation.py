@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, Cluster, events, wait_for
-from tests.rigs.releases import release_build
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, Cluster, events, wait_for
+from tests.support.releases import release_build
 
 pytestmark = [pytest.mark.processes, pytest.mark.host]
 
@@ -31,7 +31,7 @@ EMBEDDED_WITHOUT_JOBS = [*EMBEDDED[:-1], "sys"]
 
 @pytest.fixture
 def cluster(tmp_path):
-    (tmp_path / "jobs.py").write_text((ROOT / "tests/rigs/isolated_app.py").read_text())
+    (tmp_path / "jobs.py").write_text((ROOT / "tests/support/isolated_app.py").read_text())
     made = Cluster(tmp_path, voters=1)
     yield made
     (tmp_path / "release").touch()

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, Cluster, wait_for
 
 pytestmark = pytest.mark.processes
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, Cluster, never_due, running_cluster, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, Cluster, never_due, running_cluster, wait_for
 
 PAGE = (ROOT / "docs" / "tutorial" / "python-tasks.md").read_text()
 BLOCKS = dict(re.findall(r"^```\w+\n# ([\w.]+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL))

@@ -15,9 +15,9 @@ from random import Random
 
 import pytest
 
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.receiver import write_secret
-from tests.rigs.webhook_receiver import SECRET, Request, WebhookReceiver
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.receiver import write_secret
+from tests.support.webhook_receiver import SECRET, Request, WebhookReceiver
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(900)]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.processes import Cluster, events, running_cluster, wait_for
+from tests.support.processes import Cluster, events, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(180)]
 
@@ -37,7 +37,7 @@ def healthz(port: int, ca: Path) -> int:
 @pytest.mark.host
 def test_certificates_are_renewed_under_load_without_a_lost_link_or_run(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, tls=True)
-    cluster.program = [sys.executable, "-m", "tests.rigs.short_certificates"]
+    cluster.program = [sys.executable, "-m", "tests.support.short_certificates"]
     cluster.issue_expiring_certificate("worker1")
     node = cluster.dir / "node1.toml"
     node.write_text(node.read_text().replace("[listen]", f'[listen]\nprobes = "127.0.0.1:{cluster.base + 9}"'))

@@ -5,10 +5,10 @@ from contextlib import closing
 
 import pytest
 
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.receiver import write_secret
-from tests.rigs.remote_engines import TOKEN, RemoteService
-from tests.rigs.webhook_receiver import SECRET, WebhookReceiver
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.receiver import write_secret
+from tests.support.remote_engines import TOKEN, RemoteService
+from tests.support.webhook_receiver import SECRET, WebhookReceiver
 
 pytestmark = pytest.mark.processes
 

@@ -9,9 +9,9 @@ from threading import Thread
 
 import pytest
 
-from tests.rigs.processes import HANG_S, ROOT, Cluster, events, running_cluster, wait_for
-from tests.rigs.releases import release_build
-from tests.rigs.side_effects import RECORD_LAUNCH, command_schedule, launches, timestamps_between
+from tests.support.processes import HANG_S, ROOT, Cluster, events, running_cluster, wait_for
+from tests.support.releases import release_build
+from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches, timestamps_between
 from tests.upgrades.replay import rows_of
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]

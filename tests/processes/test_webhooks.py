@@ -9,9 +9,9 @@ from threading import Thread
 
 import pytest
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
-from tests.rigs.receiver import write_secret
-from tests.rigs.webhook_receiver import SECRET
+from tests.support.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
+from tests.support.receiver import write_secret
+from tests.support.webhook_receiver import SECRET
 
 pytestmark = pytest.mark.processes
 

@@ -18,8 +18,8 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.credentials import CredentialSync
 from fencepost.runner.workers.registry import IncarnationRefused
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 SECRET, VALUE, NEWER = b"an-invitation-of-w1", b"a-value-of-worker-w1", b"a-newer-value-of-w1"
 OWN = Principal("olga", "operator")

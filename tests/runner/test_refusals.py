@@ -9,8 +9,8 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.refusals import SUMMARY_INTERVAL_S, RefusalAuditor
-from tests.rigs.clock import simulate
-from tests.rigs.runner import elapsed_s
+from tests.support.clock import simulate
+from tests.support.runner import elapsed_s
 
 STRANGER = Refusal(None, "10.0.0.7", "management")
 

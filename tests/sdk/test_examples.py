@@ -11,7 +11,7 @@ from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 
 from fencepost.worker.protocol import Claim
-from tests.rigs.receiver import delivery_claim, run_delivery, webhook_engine, write_secret
+from tests.support.receiver import delivery_claim, run_delivery, webhook_engine, write_secret
 
 EXAMPLES = Path(__file__).parents[2] / "sdk" / "python" / "examples"
 SECRET = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="

@@ -15,9 +15,9 @@ import pytest
 from msgspec.structs import replace
 
 from bench.peers.postgres import MISSING, Postgres, find_bin_directory
-from tests.rigs.receiver import delivery_claim, run_delivery, webhook_engine, write_secret
 from tests.sdk.page import blocks
 from tests.sdk.test_examples import EXAMPLES, SECRET, deliveries
+from tests.support.receiver import delivery_claim, run_delivery, webhook_engine, write_secret
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from standardwebhooks import WebhookVerificationError
 
 from fencepost.runner.ids import idempotency_key
-from tests.rigs.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
 from tests.sdk.page import blocks
+from tests.support.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
 
 SECRET = f"whsec_{b64encode(b'k' * 32).decode()}"
 

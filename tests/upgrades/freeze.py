@@ -11,8 +11,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.rigs.processes import ENVIRON
-from tests.rigs.releases import export_source
+from tests.support.processes import ENVIRON
+from tests.support.releases import export_source
 
 HERE = Path(__file__).parent
 RELEASES = HERE / "releases"

@@ -10,7 +10,7 @@ from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, 
 from fencepost.worker import protocol as workers
 from fencepost.worker.protocol.slots import Places, Taken
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
-from tests.rigs.worker import claim
+from tests.support.worker import claim
 
 
 def between_voters() -> Iterator[voters.Message]:

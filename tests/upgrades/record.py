@@ -22,9 +22,9 @@ from fencepost.runner.checkpoint.ops.management_ops import NoteBackup
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol import Accept, CannotTell, HandOver, PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
-from tests.rigs.checkpoint import owned_book
-from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.rigs.side_effects import UNTIL_LET_GO, let_go
+from tests.support.checkpoint import owned_book
+from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.side_effects import UNTIL_LET_GO, let_go
 from tests.upgrades.formats import describe_formats
 from tests.upgrades.messages import sent, with_workers
 from tests.upgrades.replay import Log, replay
@@ -110,7 +110,10 @@ class LogRecorder:
                 by_database[db].steps.append(("restore", msgspec.msgpack.encode(declared)))
             return result
 
-        with patch.object(Checkpoint, "apply", record_command), patch("tests.rigs.checkpoint.restore", record_restore):
+        with (
+            patch.object(Checkpoint, "apply", record_command),
+            patch("tests.support.checkpoint.restore", record_restore),
+        ):
             yield
         self.logs.setdefault(name, []).extend(by_database.values())
 

@@ -17,8 +17,8 @@ import tempfile
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
-from tests.rigs.processes import Cluster, fresh_key, wait_for
-from tests.rigs.releases import release_build
+from tests.support.processes import Cluster, fresh_key, wait_for
+from tests.support.releases import release_build
 
 ARCHIVE = Path(__file__).parent / "releases" / "052dd86" / "cluster.tar.xz"
 STATEMENT = ("--attester", "on-call", "--statement", "stopped", "--evidence", "checked the host")

@@ -11,7 +11,7 @@ import msgspec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
-from tests.rigs.in_memory import InMemory
+from tests.support.in_memory import InMemory
 
 Step = tuple[Literal["command", "restore"], bytes]
 Rows = dict[str, list[dict[str, Any]]]

@@ -17,8 +17,8 @@ from pathlib import Path
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, wait_for
-from tests.rigs.releases import export_source, release_build, run_python
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for
+from tests.support.releases import export_source, release_build, run_python
 from tests.upgrades.freeze import MANIFEST, RELEASES, checksums
 from tests.upgrades.record_052dd86 import HANG, STATEMENT, OldCluster, schedule
 

@@ -13,8 +13,8 @@ from fencepost.runner.checkpoint.tables.events import ALL_EVENTS, fact_of
 from fencepost.runner.management.api.resources.events import list_events
 from fencepost.runner.management.forms.fact_text import describe_event, evidence_lines
 from fencepost.worker.protocol import CannotTell
-from tests.rigs import rows
-from tests.rigs.checkpoint import owned_checkpoint, spec
+from tests.support import rows
+from tests.support.checkpoint import owned_checkpoint, spec
 from tests.upgrades.freeze import RELEASES
 from tests.upgrades.replay import load_logs
 

@@ -5,8 +5,8 @@ from datetime import datetime
 
 import pytest
 
-from tests.rigs.processes import HANG_S, events, fresh_key, wait_for
-from tests.rigs.releases import release_build
+from tests.support.processes import HANG_S, events, fresh_key, wait_for
+from tests.support.releases import release_build
 from tests.upgrades.record_052dd86 import HANG, STATEMENT, OldCluster, schedule
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(300)]

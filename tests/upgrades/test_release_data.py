@@ -9,7 +9,7 @@ import pytest
 
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.runner.checkpoint.ops import VERSION
-from tests.rigs.processes import Cluster, running_cluster, wait_for
+from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.upgrades.freeze import RELEASES
 
 pytestmark = [

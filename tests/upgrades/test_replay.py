@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
-from tests.rigs.releases import PREVIOUS
+from tests.support.releases import PREVIOUS
 from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze
 from tests.upgrades.replay import load_logs, replay
 

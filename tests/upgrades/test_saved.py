@@ -26,8 +26,8 @@ from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.checkpoint.ops import Command
 from fencepost.runner.checkpoint.tables import queries, schema
 from fencepost.worker import protocol as workers
-from tests.rigs.checkpoint import CLUSTER
-from tests.rigs.processes import Cluster, running_cluster, wait_for
+from tests.support.checkpoint import CLUSTER
+from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.upgrades.formats import describe_structs
 from tests.upgrades.freeze import RELEASES
 

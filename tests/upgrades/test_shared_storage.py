@@ -5,8 +5,8 @@ import json
 import pytest
 
 from fencepost.cluster.entry import REGULAR
-from tests.rigs.processes import ROOT
-from tests.rigs.releases import PREVIOUS, release_build, run_python
+from tests.support.processes import ROOT
+from tests.support.releases import PREVIOUS, release_build, run_python
 from tests.upgrades.freeze import HERE, RELEASES
 from tests.upgrades.replay import load_logs
 

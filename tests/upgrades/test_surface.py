@@ -8,7 +8,7 @@ import pytest
 
 from fencepost.cli.commands import parser
 from fencepost.cli.parser import Parser
-from tests.rigs.processes import ROOT
+from tests.support.processes import ROOT
 from tests.upgrades.declared_surface import declared
 from tests.upgrades.surface import RELEASES, documented, observed
 

@@ -4,9 +4,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.commands import kill_all
-from tests.rigs.worker import World
+from tests.support.clock import VirtualLoop
+from tests.support.commands import kill_all
+from tests.support.worker import World
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ import pytest
 
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.protocol import AnyReport
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import OPEN, Attempt, CrashInjector, World, check_invariants
+from tests.support.clock import VirtualLoop
+from tests.support.worker import OPEN, Attempt, CrashInjector, World, check_invariants
 
 RUN: Key = ("r1", 1)
 

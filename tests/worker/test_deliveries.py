@@ -2,8 +2,8 @@
 
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.protocol import Accept, Finish, HandOver, Poll, Quiet
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import CrashInjector, World, check_invariants
+from tests.support.clock import VirtualLoop
+from tests.support.worker import CrashInjector, World, check_invariants
 
 COMMAND: Key = ("r1", 1)
 DELIVERY: Key = ("r2", 1)

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import OutcomeUnknown, Refused, SubmissionUnknown
 from fencepost.worker.protocol import Claim, Outputs, OutputWanted, PollReply
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.commands import cleanup_stack, count_open_fds, engine, run_to_completion
-from tests.rigs.worker import FakeWork, World
+from tests.support.clock import VirtualLoop
+from tests.support.commands import cleanup_stack, count_open_fds, engine, run_to_completion
+from tests.support.worker import FakeWork, World
 
 BY_CONTRACT = (Refused, SubmissionUnknown, OutcomeUnknown)
 HOST_CALLS = ("open", "os.", "subprocess.", "socket.", "_thread.", "pty.", "fcntl.", "shutil.")

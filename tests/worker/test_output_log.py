@@ -17,8 +17,8 @@ from fencepost.worker.ledger.row import Consume, Reserve, StoreOutcome
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.protocol import CommandTarget
-from tests.rigs.commands import HostClock
-from tests.rigs.worker import claim
+from tests.support.commands import HostClock
+from tests.support.worker import claim
 
 KEY = ("r1", 1)
 CLAIM = claim(KEY, incarnation="i", ledger="l", target=CommandTarget(("true",)))

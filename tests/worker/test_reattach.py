@@ -10,8 +10,8 @@ from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, HandOver, Poll, Quiet
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import CrashInjector, World, check_invariants
+from tests.support.clock import VirtualLoop
+from tests.support.worker import CrashInjector, World, check_invariants
 
 RUN: Key = ("r1", 1)
 

@@ -3,8 +3,8 @@
 from fencepost.worker.ledger.row import Consume, Reserve, StoreReceipt
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.protocol import Accept, CannotTell
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import Attempt, World, claim
+from tests.support.clock import VirtualLoop
+from tests.support.worker import Attempt, World, claim
 
 RUN = ("r1", 1)
 

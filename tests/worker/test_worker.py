@@ -31,8 +31,8 @@ from fencepost.worker.protocol import (
 )
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import Attempt, FakeWork, World, check_invariants, claim
+from tests.support.clock import VirtualLoop
+from tests.support.worker import Attempt, FakeWork, World, check_invariants, claim
 
 RUN: Key = ("r1", 1)
 

@@ -19,8 +19,8 @@ from fencepost.cluster.http.listener import Listener, Reply, bind_socket
 from fencepost.cluster.http.load_limits import Limits, RequestLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import PeerStatus, Status
-from tests.rigs.in_memory import InMemory
-from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
+from tests.support.in_memory import InMemory
+from tests.support.raw_http import RawResponse, request_bytes, send_raw
 
 T = TypeVar("T")
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from fencepost.cluster.api import table_page
 from fencepost.cluster.api.table_page import BadCursor, Page, Value, read_page
-from tests.rigs.in_memory import InMemory
+from tests.support.in_memory import InMemory
 
 
 def _all_pages(db: sqlite3.Connection, table: str, limit: int) -> list[Page]:

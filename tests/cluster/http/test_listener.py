@@ -18,7 +18,7 @@ from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.routing import ANY_METHOD
-from tests.rigs.raw_http import RawResponse, request_bytes, send_raw
+from tests.support.raw_http import RawResponse, request_bytes, send_raw
 
 TOKEN = b"tok-SECRETSECRETSECRET"
 OTHER = b"tok-OTHEROTHEROTHERXX"

@@ -14,8 +14,8 @@ from fencepost.cluster.http.access import Access, NamespaceScope
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bind_socket
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
-from tests.rigs.certificates import YEAR_MS, ClusterCA
-from tests.rigs.peer_links import until
+from tests.support.certificates import YEAR_MS, ClusterCA
+from tests.support.peer_links import until
 
 TOKENS = {name: f"tok-{name * 3}" for name in ("worker1", "cluster", "invited")}
 ROLES = {"worker1": "worker", "cluster": "cluster", "invited": "invited"}

@@ -21,8 +21,8 @@ from fencepost.cluster.messages import is_valid_entry
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk, read_identity, replacement_identity
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.raft import CLUSTER, identity
-from tests.rigs.state_machine import AppendMachine
+from tests.support.raft import CLUSTER, identity
+from tests.support.state_machine import AppendMachine
 
 ONE, TWO, THREE, NEW, NEWER = (f"{rank:032x}" for rank in (1, 2, 3, 11, 12))
 BEFORE = {"node1": ONE, "node2": TWO, "node3": THREE}

@@ -10,8 +10,8 @@ from fencepost.cluster.raft.applying import ApplyScheduler
 from fencepost.cluster.storage import raft_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.raft import ManualClock, identity
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.raft import ManualClock, identity
+from tests.support.state_machine import AppendMachine, appended
 
 
 class Bench:

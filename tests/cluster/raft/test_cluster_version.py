@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.cluster.messages import VoterStatus
-from tests.rigs.raft import ReplicaHarness, acknowledge_all, become_leader
+from tests.support.raft import ReplicaHarness, acknowledge_all, become_leader
 
 
 @pytest.mark.parametrize(("oldest", "silent", "expected"), [(1, False, 1), (2, False, 2), (2, True, 1)])

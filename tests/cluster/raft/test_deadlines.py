@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.errors import OutcomeUnknown
 from fencepost.cluster.messages import Append, PreVote
-from tests.rigs.raft import TIMING, ReplicaHarness, acknowledge_all, announce_peers, become_leader
+from tests.support.raft import TIMING, ReplicaHarness, acknowledge_all, announce_peers, become_leader
 
 TIMER_SLACK_S = 0.0025
 

@@ -8,8 +8,8 @@ from fencepost.cluster.entry import NO_OP
 from fencepost.cluster.errors import Applied, FailStop, NotApplied, OutcomeUnknown
 from fencepost.cluster.messages import Append, Matched, RequestVote, TimeoutNow, Vote, WouldVote
 from fencepost.cluster.raft.proposals import Outcome
-from tests.rigs.raft import ReplicaHarness, become_leader
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.raft import ReplicaHarness, become_leader
+from tests.support.state_machine import AppendMachine, appended
 
 
 @pytest.fixture

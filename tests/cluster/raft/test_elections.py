@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.cluster.messages import Alive, PreVote, RequestVote, TimeoutNow, Vote, WouldVote
 from fencepost.cluster.raft.elections import PRE_VOTE_RETRY_S, STAGGER_S, Elections, ElectionStep, VoterView
-from tests.rigs.raft import TIMING
+from tests.support.raft import TIMING
 
 FIVE = ("node1", "node2", "node3", "node4", "node5")
 TIMEOUT_S = 0.4

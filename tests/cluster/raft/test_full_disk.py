@@ -21,7 +21,7 @@ from fencepost.cluster.messages import (
     WouldVote,
 )
 from fencepost.cluster.storage.disk_space import LOW_BYTES, unlimited_space
-from tests.rigs.raft import ReplicaHarness
+from tests.support.raft import ReplicaHarness
 
 ELECTION = (PreVote, RequestVote, Vote, WouldVote, Alive, Matched, Conflict)
 

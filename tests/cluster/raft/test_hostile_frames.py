@@ -34,7 +34,7 @@ from fencepost.cluster.messages import (
 )
 from fencepost.cluster.raft.peers import MAX_TERM_JUMP
 from fencepost.cluster.snapshot.copy import INCOMING
-from tests.rigs.raft import (
+from tests.support.raft import (
     CLUSTER,
     FakeLink,
     ReplicaHarness,

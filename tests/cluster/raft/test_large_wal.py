@@ -13,8 +13,8 @@ from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage import contents, wal
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from fencepost.cluster.storage.sqlite import open_reader
-from tests.rigs.raft import ReplicaHarness
-from tests.rigs.state_machine import appended
+from tests.support.raft import ReplicaHarness
+from tests.support.state_machine import appended
 
 STEP = 100_000
 BULK = [REGULAR + b"%d" % n + b"x" * 20_000 for n in range(20)]

@@ -2,7 +2,7 @@ from dataclasses import replace
 
 from fencepost.cluster.raft.elections import VoterView
 from fencepost.cluster.raft.leader_transfer import NO_QUORUM, LeaderTransfer
-from tests.rigs.raft import TIMING
+from tests.support.raft import TIMING
 
 LEADER = VoterView(role="leader", term=4, last_term=4, last_index=9, now_s=100.0, deadline_s=0.0)
 ALL = {"node2": 9, "node3": 9}

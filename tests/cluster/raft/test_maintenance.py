@@ -8,8 +8,8 @@ import pytest
 from fencepost.cluster.messages import Append, Piece, PieceKept
 from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, staggered_save_delay_s
 from fencepost.cluster.snapshot.copy import make_copy
-from tests.rigs.raft import ReplicaHarness
-from tests.rigs.state_machine import appended
+from tests.support.raft import ReplicaHarness
+from tests.support.state_machine import appended
 
 
 @pytest.fixture

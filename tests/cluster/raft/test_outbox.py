@@ -1,7 +1,7 @@
 from fencepost.cluster.messages import Append, Matched, Vote, VoterStatus
 from fencepost.cluster.ports import Link
 from fencepost.cluster.raft.outbox import Outbox
-from tests.rigs.raft import FakeLink, ManualClock
+from tests.support.raft import FakeLink, ManualClock
 
 BATCH = Append(1, 1, 0, ())
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from fencepost.cluster.messages import Append, Conflict, Matched, Vote
-from tests.rigs.raft import ReplicaHarness, become_candidate
+from tests.support.raft import ReplicaHarness, become_candidate
 
 
 def leading(home: Path) -> tuple[ReplicaHarness, int, int]:

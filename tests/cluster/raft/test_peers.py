@@ -1,6 +1,6 @@
 from fencepost.cluster.messages import Alive, Conflict, Frame, Full, Matched, Message
 from fencepost.cluster.raft.peers import Peers
-from tests.rigs.raft import FakeLink
+from tests.support.raft import FakeLink
 
 
 def linked() -> Peers:

@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.cluster.messages import Append, Conflict
 from fencepost.cluster.raft.progress import Progress
-from tests.rigs.raft import ReplicaHarness, elect
+from tests.support.raft import ReplicaHarness, elect
 
 
 def acknowledged(progress: Progress, *indices: int) -> list[tuple[int, int]]:

@@ -8,7 +8,7 @@ from fencepost.cluster.messages import RequestVote
 from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, PeerNode, TransportAdapter, patched_library
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.raft_db_schema import create
-from tests.rigs.raft import ManualClock, identity
+from tests.support.raft import ManualClock, identity
 
 
 def test_the_injected_clock_and_random_source_are_always_restored() -> None:

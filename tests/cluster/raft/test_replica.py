@@ -21,7 +21,7 @@ from fencepost.cluster.messages import (
 from fencepost.cluster.raft.proposals import Outcome
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.raft import (
+from tests.support.raft import (
     FakeLink,
     ReplicaHarness,
     acknowledge_all,
@@ -31,7 +31,7 @@ from tests.rigs.raft import (
     become_leader,
     elect,
 )
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.state_machine import AppendMachine, appended
 
 
 @pytest.fixture

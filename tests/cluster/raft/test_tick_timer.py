@@ -5,7 +5,7 @@ import pytest
 
 from fencepost.cluster.messages import Alive, Conflict, Matched, Message, PreVote, VoterStatus
 from fencepost.cluster.raft.tick_timer import TickTimer
-from tests.rigs.raft import TIMING, ReplicaHarness, acknowledge_all, elect
+from tests.support.raft import TIMING, ReplicaHarness, acknowledge_all, elect
 
 NEVER = float("inf")
 

@@ -20,7 +20,7 @@ from fencepost.cluster.messages import (
     WouldVote,
 )
 from fencepost.cluster.raft.proposals import Outcome
-from tests.rigs.raft import CLUSTER, FakeLink, ReplicaHarness, identity
+from tests.support.raft import CLUSTER, FakeLink, ReplicaHarness, identity
 
 MEMBERS = dict(identity().members)
 NEW, NEWER = "e" * 32, "f" * 32

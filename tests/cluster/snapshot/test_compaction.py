@@ -13,8 +13,8 @@ from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds, first_
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.raft import ReplicaHarness, become_leader, identity
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.raft import ReplicaHarness, become_leader, identity
+from tests.support.state_machine import AppendMachine, appended
 
 
 def log_of(first: int, last: int, size: int = 10) -> list[Entry]:

@@ -13,8 +13,8 @@ from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from fencepost.cluster.snapshot.copy import make_copy
 from fencepost.cluster.storage.checkpoint_db_file import QUARANTINE_FILE, quarantine_file
-from tests.rigs.raft import ReplicaHarness
-from tests.rigs.state_machine import appended
+from tests.support.raft import ReplicaHarness
+from tests.support.state_machine import appended
 
 SMALL = Bounds(every_entries=20, keep_entries=5)
 COUNT = 50

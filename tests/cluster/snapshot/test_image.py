@@ -16,7 +16,7 @@ from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.snapshot.image import End, Origin, Table
 from fencepost.cluster.storage import checkpoint_db_schema
-from tests.rigs.raft import identity
+from tests.support.raft import identity
 
 CREATED = (
     "CREATE TABLE deep (name TEXT PRIMARY KEY, spec BLOB, size INTEGER) STRICT, WITHOUT ROWID",

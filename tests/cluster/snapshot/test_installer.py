@@ -17,8 +17,8 @@ from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.raft import identity
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.raft import identity
+from tests.support.state_machine import AppendMachine, appended
 
 Stores = tuple[LogStore, CheckpointStore]
 STEPS = 5

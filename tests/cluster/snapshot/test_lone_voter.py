@@ -12,8 +12,8 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot.lone_voter import fully_applied_tables
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.node import create_data_dir, open_node, wait_for_leader
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.node import create_data_dir, open_node, wait_for_leader
+from tests.support.state_machine import AppendMachine, appended
 
 WORK = [f"work {rank}" for rank in range(40)]
 

@@ -9,8 +9,8 @@ from fencepost.cluster.messages import PieceKept
 from fencepost.cluster.snapshot import receiver
 from fencepost.cluster.snapshot.copy import INCOMING, InvalidCopy
 from fencepost.cluster.snapshot.receiver import SnapshotReceiver
-from tests.rigs.executor import ManualExecutor
-from tests.rigs.raft import identity
+from tests.support.executor import ManualExecutor
+from tests.support.raft import identity
 
 WHOLE = bytes(range(100))
 DIGEST = hashlib.sha256(WHOLE).digest()

@@ -7,8 +7,8 @@ from fencepost.cluster.snapshot import sender
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.snapshot.copy import Copy
 from fencepost.cluster.snapshot.sender import SnapshotSender
-from tests.rigs.executor import ManualExecutor
-from tests.rigs.raft import ManualClock, ReplicaHarness
+from tests.support.executor import ManualExecutor
+from tests.support.raft import ManualClock, ReplicaHarness
 
 BOUNDS = Bounds(piece_bytes=10, window_pieces=2, stall_s=5.0, verify_bytes_per_s=1)
 DIGEST = bytes(32)

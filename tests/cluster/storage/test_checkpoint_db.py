@@ -10,8 +10,8 @@ from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums, _page_checksums
-from tests.rigs.raft import identity
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.raft import identity
+from tests.support.state_machine import AppendMachine, appended
 
 
 def opened(

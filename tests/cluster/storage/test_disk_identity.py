@@ -17,7 +17,7 @@ from fencepost.cluster.storage.disk_identity import (
     require_disk,
 )
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.raft import CLUSTER, identity
+from tests.support.raft import CLUSTER, identity
 
 
 def contents(folder: Path) -> dict[str, bytes]:

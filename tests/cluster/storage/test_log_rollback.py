@@ -12,7 +12,7 @@ from fencepost.cluster.storage import fsync, raft_db_schema
 from fencepost.cluster.storage.high_water_mark import MarkFile
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.rollback import Floor, Mark
-from tests.rigs.raft import identity
+from tests.support.raft import identity
 
 
 @pytest.fixture

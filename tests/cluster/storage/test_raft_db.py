@@ -11,7 +11,7 @@ from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.storage import fsync, raft_db, raft_db_schema
 from fencepost.cluster.storage.high_water_mark import SLOT_BYTES
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.raft import identity
+from tests.support.raft import identity
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.storage.wal_flush import FAST_S, SLOW_S, Flusher, WalFlush
-from tests.rigs.raft import ManualClock
+from tests.support.raft import ManualClock
 
 
 async def threads_of(flusher: Flusher, clock: ManualClock, took_s: float, times: int) -> set[bool]:

@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 
 from fencepost.cluster.transport.peer_link import PeerLink
-from tests.rigs.peer_links import hello_of
+from tests.support.peer_links import hello_of
 
 
 def breaking_socket(fault: Exception) -> Any:

@@ -6,8 +6,8 @@ import socket
 import pytest
 
 from fencepost.cluster.transport import websocket
-from tests.rigs.peer_links import FakeVoter, serving
-from tests.rigs.processes import free_base_port
+from tests.support.peer_links import FakeVoter, serving
+from tests.support.processes import free_base_port
 
 
 def free_port() -> int:

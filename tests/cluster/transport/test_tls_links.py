@@ -3,8 +3,8 @@
 import pytest
 import structlog
 
-from tests.rigs.certificates import YEAR_MS, ClusterCA
-from tests.rigs.peer_links import FakeVoter, serving, until
+from tests.support.certificates import YEAR_MS, ClusterCA
+from tests.support.peer_links import FakeVoter, serving, until
 
 
 @pytest.fixture(scope="module")

@@ -14,7 +14,7 @@ import structlog
 
 from fencepost.cluster import messages
 from fencepost.cluster.transport.websocket import MAX_MESSAGE_BYTES, PATH
-from tests.rigs.peer_links import RETIRED, TOKEN, FakeVoter, hello_of, identity, quick_timing, serving, until
+from tests.support.peer_links import RETIRED, TOKEN, FakeVoter, hello_of, identity, quick_timing, serving, until
 
 
 def _altered(hello: messages.Hello, **changes: object) -> bytes:

@@ -12,8 +12,8 @@ from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from tests.explore.changed_bytes.verdict import Fate, Verdict
 from tests.explore.changed_bytes.voter import workload
-from tests.rigs.checkpoint import CLUSTER
-from tests.rigs.raft import identity
+from tests.support.checkpoint import CLUSTER
+from tests.support.raft import identity
 
 NAME = "a.backup"
 

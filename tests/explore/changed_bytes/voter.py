@@ -24,10 +24,10 @@ from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from tests.explore.changed_bytes.verdict import Fate, Verdict
-from tests.rigs import rows
-from tests.rigs.checkpoint import CLUSTER, CheckpointDriver, webhook_spec
-from tests.rigs.executor import ManualExecutor
-from tests.rigs.raft import FakeLink, ManualClock, identity
+from tests.support import rows
+from tests.support.checkpoint import CLUSTER, CheckpointDriver, webhook_spec
+from tests.support.executor import ManualExecutor
+from tests.support.raft import FakeLink, ManualClock, identity
 
 LATER_COMMANDS = 12
 """How many commands come after the bytes have changed."""

@@ -9,8 +9,8 @@ from pathlib import Path
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.ledger import Key
 from tests.explore.changed_bytes.verdict import Fate, Verdict
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import TERMINAL, Attempt, CrashInjector, World, check_invariants
+from tests.support.clock import VirtualLoop
+from tests.support.worker import TERMINAL, Attempt, CrashInjector, World, check_invariants
 
 RUNS = 12
 OUT_OF_REACH_S = 3.0

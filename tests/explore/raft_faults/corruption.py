@@ -12,7 +12,7 @@ from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Disk
-from tests.rigs.state_machine import AppendMachine
+from tests.support.state_machine import AppendMachine
 
 LOG, WAL, STATE, SUMS = "raft.db", "raft.db-wal", "checkpoint.db", "checkpoint.sums"
 WAL_HEADER, FRAME_HEADER = 32, 24

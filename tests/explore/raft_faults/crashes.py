@@ -39,7 +39,7 @@ from tests.explore.raft_faults.recording import (
     log_view,
 )
 from tests.explore.raft_faults.world import Killed, Process, World
-from tests.rigs.state_machine import AppendMachine
+from tests.support.state_machine import AppendMachine
 
 BOUNDS = Bounds(every_entries=12, keep_entries=4, keep_bytes=600, piece_bytes=4096, window_pieces=3, stall_s=2.0)
 STORED = LogWritten | StateWritten | FileSynced | FolderSynced | Removed | Renamed

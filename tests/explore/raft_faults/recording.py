@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.storage import fsync, wal
-from tests.rigs.database_cleanup import closing_databases
+from tests.support.database_cleanup import closing_databases
 
 RAFT, RAFT_WAL = "raft.db", "raft.db-wal"
 CHECKPOINT, CHECKPOINT_WAL = "checkpoint.db", "checkpoint.db-wal"

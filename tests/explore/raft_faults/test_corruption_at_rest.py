@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.explore.raft_faults.world import Process, World, cluster, others
-from tests.rigs.state_machine import appended
+from tests.support.state_machine import appended
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ import pytest
 from fencepost.cluster.raft.replica import STATUS_PERIOD_S, Replica
 from fencepost.cluster.raft.voter import Voter
 from tests.explore.raft_faults.world import World, cluster, heal, others
-from tests.rigs.state_machine import appended
+from tests.support.state_machine import appended
 
 pytestmark = pytest.mark.slow
 

@@ -1,4 +1,4 @@
-"""The persistence cases of house/behaviour.md that no other test is the shape of."""
+"""The persistence cases of project/behaviour.md that no other test is the shape of."""
 
 import hashlib
 import sqlite3
@@ -15,7 +15,7 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Timing
 from fencepost.cluster.storage.disk_identity import FolderLock
 from tests.explore.raft_faults.world import Process, VirtualClock, World
-from tests.rigs.state_machine import AppendMachine, appended
+from tests.support.state_machine import AppendMachine, appended
 
 NAMES = ("node1", "node2", "node3")
 

@@ -9,7 +9,7 @@ from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, Outc
 from fencepost.cluster.raft.proposals import Outcome
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from tests.explore.raft_faults.world import Process, World
-from tests.rigs.state_machine import appended
+from tests.support.state_machine import appended
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from tests.explore.raft_faults.network import End
 from tests.explore.raft_faults.recording import Event, StateWritten
 from tests.explore.raft_faults.world import Process, World, cluster, heal, others
-from tests.rigs.state_machine import appended
+from tests.support.state_machine import appended
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from fencepost.cluster.snapshot.copy import INCOMING, OUTGOING
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from tests.explore.raft_faults.network import End
 from tests.explore.raft_faults.world import Process, World
-from tests.rigs.state_machine import appended
+from tests.support.state_machine import appended
 
 pytestmark = pytest.mark.slow
 

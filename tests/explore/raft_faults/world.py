@@ -22,8 +22,8 @@ from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.network import End, Network
 from tests.explore.raft_faults.order import DurabilityChecker
 from tests.explore.raft_faults.recording import Answered, Event, History, Sent
-from tests.rigs.executor import ManualExecutor
-from tests.rigs.state_machine import AppendMachine, appended, last_position
+from tests.support.executor import ManualExecutor
+from tests.support.state_machine import AppendMachine, appended, last_position
 
 IO_ERROR = "disk I/O error"
 

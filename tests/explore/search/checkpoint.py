@@ -31,8 +31,8 @@ from fencepost.worker.protocol import CannotTell, Held
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.canonical import NOW_MS, PAST_MS, canonical_row, rules_of
 from tests.explore.search.state import Incarnation, Interned
-from tests.rigs import rows
-from tests.rigs.in_memory import InMemory
+from tests.support import rows
+from tests.support.in_memory import InMemory
 
 CLUSTER = "7a6e2f3c-0000-4000-8000-000000000001"
 SCHEDULE = "0190a0a0-0000-7000-8000-00000000000a"

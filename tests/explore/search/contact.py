@@ -12,7 +12,7 @@ from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequest
 from fencepost.worker.protocol import VERSION, Held, Poll
 from tests.explore.search.state import Incarnation, Listed, State
 from tests.explore.search.world import NOBODY, World, is_handled_by
-from tests.rigs.rows import by_worker
+from tests.support.rows import by_worker
 
 TIMING = Timing()
 SLOTS = 1

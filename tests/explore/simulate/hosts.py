@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from tests.explore.simulate.loop import Incarnation, Loop
-from tests.rigs.executor import ManualExecutor
+from tests.support.executor import ManualExecutor
 
 EPOCH_MS = 1_700_000_000_000  # wall clock at virtual second 0
 

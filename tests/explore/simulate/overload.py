@@ -14,8 +14,8 @@ from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.worker.protocol import Answers, PermitRequest, PollReply, Reports
 from tests import promises
 from tests.explore.simulate.quiet import logs_silenced
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, operation, running, tick, voter
 
 OP_S = 0.0015
 """The cost of one operation. A run takes four, so the cluster's capacity is under 167 runs a second."""

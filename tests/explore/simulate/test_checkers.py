@@ -21,7 +21,7 @@ from tests.explore.simulate.occurrences import OccurrenceChecker
 from tests.explore.simulate.overlaps import OverlapChecker
 from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.slots import SlotDemand, free_slots, slot_usage
-from tests.rigs.in_memory import InMemory
+from tests.support.in_memory import InMemory
 
 
 def schedule(watermark_ms: int, **changed: Any) -> dict[str, Any]:

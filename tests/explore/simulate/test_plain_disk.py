@@ -5,7 +5,7 @@ from pathlib import Path
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import create_disk
 from tests.explore.simulate.plain_disk import PlainDisk
-from tests.rigs.state_machine import AppendMachine
+from tests.support.state_machine import AppendMachine
 
 
 def test_a_killed_process_releases_its_database_locks(tmp_path: Path) -> None:

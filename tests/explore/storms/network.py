@@ -11,8 +11,8 @@ from itertools import permutations
 from typing import Protocol
 
 from tests.explore.storms.plan import NAMES
-from tests.rigs.processes import free_base_port
-from tests.rigs.tcp_proxy import Proxy
+from tests.support.processes import free_base_port
+from tests.support.tcp_proxy import Proxy
 
 PORT = 7400
 NOBODY = "02:00:00:00:00:ff"

@@ -21,9 +21,9 @@ from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_ide
 from fencepost.config.files import load_node, load_worker
 from fencepost.main import main
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from tests.rigs.kill_points import kill_at_each_change
-from tests.rigs.management import insert_schedule, spec
-from tests.rigs.processes import ENVIRON, FENCEPOST, free_base_port
+from tests.support.kill_points import kill_at_each_change
+from tests.support.management import insert_schedule, spec
+from tests.support.processes import ENVIRON, FENCEPOST, free_base_port
 
 pytestmark = pytest.mark.slow
 

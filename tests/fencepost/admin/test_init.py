@@ -15,7 +15,7 @@ from fencepost.config.files import load_node, load_worker
 from fencepost.config.tls import read_pem
 from fencepost.errors import Failure
 from fencepost.tls.authority import Authority, parse_certificates
-from tests.rigs.configuration import CLUSTER, layout, secret_generator
+from tests.support.configuration import CLUSTER, layout, secret_generator
 
 NOW_MS = 1_800_000_000_000
 

@@ -22,8 +22,8 @@ from fencepost.main import main
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.tables import queries
-from tests.rigs.checkpoint import CheckpointDriver
-from tests.rigs.jobs import submit
+from tests.support.checkpoint import CheckpointDriver
+from tests.support.jobs import submit
 
 pytestmark = pytest.mark.slow
 

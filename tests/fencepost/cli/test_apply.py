@@ -11,7 +11,7 @@ from fencepost.commands import remote
 from fencepost.main import main
 from fencepost.models.definitions import PreviewForm
 from fencepost.models.schedules import ScheduleForm
-from tests.rigs.scripted_voter import (
+from tests.support.scripted_voter import (
     Responder,
     ScriptedVoter,
     hangs_up,

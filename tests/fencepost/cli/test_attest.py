@@ -14,8 +14,8 @@ from fencepost.main import main
 from fencepost.models.cluster import StatusForm
 from fencepost.models.recovery import IncarnationAttested
 from fencepost.models.runs import ShowForm, UnknownForm
-from tests.rigs.responses import build, complete
-from tests.rigs.scripted_voter import ScriptedVoter, hangs_up, responds, responds_json, write_operator_config
+from tests.support.responses import build, complete
+from tests.support.scripted_voter import ScriptedVoter, hangs_up, responds, responds_json, write_operator_config
 
 WORDS = ["--attester", "Ada", "--statement", "the host burnt", "--evidence", "ticket 7"]
 WHOLE = ["attest", "--worker", "w1", "--incarnation", "a4", *WORDS]

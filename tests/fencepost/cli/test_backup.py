@@ -17,10 +17,10 @@ from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.main import main
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from tests.rigs.management import FakeNode, insert_schedule, spec
-from tests.rigs.node import create_data_dir
-from tests.rigs.raft import identity
-from tests.rigs.scripted_voter import (
+from tests.support.management import FakeNode, insert_schedule, spec
+from tests.support.node import create_data_dir
+from tests.support.raft import identity
+from tests.support.scripted_voter import (
     Responder,
     ScriptedVoter,
     hangs_up,

@@ -12,8 +12,8 @@ from fencepost.cli.output import plain
 from fencepost.main import main
 from fencepost.models.definitions import PreviewForm
 from fencepost.models.schedules import Backfilled, BackfillForm, ScheduleForm
-from tests.rigs.responses import build
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, hangs_up, responds, responds_json, write_operator_config
+from tests.support.responses import build
+from tests.support.scripted_voter import KEY, ScriptedVoter, hangs_up, responds, responds_json, write_operator_config
 
 NAME = {"namespace": "demo", "name": "close"}
 SPAN = ["--from", "2026-01-01", "--to", "2026-01-02T12:00:00+02:00"]

@@ -12,7 +12,7 @@ import pytest
 
 from fencepost.main import main
 from fencepost.models.schedules import ScheduleForm
-from tests.rigs.scripted_voter import ScriptedVoter, responds, write_operator_config
+from tests.support.scripted_voter import ScriptedVoter, responds, write_operator_config
 
 SCHEDULE = {
     "namespace": "ops",

@@ -7,7 +7,7 @@ from fencepost.cli.join import redeem_invitation
 from fencepost.client.sync import RetryPolicy
 from fencepost.config.invitation import Invitation
 from fencepost.models.credentials import Joined
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, hangs_up, responds
+from tests.support.scripted_voter import KEY, ScriptedVoter, hangs_up, responds
 
 
 def test_a_host_joins_although_the_first_voter_takes_requests_and_does_not_answer(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from fencepost_webhooks import verify
 from fencepost.client.api import RunOrRange
 from fencepost.commands import remote
 from fencepost.main import main
-from tests.rigs.scripted_voter import ScriptedVoter, closed_url, responds, responds_json, write_operator_config
+from tests.support.scripted_voter import ScriptedVoter, closed_url, responds, responds_json, write_operator_config
 
 KEY = "a1" * 32
 

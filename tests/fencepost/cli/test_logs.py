@@ -14,7 +14,14 @@ from fencepost.main import main
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.runs import ShowForm
 from fencepost.models.schedules import Triggered
-from tests.rigs.scripted_voter import ScriptedVoter, hangs_up, problem, responds, responds_json, write_operator_config
+from tests.support.scripted_voter import (
+    ScriptedVoter,
+    hangs_up,
+    problem,
+    responds,
+    responds_json,
+    write_operator_config,
+)
 
 
 def piece(data: bytes, offset: int = 0, *, may_grow: bool = False, attempt: int = 2) -> object:

@@ -14,8 +14,8 @@ from fencepost.models.common import Decided
 from fencepost.models.definitions import Applied, PreviewForm
 from fencepost.models.runs import EventForm, ShowForm
 from fencepost.models.schedules import Triggered
-from tests.rigs.incident import render_page
-from tests.rigs.responses import build
+from tests.support.incident import render_page
+from tests.support.responses import build
 
 ATTEMPT = {
     "row_revision": 204,

@@ -9,7 +9,7 @@ import pytest
 
 from fencepost.main import main
 from fencepost.models.credentials import Revoked
-from tests.rigs.scripted_voter import ScriptedVoter, responds, responds_json, write_operator_config
+from tests.support.scripted_voter import ScriptedVoter, responds, responds_json, write_operator_config
 
 NOTHING_OPEN = responds_json(200, [])
 

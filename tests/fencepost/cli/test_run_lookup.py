@@ -9,7 +9,7 @@ import pytest
 from fencepost.commands import remote
 from fencepost.main import main
 from fencepost.models.runs import ShowForm
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, problem, responds, responds_json, write_operator_config
+from tests.support.scripted_voter import KEY, ScriptedVoter, problem, responds, responds_json, write_operator_config
 
 RUN_ID = "01a281d5-c440-8111-92d6-d7e144518eb0"
 RUN = {"run_id": RUN_ID, "namespace": "ops", "schedule": "long", "state": "Active"}

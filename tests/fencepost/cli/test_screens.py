@@ -1,4 +1,4 @@
-"""What each command shows of a bad night (`tests/rigs/incident.py`): at 80 and 200 columns, in a pipe, and in colour.
+"""What each command shows of a bad night (`tests/support/incident.py`): at 80 and 200 columns, in a pipe, and in colour.
 
 `FENCEPOST_REWRITE_SCREENS=1 pytest tests/fencepost/cli/test_screens.py` writes `screens/` and the README's picture anew. Read the difference as
 somebody who has never seen it, at 3 a.m.
@@ -18,9 +18,9 @@ from rich.text import Text
 
 from fencepost.cli import top
 from fencepost.runner.calendar import zones
-from tests.rigs.checkpoint import CheckpointDriver
-from tests.rigs.incident import NOW_MS, build_incident, cli_output, client, render_page, voters
-from tests.rigs.management import Voter
+from tests.support.checkpoint import CheckpointDriver
+from tests.support.incident import NOW_MS, build_incident, cli_output, client, render_page, voters
+from tests.support.management import Voter
 
 REWRITE = "FENCEPOST_REWRITE_SCREENS"
 SCREENS = Path(__file__).parent / "screens"

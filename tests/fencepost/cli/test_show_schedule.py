@@ -17,8 +17,8 @@ from fencepost.process.local_transport import LocalTransport
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.schedule_file import load_schedules
-from tests.rigs.live_management import change, live_cluster
-from tests.rigs.management import BEARERS, TENANT, Voter, decoded
+from tests.support.live_management import change, live_cluster
+from tests.support.management import BEARERS, TENANT, Voter, decoded
 
 TICK: dict[str, Any] = {"namespace": "demo", "name": "tick", "command": {"argv": ["true"]}}
 EVERY = TICK | {"every_s": 60}

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.models.runs import RunForm
-from tests.rigs.scripted_voter import ScriptedVoter, responds, write_operator_config
+from tests.support.scripted_voter import ScriptedVoter, responds, write_operator_config
 
 RUN_ID = "01a281d5-c440-8111-92d6-d7e144518eb0"
 RUN = {

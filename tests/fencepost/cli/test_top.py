@@ -13,7 +13,7 @@ import pytest
 
 from fencepost.main import main
 from fencepost.models.cluster import StatusForm
-from tests.rigs.scripted_voter import (
+from tests.support.scripted_voter import (
     Responder,
     ScriptedVoter,
     closed_url,

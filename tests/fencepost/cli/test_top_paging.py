@@ -2,7 +2,7 @@
 
 from fencepost.cli import top
 from fencepost.runner.management.api.resources import schedules
-from tests.rigs.incident import NOW_MS, build_incident, client, render_page, voters
+from tests.support.incident import NOW_MS, build_incident, client, render_page, voters
 
 
 def table(voter, heading):

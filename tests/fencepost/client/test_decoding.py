@@ -14,7 +14,7 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import ExplainedForm, PlannedForm, ScheduleForm, WhyForm
-from tests.rigs.responses import build, complete
+from tests.support.responses import build, complete
 
 # The required fields of each response schema in that release's contracts/openapi/management.yaml.
 RELEASED_FIELDS = json.loads(Path(__file__).with_name("fields_3f39708.json").read_text())

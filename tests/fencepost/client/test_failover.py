@@ -10,7 +10,7 @@ from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.client_file import ClientConfig
 from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.runs import CANCEL_RUN, CancelBody
-from tests.rigs.scripted_voter import (
+from tests.support.scripted_voter import (
     Responder,
     ScriptedVoter,
     closed_url,

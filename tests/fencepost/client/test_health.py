@@ -3,7 +3,7 @@ import pytest
 from fencepost.client import health
 from fencepost.client.problems import cluster_problems, job_problems
 from fencepost.models.cluster import StatusForm
-from tests.rigs.responses import build
+from tests.support.responses import build
 
 DOWN = {"connected": False, "suffrage": None}
 CATCHING_UP = {"suffrage": "catching_up"}

@@ -10,7 +10,7 @@ from fencepost.config.client_file import load_client
 from fencepost.config.files import load_node, load_worker
 from fencepost.errors import InputError
 from fencepost.worker.protocol.slots import Places
-from tests.rigs.configuration import layout, secret_generator
+from tests.support.configuration import layout, secret_generator
 
 ROOT = Path(__file__).parents[3]
 

@@ -9,7 +9,7 @@ from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_node, load_worker
 from fencepost.errors import InputError
-from tests.rigs.configuration import layout, secret_generator
+from tests.support.configuration import layout, secret_generator
 
 
 @pytest.fixture(scope="module")

@@ -10,9 +10,9 @@ from yarl import URL
 
 from fencepost.console import api_proxy, links
 from fencepost.runner.authorization import MANAGEMENT
-from tests.rigs.console import console
-from tests.rigs.management import KEY, OPERATOR, TOKENS, VIEWER
-from tests.rigs.scripted_voter import (
+from tests.support.console import console
+from tests.support.management import KEY, OPERATOR, TOKENS, VIEWER
+from tests.support.scripted_voter import (
     ScriptedVoter,
     closed_url,
     hangs_up,

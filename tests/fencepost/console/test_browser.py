@@ -1,13 +1,13 @@
-"""What a person does with the console in a real browser. `rigs/browser.py` fails each of these if the page breaks its own policy."""
+"""What a person does with the console in a real browser. `support/browser.py` fails each of these if the page breaks its own policy."""
 
 from typing import get_args
 
 import pytest
 
 from fencepost.console.times import Age, format_age
-from tests.rigs.browser import accessibility_violations, browser, page
-from tests.rigs.console import console
-from tests.rigs.management import OPERATOR, TOKENS
+from tests.support.browser import accessibility_violations, browser, page
+from tests.support.console import console
+from tests.support.management import OPERATOR, TOKENS
 
 pytestmark = pytest.mark.host
 

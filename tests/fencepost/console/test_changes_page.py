@@ -11,11 +11,11 @@ from fencepost.models.runs import EventForm
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, SetEnabled
 from fencepost.runner.schedule_spec import Every, PoolSpec
-from tests.rigs import payouts
-from tests.rigs.console import console
-from tests.rigs.management import OPERATOR, VIEWER
-from tests.rigs.responses import build
-from tests.rigs.rows import endpoint
+from tests.support import payouts
+from tests.support.console import console
+from tests.support.management import OPERATOR, VIEWER
+from tests.support.responses import build
+from tests.support.rows import endpoint
 
 pytestmark = pytest.mark.slow
 

@@ -12,11 +12,11 @@ from fencepost.console.members import voter_rows, worker_rows
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, NoteBackup, SetFrozen
 from fencepost.runner.workers.registry import WorkerContact
-from tests.rigs import payouts
-from tests.rigs.console import console
-from tests.rigs.incident import NOW_MS, cli_output, set_peers
-from tests.rigs.management import RECOVERY, TENANT, VIEWER, Voter, cluster
-from tests.rigs.responses import build
+from tests.support import payouts
+from tests.support.console import console
+from tests.support.incident import NOW_MS, cli_output, set_peers
+from tests.support.management import RECOVERY, TENANT, VIEWER, Voter, cluster
+from tests.support.responses import build
 
 pytestmark = pytest.mark.slow
 

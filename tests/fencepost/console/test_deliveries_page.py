@@ -12,11 +12,11 @@ from fencepost.models.deliveries import DeliveryForm, EndpointForm
 from fencepost.runner.checkpoint.ops.management_ops import Redeliver
 from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
 from fencepost.runner.schedule_spec import Every, Retry
-from tests.rigs import incident, payouts
-from tests.rigs.console import console
-from tests.rigs.management import VIEWER
-from tests.rigs.responses import build
-from tests.rigs.rows import endpoint as rigged_endpoint
+from tests.support import incident, payouts
+from tests.support.console import console
+from tests.support.management import VIEWER
+from tests.support.responses import build
+from tests.support.rows import endpoint as rigged_endpoint
 
 REFUSED = {"succeeded": False, "reason": "http", "exit_code": None, "http_status": 503}
 

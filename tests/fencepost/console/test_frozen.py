@@ -9,10 +9,10 @@ from fencepost.console.run_rows import run_rows
 from fencepost.models.runs import RangeForm
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
-from tests.rigs import payouts
-from tests.rigs.console import console
-from tests.rigs.management import Voter
-from tests.rigs.responses import build
+from tests.support import payouts
+from tests.support.console import console
+from tests.support.management import Voter
+from tests.support.responses import build
 
 pytestmark = pytest.mark.slow
 

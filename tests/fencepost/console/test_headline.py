@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.schedule_spec import Cron, PoolSpec
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol.slots import Places
-from tests.rigs import payouts
-from tests.rigs.console import Console, console
+from tests.support import payouts
+from tests.support.console import Console, console
 
 pytestmark = pytest.mark.slow
 

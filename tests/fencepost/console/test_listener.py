@@ -8,7 +8,7 @@ from aiohttp import web
 
 from fencepost.cluster.http.listener import bind_socket
 from fencepost.console.listener import ConsoleListener
-from tests.rigs.raw_http import request_bytes, send_raw
+from tests.support.raw_http import request_bytes, send_raw
 
 INCOMPLETE = b"POST /%s HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n"
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.rigs import incident
-from tests.rigs.console import console
+from tests.support import incident
+from tests.support.console import console
 
 
 @pytest.mark.parametrize("template", [None, 'https://logs.test/?q="{run_id}"&x'])

@@ -7,9 +7,9 @@ import pytest
 from fencepost.console.causes import group_by_cause
 from fencepost.console.fence import history_posts as drawn
 from fencepost.models.runs import RangeForm, RunForm, SpanForm
-from tests.rigs import incident, payouts
-from tests.rigs.console import console
-from tests.rigs.responses import build
+from tests.support import incident, payouts
+from tests.support.console import console
+from tests.support.responses import build
 
 
 def row(name: str, at: str, state: str = "Skipped", **more: object) -> dict[str, object]:

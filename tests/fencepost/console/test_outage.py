@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.browser import browser, page
-from tests.rigs.processes import Cluster, running_cluster, wait_for
+from tests.support.browser import browser, page
+from tests.support.processes import Cluster, running_cluster, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.timeout(240)]
 

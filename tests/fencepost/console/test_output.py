@@ -7,7 +7,7 @@ import pytest
 
 from fencepost.console.output import END, MAX_PARTIAL_LINE_BYTES, Excerpt, last_line, plain, read_backward, read_forward
 from fencepost.models.runs import OutputForm
-from tests.rigs.responses import build
+from tests.support.responses import build
 
 TEXT = b"".join(b"line %d%s\n" % (n, b"." * (n * 7 % 90)) for n in range(400))
 LINES = TEXT.decode().splitlines()

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from tests.rigs import incident
-from tests.rigs.browser import SIZES, accessibility_violations, browser, page
-from tests.rigs.console import console
-from tests.rigs.management import OPERATOR, TOKENS
+from tests.support import incident
+from tests.support.browser import SIZES, accessibility_violations, browser, page
+from tests.support.console import console
+from tests.support.management import OPERATOR, TOKENS
 
 pytestmark = [pytest.mark.host, pytest.mark.timeout(240)]
 

@@ -11,10 +11,10 @@ from fencepost.console.actions import ACTIONS
 from fencepost.console.timeline import timeline, typical_duration
 from fencepost.models.runs import RunForm, RunMoved, ShowForm
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
-from tests.rigs import incident
-from tests.rigs.console import console
-from tests.rigs.management import VIEWER, decoded
-from tests.rigs.responses import build
+from tests.support import incident
+from tests.support.console import console
+from tests.support.management import VIEWER, decoded
+from tests.support.responses import build
 
 WROTE = b"".join(b"copied part %d\n" % n for n in range(300))
 

@@ -9,9 +9,9 @@ import pytest
 from fencepost.console.filters import run_filter
 from fencepost.console.outcome import Outcome, combine_outcomes, derive_key
 from fencepost.runner.ids import uuid7_ms
-from tests.rigs import incident
-from tests.rigs.console import Console, console
-from tests.rigs.management import KEY, NOW_MS, VIEWER, decoded
+from tests.support import incident
+from tests.support.console import Console, console
+from tests.support.management import KEY, NOW_MS, VIEWER, decoded
 
 DONE, LATE, LOST = (
     Outcome("done", "Done."),

@@ -6,9 +6,9 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from fencepost.console.pages import PAGES
-from tests.rigs import payouts
-from tests.rigs.bulk_rows import insert_bulk_rows
-from tests.rigs.console import console
+from tests.support import payouts
+from tests.support.bulk_rows import insert_bulk_rows
+from tests.support.console import console
 
 MAX_CALLS = 70_000  # about 50 ms, counted in function calls so that machine load does not matter
 

@@ -8,10 +8,10 @@ from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_cron, describe_trigger
 from fencepost.models.runs import RangeForm
 from fencepost.models.schedules import ExplainedForm, ScheduleForm
-from tests.rigs import incident
-from tests.rigs.console import Console, console
-from tests.rigs.management import TENANT, VIEWER, cluster, insert_schedule, spec
-from tests.rigs.responses import build
+from tests.support import incident
+from tests.support.console import Console, console
+from tests.support.management import TENANT, VIEWER, cluster, insert_schedule, spec
+from tests.support.responses import build
 
 RULE = dict.fromkeys(("triggers", "after", "every_s", "at", "cron")) | {"timezone": "Europe/Berlin"}
 

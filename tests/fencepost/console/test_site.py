@@ -18,9 +18,9 @@ from fencepost.config.invitation import Invitation
 from fencepost.console.context import PageContext
 from fencepost.console.sessions import Session
 from fencepost.runner.management.api.routes import StdinHandler
-from tests.rigs import incident
-from tests.rigs.console import Console, console
-from tests.rigs.management import OPERATOR, TOKENS, VIEWER
+from tests.support import incident
+from tests.support.console import Console, console
+from tests.support.management import OPERATOR, TOKENS, VIEWER
 
 ROLES = ("operator", "recovery", "viewer")
 NOW = datetime(2026, 12, 17, 3, 12, 40, tzinfo=UTC)

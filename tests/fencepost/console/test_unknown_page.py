@@ -11,10 +11,10 @@ import pytest
 from fencepost.console.actions import STATEMENT
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.registry import WorkerContact
-from tests.rigs import incident
-from tests.rigs.browser import accessibility_violations, browser, page
-from tests.rigs.console import Console, console
-from tests.rigs.management import OPERATOR, RECOVERY, TOKENS
+from tests.support import incident
+from tests.support.browser import accessibility_violations, browser, page
+from tests.support.console import Console, console
+from tests.support.management import OPERATOR, RECOVERY, TOKENS
 
 ROOT = Path(__file__).parents[3]
 GROUND = "its host is destroyed, or off and fenced"

@@ -17,7 +17,7 @@ from fencepost.doctor.report import as_page
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing as WorkerTiming
-from tests.rigs.management import cluster, decoded
+from tests.support.management import cluster, decoded
 
 LISTEN = Listen(Address("10.0.0.1", 7101), Address("10.0.0.1", 7201), Address("127.0.0.1", 7301))
 NODE = NodeConfig(

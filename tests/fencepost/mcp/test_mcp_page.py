@@ -7,7 +7,7 @@ from fencepost.cli.commands import parser
 from fencepost.mcp.paging import MAX_CHARS
 from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK
-from tests.rigs.processes import ROOT
+from tests.support.processes import ROOT
 
 PAGE = (ROOT / "docs" / "how-to" / "mcp.md").read_text()
 

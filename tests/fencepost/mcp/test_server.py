@@ -25,8 +25,8 @@ from fencepost.process.local_transport import LocalTransport
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import StdinHandler
-from tests.rigs.live_management import TICK, change, live_cluster
-from tests.rigs.management import (
+from tests.support.live_management import TICK, change, live_cluster
+from tests.support.management import (
     BEARERS,
     Voter,
     cluster,
@@ -36,7 +36,7 @@ from tests.rigs.management import (
     spec,
     write_configurations,
 )
-from tests.rigs.processes import ENVIRON, ROOT
+from tests.support.processes import ENVIRON, ROOT
 
 READING = {"status", "unknown", "runs", "show", "logs", "why", "next", "schedules", "events"}
 CHANGING = {"trigger", "cancel", "disable", "freeze"}

@@ -24,10 +24,10 @@ from fencepost.runner import refusals
 from fencepost.runner.authorization import LISTENERS, MANAGEMENT, ROLES
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.worker.protocol import VERSION
-from tests.rigs.configuration import CLUSTER, secret_generator
-from tests.rigs.management import cluster
-from tests.rigs.processes import free_base_port, fresh_key
-from tests.rigs.raw_http import request_bytes, send_raw
+from tests.support.configuration import CLUSTER, secret_generator
+from tests.support.management import cluster
+from tests.support.processes import free_base_port, fresh_key
+from tests.support.raw_http import request_bytes, send_raw
 
 MINE, THEIRS = "mine", "theirs"
 OFFSETS = {"cluster": 1, "admission": 1 + ADMISSION_OFFSET, "management": 1 + MANAGEMENT_OFFSET, "probes": 9}

@@ -28,8 +28,8 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled, Trigger
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.routes import StdinHandler
-from tests.rigs.live_management import TICK, change, live_cluster
-from tests.rigs.management import (
+from tests.support.live_management import TICK, change, live_cluster
+from tests.support.management import (
     BEARERS,
     KEY,
     TOKENS,

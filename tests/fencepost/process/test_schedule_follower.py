@@ -15,8 +15,15 @@ from fencepost.models.definitions import Applied
 from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles
-from tests.rigs.responses import build, complete
-from tests.rigs.scripted_voter import ScriptedVoter, hangs_up, problem, responds, responds_json, write_operator_config
+from tests.support.responses import build, complete
+from tests.support.scripted_voter import (
+    ScriptedVoter,
+    hangs_up,
+    problem,
+    responds,
+    responds_json,
+    write_operator_config,
+)
 
 SCHEDULE = '[[schedule]]\nnamespace = "a"\nname = "one"\nevery = "1h"\ncommand = { argv = ["true"] }\n'
 

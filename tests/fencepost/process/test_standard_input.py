@@ -18,7 +18,7 @@ from fencepost.process.local_transport import LocalTransport
 from fencepost.process.standard_input import StandardInput
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import StdinHandler
-from tests.rigs.management import BEARERS, FakeOwner, Voter, cluster
+from tests.support.management import BEARERS, FakeOwner, Voter, cluster
 
 
 class FakeEnds:

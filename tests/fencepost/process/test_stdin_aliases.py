@@ -11,7 +11,15 @@ from fencepost.deprecated import StdinAliases
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow
 from fencepost.runner.checkpoint.ops.results import OpResult
 from tests.fencepost.process.test_line_commands import detail, said, with_run
-from tests.rigs.management import KEY, cluster, insert_attempt, insert_run, insert_schedule, spec, write_configurations
+from tests.support.management import (
+    KEY,
+    cluster,
+    insert_attempt,
+    insert_run,
+    insert_schedule,
+    spec,
+    write_configurations,
+)
 
 STATEMENT = {"attester": "on-call", "statement": "stopped", "evidence": "checked", "credential": "recovery"}
 ONE = {"command": "attest", "run": "r1", "attempt": 1, **STATEMENT}

@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.errors import Failure
 from fencepost.process.supervised_process import MIN_UPTIME_S, SupervisedProcess
-from tests.rigs.processes import wait_for
+from tests.support.processes import wait_for
 
 
 def kept(folder: Path, script: str, said: list[str], life_s: float) -> SupervisedProcess:

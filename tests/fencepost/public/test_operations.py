@@ -13,7 +13,7 @@ from fencepost.client.failover import Response, ResponseLost
 from fencepost.models.jobs import JobChanged, JobForm
 from fencepost.public.operations import Operations
 from fencepost.public.retries import Retrier
-from tests.rigs.responses import complete
+from tests.support.responses import complete
 
 LOST, DOWN = "lost", None
 

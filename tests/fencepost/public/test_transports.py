@@ -12,8 +12,8 @@ import pytest
 
 from fencepost import AsyncClient, Client, ConfigError, OutcomeUnknown, Refused
 from fencepost.models.jobs import JobChanged
-from tests.rigs.responses import complete
-from tests.rigs.scripted_voter import ScriptedVoter, closed_url, hangs_up, problem, responds, write_operator_config
+from tests.support.responses import complete
+from tests.support.scripted_voter import ScriptedVoter, closed_url, hangs_up, problem, responds, write_operator_config
 
 TOKEN = "a-token-that-must-stay-unseen"
 both = pytest.mark.parametrize("kind", [Client, AsyncClient])

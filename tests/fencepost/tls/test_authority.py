@@ -20,7 +20,7 @@ from fencepost.tls.authority import (
     new_key_and_csr,
     parse_certificates,
 )
-from tests.rigs.certificates import complete_handshake
+from tests.support.certificates import complete_handshake
 
 DAY_MS = 86_400_000
 NOW_MS = 1_700_000_000_000

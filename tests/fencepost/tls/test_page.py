@@ -12,8 +12,8 @@ from fencepost.admin import init
 from fencepost.config.files import load_node, load_worker
 from fencepost.tls.authority import Authority, new_key_and_csr, parse_certificates
 from fencepost.tls.contexts import TlsContexts
-from tests.rigs.certificates import complete_handshake, now_ms
-from tests.rigs.configuration import layout, secret_generator
+from tests.support.certificates import complete_handshake, now_ms
+from tests.support.configuration import layout, secret_generator
 
 PAGE = (Path(__file__).parents[3] / "docs" / "how-to" / "tls.md").read_text()
 

@@ -20,8 +20,8 @@ from fencepost.tls.contexts import TlsContexts
 from fencepost.tls.renewal import NotIssued, Renewal, is_due
 from fencepost.tls.voter import VoterTls
 from fencepost.tls.worker import install_worker_certificate, save_certificate
-from tests.rigs.certificates import ClusterCA, complete_handshake, now_ms
-from tests.rigs.peer_links import until
+from tests.support.certificates import ClusterCA, complete_handshake, now_ms
+from tests.support.peer_links import until
 
 
 def ms(length: timedelta) -> int:

@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.processes.crash_rows.admission_proxy import grants
 from tests.processes.crash_rows.crash_worker import CrashWorker, attempts
-from tests.rigs.processes import wait_for
+from tests.support.processes import wait_for
 
 
 def cancelled_between_two_lives(worker: CrashWorker) -> None:

@@ -15,10 +15,10 @@ from typing import Any
 from tests.processes.crash_rows.crash_worker import CONTACT_S, CrashWorker
 from tests.processes.crash_rows.fork_server import start, wait_for_exit
 from tests.processes.crash_rows.links import Links
-from tests.rigs.processes import HANG_S, Cluster, fresh_key, wait_for
-from tests.rigs.receiver import write_secret
-from tests.rigs.remote_engines import TOKEN, RemoteService
-from tests.rigs.webhook_receiver import SECRET, Request, WebhookReceiver
+from tests.support.processes import HANG_S, Cluster, fresh_key, wait_for
+from tests.support.receiver import write_secret
+from tests.support.remote_engines import TOKEN, RemoteService
+from tests.support.webhook_receiver import SECRET, Request, WebhookReceiver
 
 REQUEST_TIMEOUT_S = 1.5
 VOTERS_TIMING = f"claim_s = 6.0\ncontact_s = {CONTACT_S}\nrepeat_s = 0.3\nstop_grace_s = 1.0\nstop_deadline_s = 2.0"

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any
 from fencepost.worker.engine import host
 from tests.processes.crash_rows.admission_proxy import AdmissionProxy
 from tests.processes.crash_rows.fork_server import start, wait_for_exit
-from tests.rigs.processes import HANG_S, wait_for
+from tests.support.processes import HANG_S, wait_for
 
 if TYPE_CHECKING:
     from tests.processes.crash_rows.crash_cluster import CrashCluster
-    from tests.rigs.webhook_receiver import Request
+    from tests.support.webhook_receiver import Request
 
 CONTACT_S = 6.0
 _ONE_AT_A_TIME = Lock()

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from tests.processes.crash_rows.crash_worker import CrashWorker, attempts
-from tests.rigs.processes import wait_for
+from tests.support.processes import wait_for
 
 if TYPE_CHECKING:
     from tests.processes.crash_rows.crash_cluster import CrashCluster

@@ -6,8 +6,8 @@ import threading
 from itertools import permutations
 from pathlib import Path
 
-from tests.rigs.processes import HANG_S, Cluster
-from tests.rigs.tcp_proxy import Proxy
+from tests.support.processes import HANG_S, Cluster
+from tests.support.tcp_proxy import Proxy
 
 
 class Links:

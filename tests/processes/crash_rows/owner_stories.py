@@ -8,7 +8,7 @@ from contextlib import suppress
 from tests.processes.crash_rows.admission_proxy import Gate, grants
 from tests.processes.crash_rows.crash_cluster import CrashCluster
 from tests.processes.crash_rows.crash_worker import CrashWorker, attempts, count_events
-from tests.rigs.processes import fresh_key, wait_for
+from tests.support.processes import fresh_key, wait_for
 
 SUCCEEDED = ("Succeeded", None)
 

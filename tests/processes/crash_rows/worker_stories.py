@@ -6,8 +6,8 @@ from contextlib import suppress
 
 from tests.processes.crash_rows.admission_proxy import claims, finishes, grants
 from tests.processes.crash_rows.crash_worker import CrashWorker, attempts, count_events
-from tests.rigs.cgroups import delegated_cgroup
-from tests.rigs.processes import wait_for
+from tests.support.cgroups import delegated_cgroup
+from tests.support.processes import wait_for
 
 SUCCEEDED = ("Succeeded", None)
 PERMIT_EXPIRY_S = 4.0  # shorter than the contact timeout

@@ -9,10 +9,10 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.worker.protocol import FenceRequest, Fences, NotOwner, PermitRequest
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.rows import NOON_MS
-from tests.rigs.runner import FakeWorker, only_answer, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.rows import NOON_MS
+from tests.support.runner import FakeWorker, only_answer, operation, running, tick, trigger_run, voter
 
 
 def test_a_run_goes_from_its_occurrence_to_success() -> None:

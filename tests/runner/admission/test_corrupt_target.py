@@ -4,9 +4,9 @@ import asyncio
 
 from fencepost.worker.protocol import CommandTarget, NotOwner
 from fencepost.worker.protocol.frozen_target import target_digest
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import HEALTHY
-from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import HEALTHY
+from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 ALTERED = "UPDATE payloads SET target = CAST(replace(target, 'true', 'tree') AS BLOB)"
 MENDED = "UPDATE payloads SET target = CAST(replace(target, 'tree', 'true') AS BLOB)"

@@ -4,9 +4,9 @@ import msgspec
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.management.forms.fact_text import evidence_lines
-from tests.rigs.admission import post
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
+from tests.support.admission import post
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 LEDGER = "5d1c7e20b94f4a6c8e3f0a2b6d7c9e11"
 

@@ -22,10 +22,10 @@ from fencepost.worker.protocol import (
     Permits,
     Reports,
 )
-from tests.rigs.admission import JSON, POLL, cannot_tell_reports, post
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
+from tests.support.admission import JSON, POLL, cannot_tell_reports, post
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
 def binding(n: int, worker: str = "w1") -> Binding:

@@ -8,9 +8,9 @@ import pytest
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.worker.protocol import Answers, CannotTell, Claim, Finish, PollReply
-from tests.rigs.admission import JSON, MSGPACK, POLL, post
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, running, tick, trigger_run, voter
+from tests.support.admission import JSON, MSGPACK, POLL, post
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
 
 OF: dict[str, Any] = {"attempt": 1, "incarnation": "i1", "ledger": "l1"}
 

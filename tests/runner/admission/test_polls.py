@@ -6,9 +6,9 @@ import pytest
 
 from fencepost.runner import schedule_spec
 from fencepost.worker.protocol import PollReply
-from tests.rigs.clock import simulate
-from tests.rigs.rows import NOON_MS, spec
-from tests.rigs.runner import (
+from tests.support.clock import simulate
+from tests.support.rows import NOON_MS, spec
+from tests.support.runner import (
     FakeWorker,
     cancel,
     elapsed_s,

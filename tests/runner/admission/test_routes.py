@@ -10,9 +10,9 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission.routes import problem_of
 from fencepost.runner.workers.registry import IncarnationRefused
 from fencepost.worker.protocol import Answers, CannotTell, NotOwner, Permits, PollReply, Reports
-from tests.rigs.admission import JSON, MSGPACK, POLL, post
-from tests.rigs.clock import simulate
-from tests.rigs.runner import running, voter
+from tests.support.admission import JSON, MSGPACK, POLL, post
+from tests.support.clock import simulate
+from tests.support.runner import running, voter
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from fencepost.runner.calendar import Timing, plan, timing_of
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, NamedDates, ScheduleSpec, TriggerSpec
 from tests.explore.calendar.oracle import CronMatcher, planned
-from tests.rigs.rows import spec
+from tests.support.rows import spec
 
 MINUTE_MS = 60_000
 # Berlin's clock jumps forward on 29 March and New York's on the 8th; Apia's and Berlin's go back elsewhere in the year.

@@ -13,7 +13,7 @@ from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.wall import EPOCH_ORDINAL, SEARCH_DAYS, next_matching_day
 from fencepost.runner.schedule_spec import Cron
 from tests.explore.calendar.oracle import CronMatcher
-from tests.rigs.calendar import next_after
+from tests.support.calendar import next_after
 
 NOW_MS = 1_796_049_486_589
 MOST_MONTHS = 49 * 12

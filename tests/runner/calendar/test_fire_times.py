@@ -17,7 +17,7 @@ from fencepost.runner.schedule_spec import Cron, Every
 from tests.explore.calendar.drawing import POLICIES, SINCE, UNTIL, disagreement
 from tests.explore.calendar.drawing import expression as drawn
 from tests.explore.calendar.oracle import offset_transitions
-from tests.rigs.calendar import next_after
+from tests.support.calendar import next_after
 
 CHANGES = {  # a zone and a day (UTC) in whose neighbourhood its clock changes
     "Europe/Berlin": ("2025-03-30", "2025-10-26"),

@@ -8,7 +8,7 @@ from fencepost.runner.calendar import Plan, Timing
 from fencepost.runner.calendar import plan as plan_of
 from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, Missed
-from tests.rigs.calendar import next_after, plan
+from tests.support.calendar import next_after, plan
 
 MINUTELY = Cron("* * * * *")
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000

@@ -8,7 +8,7 @@ from fencepost.runner.calendar import plan_skipped as skip_of
 from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.calendar.planning import MAX_COUNTED, MAX_RANGES, MAX_SPAN_MS, ForcedSkip
 from fencepost.runner.schedule_spec import AnyOf, CatchUp, Cron, Every, Missed, TriggerSpec
-from tests.rigs.calendar import plan
+from tests.support.calendar import plan
 
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 

@@ -9,7 +9,7 @@ import pytest
 
 from fencepost.runner.calendar import BadExpression, check_trigger
 from fencepost.runner.schedule_spec import Cron
-from tests.rigs.calendar import next_after
+from tests.support.calendar import next_after
 
 CASES: list[dict[str, Any]] = json.loads(Path(__file__).with_name("vectors.json").read_text())
 REFUSED = [case for case in CASES if case.get("expect_error")]

@@ -11,8 +11,8 @@ from fencepost.runner.calendar.pinned_zone import decode_pin, planning_zone
 from fencepost.runner.calendar.tally import tallies
 from fencepost.runner.calendar.zone_cutover import updated_offsets
 from fencepost.runner.schedule_spec import Cron, Every
-from tests.rigs.rows import spec
-from tests.rigs.zones import zone_with
+from tests.support.rows import spec
+from tests.support.zones import zone_with
 
 HOUR, DAY = 3600, 86_400
 START = int(datetime(2026, 11, 1, tzinfo=UTC).timestamp())

@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, Forfeit
-from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, owned_checkpoint, rendered_events, spec
+from tests.support.checkpoint import HOUR_MS, SCHEDULE, owned_checkpoint, rendered_events, spec
 
 
 def test_claim_admit_accept_finish() -> None:

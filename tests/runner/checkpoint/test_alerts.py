@@ -23,12 +23,12 @@ from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.runner.notification_text import TYPES, render
 from fencepost.schedules.file_text import file_text
-from tests.rigs import incident, rows
-from tests.rigs.alert_services import ROUTING_KEY, is_valid_payload
-from tests.rigs.checkpoint import spec, webhook_checkpoint, webhook_spec
-from tests.rigs.console import console
-from tests.rigs.management import OPERATOR, TENANT, decoded
 from tests.runner.checkpoint.test_notifications import RULE_ID, ended, notices, sent
+from tests.support import incident, rows
+from tests.support.alert_services import ROUTING_KEY, is_valid_payload
+from tests.support.checkpoint import spec, webhook_checkpoint, webhook_spec
+from tests.support.console import console
+from tests.support.management import OPERATOR, TENANT, decoded
 
 PAGERDUTY = {"body": "pagerduty", "routing_key": {"secret": "key"}}
 COMMAND = {"endpoint": None, "command": {"argv": ["true"]}}

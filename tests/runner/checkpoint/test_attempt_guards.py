@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.states.attempt import MOVES, Regrant, Transitio
 from fencepost.runner.checkpoint.states.attempt_commands import Denied, Facts, Granted, Kept, Moved, Reason
 from fencepost.runner.checkpoint.states.evidence import MAX_EVIDENCE_CHARS
 from fencepost.worker.protocol import AnyReport
-from tests.rigs import pairs
+from tests.support import pairs
 
 CLAIMS = [
     (Reason.RUN_NOT_PENDING, Facts(run_state=RunState.ACTIVE), pairs.claim()),

@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states import attempt_commands as words
 from fencepost.runner.checkpoint.states.attempt import MOVES, TERMINAL, UNCERTAIN, holds_capacity, step, was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import COMMANDS, Reason
-from tests.rigs import pairs
+from tests.support import pairs
 
 # A state: it goes there. grant / regrant: the permit. keep: evidence, unchanged. exists: a permit stands.
 # permitted, fenced: denied for ever with that reason. no: refused with the state. again: the same answer as before.

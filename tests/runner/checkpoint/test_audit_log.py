@@ -44,7 +44,7 @@ from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.transaction import MAX_EVIDENCE_CHARS
 from fencepost.runner.schedule_spec import PoolSpec, Retry
 from fencepost.worker.protocol import Accept
-from tests.rigs.checkpoint import (
+from tests.support.checkpoint import (
     CheckpointDriver,
     owned_checkpoint,
     rendered_events,
@@ -52,8 +52,8 @@ from tests.rigs.checkpoint import (
     webhook_checkpoint,
     webhook_spec,
 )
-from tests.rigs.jobs import submission
-from tests.rigs.rows import endpoint
+from tests.support.jobs import submission
+from tests.support.rows import endpoint
 
 THIRD = "0190a0a0-0000-7000-8000-00000000000c"
 

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Delete, Prune, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, CheckpointDriver, spec
+from tests.support.checkpoint import HOUR_MS, SCHEDULE, CheckpointDriver, spec
 
 CREATED_MS = 1_000_000
 

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, Report
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget, Finish
-from tests.rigs.checkpoint import CLUSTER, CheckpointDriver, owned_checkpoint, spec, webhook_checkpoint, webhook_spec
+from tests.support.checkpoint import CLUSTER, CheckpointDriver, owned_checkpoint, spec, webhook_checkpoint, webhook_spec
 
 
 def many(count: int, every_s: int = 60) -> tuple[schedule_spec.ScheduleSpec, ...]:

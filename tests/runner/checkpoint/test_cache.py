@@ -10,8 +10,8 @@ from fencepost.cluster.storage.sqlite import open_reader, open_writer
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.tables import cache
 from tests.explore.simulate.twins import find_divergence
-from tests.rigs.checkpoint import CLUSTER, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
-from tests.rigs.scenarios import SCENARIO_FILES, run_scenario
+from tests.support.checkpoint import CLUSTER, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
+from tests.support.scenarios import SCENARIO_FILES, run_scenario
 
 
 def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:

@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import ConfirmStopped
-from tests.rigs.checkpoint import SCHEDULE, CheckpointDriver, owned_checkpoint, rendered_events, spec
+from tests.support.checkpoint import SCHEDULE, CheckpointDriver, owned_checkpoint, rendered_events, spec
 
 
 def replacing(**changes: object) -> CheckpointDriver:

@@ -3,9 +3,9 @@
 from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
-from tests.rigs.checkpoint import CheckpointDriver, rendered_events, webhook_checkpoint, webhook_spec
-from tests.rigs.rows import endpoint
 from tests.runner.checkpoint.test_delivering import answered, due, row, sent, tried
+from tests.support.checkpoint import CheckpointDriver, rendered_events, webhook_checkpoint, webhook_spec
+from tests.support.rows import endpoint
 
 MINUTE_MS = 60_000
 

@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import claimable as waiting
 from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, find_claimable
 from fencepost.worker.protocol import TaskTarget
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
 
 
 def many(

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.worker.protocol import Accept, Acceptance, ConfirmStopped, Finish
-from tests.rigs.checkpoint import CheckpointDriver, owned_checkpoint
+from tests.support.checkpoint import CheckpointDriver, owned_checkpoint
 
 OF = {"incarnation": "a", "ledger": "w1-disk", "attempt": 1}
 FINISHED = Finish(run_id="", **OF, succeeded=True, reason=None, exit_code=0, ended_ms=1_900)

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential
 from fencepost.runner.checkpoint.tables import credentials
 from fencepost.runner.credentials import principals_by_digest
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint
 
 OPERATORS = ("operator", "worker")
 FIRST, SECOND, THIRD, OTHERS = ("a" * 64, "b" * 64, "c" * 64, "d" * 64)

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled, Tri
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget
-from tests.rigs.checkpoint import OTHER_SCHEDULE, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
+from tests.support.checkpoint import OTHER_SCHEDULE, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
 
 OLD = CommandTarget(argv=("old",))
 

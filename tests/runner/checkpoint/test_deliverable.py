@@ -6,8 +6,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import deliverable as looks
 from fencepost.runner.checkpoint.tables.claimable import ServedScopes
 from fencepost.runner.schedule_spec import PoolSpec
-from tests.rigs.checkpoint import CheckpointDriver, webhook_checkpoint, webhook_spec
-from tests.rigs.rows import endpoint
+from tests.support.checkpoint import CheckpointDriver, webhook_checkpoint, webhook_spec
+from tests.support.rows import endpoint
 
 POOLS = ("a", "b", "c")
 ROOM = dict.fromkeys(POOLS, 100)

@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import CannotTell, Finish
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, spec, webhook_checkpoint, webhook_spec
-from tests.rigs.rows import endpoint
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, spec, webhook_checkpoint, webhook_spec
+from tests.support.rows import endpoint
 
 MINUTE_MS = 60_000
 

@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.states.attempt import step
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
 from fencepost.runner.checkpoint.states.attempt_guards import in_flight_until_ms
 from fencepost.worker.protocol import Finish
-from tests.rigs import pairs
+from tests.support import pairs
 
 A = AttemptState
 LOSSES = [words.Lose("no_answer"), pairs.cannot_tell()]

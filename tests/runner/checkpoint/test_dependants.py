@@ -16,8 +16,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED
 from fencepost.runner.schedule_spec import After, CatchUp, Cron, Manual, ScheduleSpec
-from tests.rigs import rows
-from tests.rigs.checkpoint import (
+from tests.support import rows
+from tests.support.checkpoint import (
     CLUSTER,
     HOUR_MS,
     CheckpointDriver,

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, spec
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, spec
 
 NOW_MS = 10 * HOUR_MS
 CRON = schedule_spec.Cron("* * * * *")

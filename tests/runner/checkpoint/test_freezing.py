@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept
-from tests.rigs.checkpoint import CheckpointDriver, owned_checkpoint
+from tests.support.checkpoint import CheckpointDriver, owned_checkpoint
 
 
 def freeze(driver: CheckpointDriver, *, frozen: bool = True) -> OpResult:

@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.worker.protocol import CannotTell, Quiet
-from tests.rigs.checkpoint import owned_checkpoint, spec
+from tests.support.checkpoint import owned_checkpoint, spec
 
 
 @pytest.mark.parametrize(("on_unknown", "state"), [("hold", "Unknown"), ("prove", "Quiesced")])

@@ -7,7 +7,7 @@ import pytest
 from fencepost.runner import ids
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
-from tests.rigs.checkpoint import CLUSTER, SCHEDULE
+from tests.support.checkpoint import CLUSTER, SCHEDULE
 
 AT_MS = 1_772_323_200_000
 

@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.worker.protocol import Accept
-from tests.rigs import pairs
-from tests.rigs.checkpoint import CheckpointDriver, owned_checkpoint, rendered_events, spec
+from tests.support import pairs
+from tests.support.checkpoint import CheckpointDriver, owned_checkpoint, rendered_events, spec
 
 EXPIRED_MS = 80_000  # no permit of these stories may be used any more
 

@@ -16,9 +16,9 @@ from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources.jobs import find_job
 from fencepost.runner.owner.due_jobs import find_due_jobs
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
-from tests.rigs import rows
-from tests.rigs.checkpoint import HOUR_MS, spec, webhook_checkpoint
-from tests.rigs.jobs import CHARGE, submission, submit
+from tests.support import rows
+from tests.support.checkpoint import HOUR_MS, spec, webhook_checkpoint
+from tests.support.jobs import CHARGE, submission, submit
 
 DAY_MS = 24 * HOUR_MS
 HOOK = {"call": None, "webhook": WebhookTarget("ledger", '{"order": 42}')}

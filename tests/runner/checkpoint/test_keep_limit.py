@@ -12,8 +12,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.retention import scan_expired
-from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, CheckpointDriver, spec
-from tests.rigs.retention import (
+from tests.support.checkpoint import HOUR_MS, SCHEDULE, CheckpointDriver, spec
+from tests.support.retention import (
     DAY_MS,
     START_MS,
     count_run_rows,

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import LARGEST, CommandTarget
-from tests.rigs.checkpoint import (
+from tests.support.checkpoint import (
     HOUR_MS,
     OTHER_SCHEDULE,
     SCHEDULE,

@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
 from fencepost.runner.checkpoint.records import RunState, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget
-from tests.rigs.checkpoint import CLUSTER, HOUR_MS, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
+from tests.support.checkpoint import CLUSTER, HOUR_MS, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
 
 
 def skips(driver: CheckpointDriver) -> list[tuple[int, int, int, str]]:

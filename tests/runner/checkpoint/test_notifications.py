@@ -20,9 +20,9 @@ from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.retention import scan_expired
 from fencepost.worker.protocol import CommandTarget, Finish
-from tests.rigs import rows
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, spec, webhook_checkpoint
-from tests.rigs.management import TENANT
+from tests.support import rows
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, spec, webhook_checkpoint
+from tests.support.management import TENANT
 
 RULE_ID = "0190a0a0-0000-7000-8000-0000000000cc"
 

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.records import RunState, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import ConfirmStopped
-from tests.rigs.checkpoint import SCHEDULE, CheckpointDriver, owned_checkpoint, rendered_events, spec
+from tests.support.checkpoint import SCHEDULE, CheckpointDriver, owned_checkpoint, rendered_events, spec
 
 
 def policy(overlap: str, **changes: object) -> CheckpointDriver:

@@ -9,8 +9,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Prune, SetEnabl
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget, Finish
-from tests.rigs.checkpoint import HOUR_MS, OTHER_SCHEDULE, SCHEDULE, spec
-from tests.rigs.retention import (
+from tests.support.checkpoint import HOUR_MS, OTHER_SCHEDULE, SCHEDULE, spec
+from tests.support.retention import (
     DAY_MS,
     RETENTION_S,
     START_MS,

@@ -12,9 +12,9 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.refusal_text import with_text_fields
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget
-from tests.rigs import rows
-from tests.rigs.checkpoint import CheckpointDriver, spec
-from tests.rigs.retention import DAY_MS, START_MS, checkpoint_with_retention, finished_run, prune
+from tests.support import rows
+from tests.support.checkpoint import CheckpointDriver, spec
+from tests.support.retention import DAY_MS, START_MS, checkpoint_with_retention, finished_run, prune
 
 LONG = CommandTarget(argv=("x" * 52_429,))
 """A twentieth of a MiB."""

@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import idempotency_key
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, webhook_checkpoint, webhook_spec
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, webhook_checkpoint, webhook_spec
 
 
 def redeliver(driver: CheckpointDriver, run_id: str, *, succeeded: bool = False) -> OpResult:

@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import PoolSpec, Retry
 from fencepost.worker.protocol import CannotTell
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
 
 DAY_MS = 24 * HOUR_MS
 

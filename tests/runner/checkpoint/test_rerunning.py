@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete
 from fencepost.runner.ids import idempotency_key
 from fencepost.worker.protocol import CannotTell, ConfirmStopped
-from tests.rigs.checkpoint import CheckpointDriver, owned_checkpoint, rendered_events
+from tests.support.checkpoint import CheckpointDriver, owned_checkpoint, rendered_events
 
 
 def rerun(driver: CheckpointDriver, run_id: str, *, succeeded: bool = False) -> OpResult:

@@ -16,7 +16,14 @@ from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, ConfirmStopped, Finish, Forfeit
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, rendered_events, spec, webhook_checkpoint
+from tests.support.checkpoint import (
+    HOUR_MS,
+    CheckpointDriver,
+    owned_checkpoint,
+    rendered_events,
+    spec,
+    webhook_checkpoint,
+)
 
 
 def in_state(state: str, **changes: Any) -> tuple[CheckpointDriver, str]:

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.retry_backoff import retry_delay_ms
-from tests.rigs import pairs
-from tests.rigs.checkpoint import owned_checkpoint, spec
-from tests.rigs.rows import run
+from tests.support import pairs
+from tests.support.checkpoint import owned_checkpoint, spec
+from tests.support.rows import run
 
 DAY_MS = 86_400_000
 

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import events, queries, routine_events
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.schema import CHANGES
-from tests.rigs.checkpoint import CheckpointDriver, owned_checkpoint
+from tests.support.checkpoint import CheckpointDriver, owned_checkpoint
 from tests.upgrades import replay
 
 RUN = "019b76da-a800-8001-a417-3dc0b004bce8"

@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.states import attempt_commands as words
 from fencepost.runner.checkpoint.states import run as runs
 from fencepost.runner.checkpoint.states.attempt import step as attempt_step
 from fencepost.runner.checkpoint.states.run import COMMANDS, RunHistory, RunStatus, derive_status, expiry_ms, step
-from tests.rigs import pairs
+from tests.support import pairs
 
 A = AttemptState
 R = RunState

@@ -18,9 +18,9 @@ from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUT
 from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.worker.protocol import CommandTarget
-from tests.rigs import pairs
-from tests.rigs.checkpoint import OTHER_SCHEDULE, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
-from tests.rigs.rows import contact
+from tests.support import pairs
+from tests.support.checkpoint import OTHER_SCHEDULE, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
+from tests.support.rows import contact
 
 
 def test_every_table_is_named_and_strict_and_without_rowid() -> None:

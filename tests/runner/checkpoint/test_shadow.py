@@ -9,8 +9,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SetEnabled
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import At, Missed
-from tests.rigs import rows
-from tests.rigs.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec, webhook_checkpoint
+from tests.support import rows
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec, webhook_checkpoint
 
 
 def shadowed(driver: CheckpointDriver, *instants_ms: int) -> Any:

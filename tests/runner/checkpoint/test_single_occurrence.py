@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.apply.new_runs import new_run
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cache import Cache
-from tests.rigs.checkpoint import SCHEDULE, CheckpointDriver, spec
-from tests.rigs.in_memory import InMemory
+from tests.support.checkpoint import SCHEDULE, CheckpointDriver, spec
+from tests.support.in_memory import InMemory
 
 LAYERS = ("watermark", "existence check", "computed id", "unique index")
 WORDS = {"watermark": "stale_plan", "computed id": "runs.run_id", "unique index": "runs.schedule_id"}

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.scenarios import SCENARIO_FILES, run_scenario
+from tests.support.scenarios import SCENARIO_FILES, run_scenario
 
 REWRITE = "FENCEPOST_REWRITE_STORIES"
 

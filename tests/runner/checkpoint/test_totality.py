@@ -55,8 +55,8 @@ from fencepost.worker.protocol import (
     Forfeit,
     WebhookTarget,
 )
-from tests.rigs.checkpoint import SCHEDULE, CheckpointDriver, spec, webhook_checkpoint, webhook_spec
-from tests.rigs.rows import endpoint
+from tests.support.checkpoint import SCHEDULE, CheckpointDriver, spec, webhook_checkpoint, webhook_spec
+from tests.support.rows import endpoint
 
 INTS = st.one_of(st.integers(-2, 6), st.integers(0, 9).map(lambda n: n * 1_000), st.integers(-(1 << 63), (1 << 64) - 1))
 INSTANTS = st.one_of(st.integers(0, 9).map(lambda n: n * 1_000), st.integers(-LARGEST, LARGEST))

@@ -9,8 +9,8 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources.recovery import ATTESTING_DOES_NOT
 from fencepost.worker.protocol import CannotTell
-from tests.rigs.live_management import TICK, LiveOwner, change, live_cluster, trigger_and_admit
-from tests.rigs.management import RECOVERY, TOKENS, Voter, decoded
+from tests.support.live_management import TICK, LiveOwner, change, live_cluster, trigger_and_admit
+from tests.support.management import RECOVERY, TOKENS, Voter, decoded
 
 STATEMENT = {"attester": "Rita", "statement": "the host burnt", "evidence": "ticket 7"}
 LOST = {"worker": "w1", "incarnation": "a4", **STATEMENT}

@@ -4,8 +4,8 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.authorization import MANAGEMENT, ROLES
 from fencepost.runner.checkpoint.apply import quota
 from fencepost.runner.management.api.permissions import may_access
-from tests.rigs.live_management import TICK, change, live_cluster
-from tests.rigs.management import (
+from tests.support.live_management import TICK, change, live_cluster
+from tests.support.management import (
     NOW_MS,
     OPERATOR,
     TENANT,

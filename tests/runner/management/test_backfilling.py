@@ -11,8 +11,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import backfill
 from fencepost.runner.management.api.request_kinds import Read, Steps
 from fencepost.runner.schedule_spec import Missed
-from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster
-from tests.rigs.management import NOW_MS, RECOVERY, TENANT, Voter, decoded
+from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster
+from tests.support.management import NOW_MS, RECOVERY, TENANT, Voter, decoded
 
 HOUR_MS = 3_600_000
 HOURLY: dict[str, Any] = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", "command": {"argv": ["true"]}}

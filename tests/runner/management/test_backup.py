@@ -17,7 +17,7 @@ from fencepost.cluster.ports import PeerStatus, Status
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.management.api.routes import management_routes
-from tests.rigs.management import BEARERS, RECOVERY, TENANT, VIEWER, cluster, decoded, insert_schedule, spec
+from tests.support.management import BEARERS, RECOVERY, TENANT, VIEWER, cluster, decoded, insert_schedule, spec
 
 
 async def test_a_voter_serves_its_own_tables_without_relaying() -> None:

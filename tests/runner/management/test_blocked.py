@@ -9,8 +9,8 @@ from fencepost.cli.output import plain
 from fencepost.client.decoding import decode
 from fencepost.models.schedules import ExplainedForm, ScheduleForm
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, trigger_and_admit
-from tests.rigs.management import NOW_MS, Voter, decoded
+from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster, trigger_and_admit
+from tests.support.management import NOW_MS, Voter, decoded
 
 
 async def started(**policy: object) -> tuple[Voter, LiveOwner, str]:

@@ -3,8 +3,8 @@
 import pytest
 
 from fencepost.cluster.http.auth import Principal
-from tests.rigs.live_management import NAME, TICK, change, live_cluster
-from tests.rigs.management import TENANT, VIEWER, decoded
+from tests.support.live_management import NAME, TICK, change, live_cluster
+from tests.support.management import TENANT, VIEWER, decoded
 
 
 async def test_the_audit_log_records_the_actor_and_reason_of_a_change() -> None:

@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, SetEnabled, Trigger
 from fencepost.runner.management.api.service import CHANGE_BURST
 from fencepost.runner.schedule_spec import Cron, Every, PoolSpec
-from tests.rigs.management import (
+from tests.support.management import (
     KEY,
     NOW_MS,
     RECOVERY,

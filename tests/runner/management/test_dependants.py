@@ -13,8 +13,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Prune
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import Finish
-from tests.rigs.live_management import NAME, LiveOwner, change, claim_and_admit, live_cluster
-from tests.rigs.management import NOW_MS, Voter, decoded
+from tests.support.live_management import NAME, LiveOwner, change, claim_and_admit, live_cluster
+from tests.support.management import NOW_MS, Voter, decoded
 
 HOUR_MS = 3_600_000
 COMMAND = {"command": {"argv": ["true"]}}

@@ -4,8 +4,8 @@ import pytest
 
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, RevokeCredential
 from fencepost.runner.checkpoint.ops.management_ops import Operation
-from tests.rigs.live_management import change, key, live_cluster
-from tests.rigs.management import bearers_with_workers, decoded
+from tests.support.live_management import change, key, live_cluster
+from tests.support.management import bearers_with_workers, decoded
 
 
 async def test_an_unknown_worker_gets_a_suggestion_and_the_known_names() -> None:

@@ -12,8 +12,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import Finish
-from tests.rigs.live_management import LiveOwner, change, live_cluster
-from tests.rigs.management import TENANT, Voter, decoded
+from tests.support.live_management import LiveOwner, change, live_cluster
+from tests.support.management import TENANT, Voter, decoded
 
 LEDGER = {"namespace": "demo", "name": "ledger", "url": "https://ledger.example/hook", "sign_with": ["s"]}
 HOOK = {"namespace": "demo", "name": "close", "every_s": 3_600, "webhook": {"endpoint": "ledger", "body": "hidden"}}

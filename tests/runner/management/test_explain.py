@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.explain import unknown_because, waiting_reason
 from fencepost.runner.management.forms.fact_text import LOSS_REASONS
 from fencepost.runner.schedule_spec import POD, REMOTE
-from tests.rigs.management import NOW_MS, cluster, insert_attempt, insert_run, insert_schedule, spec
+from tests.support.management import NOW_MS, cluster, insert_attempt, insert_run, insert_schedule, spec
 
 CERTAIN = set(AttemptState) - {AttemptState.UNKNOWN, AttemptState.CANCELLING, AttemptState.QUIESCED}
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from tests.rigs.live_management import NAME, TICK, change, live_cluster
-from tests.rigs.management import NOW_MS, TENANT, decoded
+from tests.support.live_management import NAME, TICK, change, live_cluster
+from tests.support.management import NOW_MS, TENANT, decoded
 
 
 async def test_a_freeze_shows_its_actor_its_time_and_the_waiting_runs() -> None:

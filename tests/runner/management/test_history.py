@@ -3,8 +3,8 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables import history
-from tests.rigs.management import TENANT, decoded
-from tests.rigs.payouts import voters
+from tests.support.management import TENANT, decoded
+from tests.support.payouts import voters
 
 
 async def asked(**more: object) -> list[dict[str, int]]:

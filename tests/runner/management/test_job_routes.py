@@ -5,8 +5,8 @@ import pytest
 from fencepost.models.jobs import JobChanged
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.replies import NEXT, result_reply
-from tests.rigs.live_management import change, live_cluster
-from tests.rigs.management import decoded
+from tests.support.live_management import change, live_cluster
+from tests.support.management import decoded
 
 JOB = {"namespace": "demo", "id": "Order-42", "call": {"task": "charge", "args": {"coupon": None}}}
 IDS = ["a", "a b", "a%20b", "a/../b", "a~", "A", "'; --", "<b>&x=1#", "注" * 200]

@@ -7,8 +7,8 @@ import pytest
 from fencepost.cluster.http.auth import INVITED, Principal
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.management.api.service import CHANGE_BURST
-from tests.rigs.live_management import change, live_cluster
-from tests.rigs.management import TOKENS, Voter, decoded
+from tests.support.live_management import change, live_cluster
+from tests.support.management import TOKENS, Voter, decoded
 
 SHOWN = Principal("web3", INVITED)
 HOLDER = Principal("web3", "operator")

@@ -10,8 +10,8 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock
 from fencepost.runner.checkpoint.tables import queries, schedule_health
 from fencepost.runner.workers.registry import WorkerContact
-from tests.rigs.live_management import NAME, TICK, change, live_cluster
-from tests.rigs.management import (
+from tests.support.live_management import NAME, TICK, change, live_cluster
+from tests.support.management import (
     NOW_MS,
     OPERATOR,
     TENANT,

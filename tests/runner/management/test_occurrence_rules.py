@@ -13,11 +13,11 @@ from fencepost.runner.checkpoint.ops.management_ops import Note
 from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import At
-from tests.rigs.checkpoint import owned_checkpoint, spec
-from tests.rigs.console import console
-from tests.rigs.live_management import NAME
-from tests.rigs.management import RECOVERY, TENANT, TOKENS, decoded
-from tests.rigs.occurrences import FIXED, HOURLY, JOB, REPORT, ScheduleDriver, at, omitted_hours
+from tests.support.checkpoint import owned_checkpoint, spec
+from tests.support.console import console
+from tests.support.live_management import NAME
+from tests.support.management import RECOVERY, TENANT, TOKENS, decoded
+from tests.support.occurrences import FIXED, HOURLY, JOB, REPORT, ScheduleDriver, at, omitted_hours
 
 
 @pytest.fixture

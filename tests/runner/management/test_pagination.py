@@ -10,7 +10,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
 from fencepost.runner.ids import format_timestamp
-from tests.rigs.management import (
+from tests.support.management import (
     NOW_MS,
     OPERATOR,
     TENANT,

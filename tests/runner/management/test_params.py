@@ -18,10 +18,10 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Manual
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.json_schema import schedule_file_schema
-from tests.rigs.checkpoint import owned_checkpoint, spec
-from tests.rigs.console import console
-from tests.rigs.live_management import NAME, change, key, live_cluster
-from tests.rigs.management import VIEWER, decoded
+from tests.support.checkpoint import owned_checkpoint, spec
+from tests.support.console import console
+from tests.support.live_management import NAME, change, key, live_cluster
+from tests.support.management import VIEWER, decoded
 
 PARAMS = {
     "path": {"description": "<b>where</b>"},

@@ -10,8 +10,8 @@ from fencepost.runner.management.api import service
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.forms import occurrence_lists
 from fencepost.runner.schedule_spec import Cron
-from tests.rigs.incident import build_incident, voters
-from tests.rigs.management import (
+from tests.support.incident import build_incident, voters
+from tests.support.management import (
     NOW_MS,
     RECOVERY,
     TENANT,

@@ -7,7 +7,7 @@ from fencepost.cluster.http.auth import INVITED, Authenticator, Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.runner.management.api.routes import relay_handler
-from tests.rigs.management import BEARERS, KEY, RECOVERY, TOKENS, cluster, decoded
+from tests.support.management import BEARERS, KEY, RECOVERY, TOKENS, cluster, decoded
 
 GOOD = b"Bearer operator-token-0001"
 

@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
-from tests.rigs.management import TENANT, cluster, decoded
+from tests.support.management import TENANT, cluster, decoded
 
 PATH = "/v1/voters/replace"
 LINKED, NAMED = "e" * 32, "f" * 32

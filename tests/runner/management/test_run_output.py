@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.rigs import incident
-from tests.rigs.management import decoded
+from tests.support import incident
+from tests.support.management import decoded
 
 
 @pytest.mark.parametrize("attempt", [1_001, 1_000_001, 2**31 - 1])

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.runner.management.api import run_totals
-from tests.rigs.management import (
+from tests.support.management import (
     NOW_MS,
     TENANT,
     cluster,

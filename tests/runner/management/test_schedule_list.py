@@ -4,8 +4,8 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.management.forms.occurrence_lists import next_form
 from fencepost.runner.schedule_spec import Cron, Retry, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget
-from tests.rigs.live_management import change, live_cluster
-from tests.rigs.management import decoded
+from tests.support.live_management import change, live_cluster
+from tests.support.management import decoded
 
 
 async def test_similar_schedules_keep_their_own_settings_and_next_run():

@@ -17,8 +17,8 @@ from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol.targets import Target
-from tests.rigs.live_management import change, claim_and_admit, key, live_cluster
-from tests.rigs.management import NOW_MS, OPERATOR, TOKENS, cluster, decoded
+from tests.support.live_management import change, claim_and_admit, key, live_cluster
+from tests.support.management import NOW_MS, OPERATOR, TOKENS, cluster, decoded
 
 APP = Principal("app", "operator", frozenset({"demo"}), targets=("task:billing.*", "webhook:orders"))
 CHARGE = {"call": {"task": "billing.charge"}}

@@ -11,9 +11,9 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.worker.protocol import Accept, Target, TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
-from tests.rigs.live_management import LiveOwner, change, live_cluster, trigger_and_admit
-from tests.rigs.management import TENANT, decoded
-from tests.rigs.rows import contact
+from tests.support.live_management import LiveOwner, change, live_cluster, trigger_and_admit
+from tests.support.management import TENANT, decoded
+from tests.support.rows import contact
 
 CLOSE = TaskForm("close", (Parameter("month", ("string",)),))
 CALL: dict[str, Any] = {

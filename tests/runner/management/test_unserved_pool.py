@@ -6,9 +6,9 @@ from functools import partial
 
 from fencepost.runner.management.api.resources import runs
 from fencepost.runner.schedule_spec import PoolSpec
-from tests.rigs.clock import simulate
-from tests.rigs.management import OPERATOR
-from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.management import OPERATOR
+from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 
 def waits_for(one: Voter, run_id: str, drained: Collection[str] = ()) -> str:

@@ -12,8 +12,8 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
-from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, trigger_and_admit
-from tests.rigs.management import NOW_MS, TENANT, Voter, decoded
+from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster, trigger_and_admit
+from tests.support.management import NOW_MS, TENANT, Voter, decoded
 
 HOUR_MS = 3_600_000
 HOURLY: dict[str, Any] = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", "command": {"argv": ["true"]}}

@@ -5,8 +5,8 @@ import msgspec
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
-from tests.rigs.live_management import NAME, TICK, change, live_cluster
-from tests.rigs.management import NOW_MS, RECOVERY, decoded
+from tests.support.live_management import NAME, TICK, change, live_cluster
+from tests.support.management import NOW_MS, RECOVERY, decoded
 
 
 async def test_a_repeat_through_another_voter_returns_the_same_result() -> None:

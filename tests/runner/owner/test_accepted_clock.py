@@ -11,9 +11,9 @@ from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, Revoke
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.ids import uuid7
-from tests.rigs.clock import simulate
-from tests.rigs.rows import spec
-from tests.rigs.runner import Voter, operation, running, voter
+from tests.support.clock import simulate
+from tests.support.rows import spec
+from tests.support.runner import Voter, operation, running, voter
 
 HOUR_MS = 3_600_000
 

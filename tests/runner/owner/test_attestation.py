@@ -4,9 +4,9 @@ import asyncio
 
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.runner import FakeWorker, Voter, cancel, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.runner import FakeWorker, Voter, cancel, operation, running, tick, trigger_run, voter
 
 
 async def attest(one: Voter, key: str) -> OpResult:

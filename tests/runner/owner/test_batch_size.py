@@ -10,9 +10,9 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, TARGET_COMMAND_S, next_batch_size
 from fencepost.runner.owner.turn import MAX_DRAINED
 from fencepost.worker.protocol import MAX_ITEMS, Answers, Reports
-from tests.rigs.admission import cannot_tell_reports
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, running, voter
+from tests.support.admission import cannot_tell_reports
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, running, voter
 
 
 @pytest.mark.parametrize("each_s", [0.000_01, 0.000_1, 0.000_5, 0.001, 0.01])

@@ -1,6 +1,6 @@
-"""The cancellation cases of house/behaviour.md, on virtual time: the real runner, and a worker that speaks the real protocol.
+"""The cancellation cases of project/behaviour.md, on virtual time: the real runner, and a worker that speaks the real protocol.
 
-What is about processes of a host is tested with processes; house/behaviour.md lists those tests.
+What is about processes of a host is tested with processes; project/behaviour.md lists those tests.
 """
 
 import asyncio
@@ -16,10 +16,10 @@ from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Claim
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.rows import spec
-from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.rows import spec
+from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
 
 CONTACT_S = 30.0
 

@@ -9,10 +9,10 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Claim, CommandTarget, WebhookTarget
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.rows import endpoint, webhook
-from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.rows import endpoint, webhook
+from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
 
 LOST_S = 61.0  # a minute for the permit, and the endpoint's second
 

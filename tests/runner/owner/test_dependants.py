@@ -5,9 +5,9 @@ import asyncio
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.schedule_spec import After
-from tests.rigs.clock import simulate
-from tests.rigs.rows import spec
-from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.rows import spec
+from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, voter
 
 
 def runs_of(one: Voter, name: str) -> list[Run]:

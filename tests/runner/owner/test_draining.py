@@ -3,9 +3,9 @@
 import pytest
 
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
-from tests.rigs.checkpoint import owned_checkpoint
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
+from tests.support.checkpoint import owned_checkpoint
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
 
 
 async def drain(one: Voter, key: str, *, drained: bool = True, worker: str = "w1") -> dict[str, object]:

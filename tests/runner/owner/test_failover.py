@@ -1,4 +1,4 @@
-"""The failover cases of house/behaviour.md, on virtual time: real runners, one checkpoint, leadership and clocks by decree."""
+"""The failover cases of project/behaviour.md, on virtual time: real runners, one checkpoint, leadership and clocks by decree."""
 
 import asyncio
 from dataclasses import replace
@@ -13,10 +13,10 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Trigger
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.worker.protocol import Held
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import CLUSTER_ID, FakeLog
-from tests.rigs.rows import MINUTE_MS, NOON_MS, spec
-from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import CLUSTER_ID, FakeLog
+from tests.support.rows import MINUTE_MS, NOON_MS, spec
+from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, voter
 
 MINUTE_S = 60.0
 

@@ -5,10 +5,10 @@ import asyncio
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor, find_claimable
-from tests.rigs.checkpoint import owned_checkpoint
-from tests.rigs.clock import simulate
-from tests.rigs.rows import spec
-from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
+from tests.support.checkpoint import owned_checkpoint
+from tests.support.clock import simulate
+from tests.support.rows import spec
+from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
 
 
 async def backlog(one: Voter, namespace: str, count: int, pool: str = "default") -> None:

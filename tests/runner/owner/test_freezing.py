@@ -5,8 +5,8 @@ import asyncio
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import RunState, SkipRange
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, Voter, operation, running, tick, voter
 
 
 async def set_frozen(one: Voter, key: str, *, frozen: bool) -> None:

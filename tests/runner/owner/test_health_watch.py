@@ -2,7 +2,7 @@
 
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble
 from fencepost.runner.owner.health_watch import MIN_DURATION_S, HealthWatch, find_problems
-from tests.rigs import rows
+from tests.support import rows
 
 AWAY = ("voter_away", "node3")
 

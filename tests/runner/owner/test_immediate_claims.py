@@ -10,9 +10,9 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, Report
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS
-from tests.rigs.clock import simulate
-from tests.rigs.rows import NOON_MS, spec
-from tests.rigs.runner import FakeWorker, Voter, running, voter
+from tests.support.clock import simulate
+from tests.support.rows import NOON_MS, spec
+from tests.support.runner import FakeWorker, Voter, running, voter
 
 
 def births(one: Voter) -> list[tuple[list[str], list[str]]]:

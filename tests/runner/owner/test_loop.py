@@ -11,10 +11,10 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Materialise, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.runner.planning.due_schedules import MAX_CHAINED
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.rows import MINUTE_MS, NOON_MS, spec
-from tests.rigs.runner import Voter, operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.rows import MINUTE_MS, NOON_MS, spec
+from tests.support.runner import Voter, operation, running, tick, voter
 
 
 def trigger(key: str, name: str = "tick") -> Trigger:

@@ -7,9 +7,9 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
 from fencepost.runner.owner import loop
 from fencepost.runner.workers.registry import IncarnationRefused
 from fencepost.worker.protocol import CannotTell, Claim, PermitRequest, Reports
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
 def test_a_claim_without_a_permit_is_fenced_after_15_s_and_reassigned() -> None:

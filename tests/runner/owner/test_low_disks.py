@@ -9,9 +9,9 @@ from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED, Line, Note
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled, Trigger
 from fencepost.runner.owner.successor import has_disk_space
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import HEALTHY
-from tests.rigs.runner import FakeWorker, cancel, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import HEALTHY
+from tests.support.runner import FakeWorker, cancel, operation, running, tick, trigger_run, voter
 
 LOW = [PeerStatus(each.name, True, 1, each.disk_id, "voter", low=True) for each in HEALTHY]
 

@@ -10,10 +10,10 @@ from fencepost.runner.owner.successor import can_transfer, has_successor
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.failure_detector import is_mass_silence
 from fencepost.runner.workers.registry import Contact
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import HEALTHY, FakeLog
-from tests.rigs.rows import attempt, contact
-from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import HEALTHY, FakeLog
+from tests.support.rows import attempt, contact
+from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 
 def heard(**silent_s: float) -> list[Contact]:

@@ -16,8 +16,8 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
-from tests.rigs.fake_node import CLUSTER_ID
-from tests.rigs.runner import URLS, FakeWorker, operation, tick
+from tests.support.fake_node import CLUSTER_ID
+from tests.support.runner import URLS, FakeWorker, operation, tick
 
 
 class RealClock:

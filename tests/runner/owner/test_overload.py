@@ -20,10 +20,10 @@ from fencepost.runner.planning.due_schedules import (
     split_deferred,
 )
 from fencepost.runner.planning.next_fire_times import NextFireTimes
-from tests.rigs.clock import simulate
-from tests.rigs.occurrences import JOB, ScheduleDriver
-from tests.rigs.rows import NOON_MS, schedule
-from tests.rigs.runner import FakeWorker, operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.occurrences import JOB, ScheduleDriver
+from tests.support.rows import NOON_MS, schedule
+from tests.support.runner import FakeWorker, operation, running, tick, voter
 
 
 async def deferred_site(overlap, outage_s=0, version=2):

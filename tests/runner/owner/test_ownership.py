@@ -5,9 +5,9 @@ import pytest
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import HEALTHY, FakeLog
-from tests.rigs.runner import FakeWorker, operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import HEALTHY, FakeLog
+from tests.support.runner import FakeWorker, operation, running, tick, voter
 
 
 def acquisitions(log: FakeLog) -> list[str]:

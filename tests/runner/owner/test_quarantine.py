@@ -15,8 +15,8 @@ from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.owner.proposer import MAX_REFUSED
 from fencepost.runner.owner.quarantine import QUARANTINE_S, Quarantine
 from fencepost.worker.protocol import Answers, Reports
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
 
 
 def materialises(op: ops.Op) -> bool:

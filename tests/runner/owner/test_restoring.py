@@ -16,10 +16,10 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import Head, SkipRange
 from fencepost.runner.planning.due_schedules import Cutoff, plan_catch_up, plan_due, restore_cutoffs
 from fencepost.worker.protocol import Fences, Permits, Reports
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import CLUSTER_ID
-from tests.rigs.rows import NOON_MS, schedule
-from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import CLUSTER_ID
+from tests.support.rows import NOON_MS, schedule
+from tests.support.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
 
 
 @asynccontextmanager

@@ -14,9 +14,9 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner import retention
 from fencepost.runner.owner.retention import RetentionScan, ScanResult, scan_expired
 from fencepost.runner.owner.trusted_time import TimeEstimate
-from tests.rigs.checkpoint import CheckpointDriver, spec
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, Voter, running, tick, trigger_run, voter
+from tests.support.checkpoint import CheckpointDriver, spec
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 DAY_MS = 86_400_000
 

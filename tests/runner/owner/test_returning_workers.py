@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.runner import FakeWorker, Voter, cancel, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.runner import FakeWorker, Voter, cancel, running, tick, trigger_run, voter
 
 
 async def launched(one: Voter) -> tuple[FakeWorker, str]:

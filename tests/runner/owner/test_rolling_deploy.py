@@ -5,8 +5,8 @@ import asyncio
 from fencepost.runner.schedule_spec import CatchUp
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
 
 QUARTER, MONTH = (TaskForm("close", (Parameter(name),)) for name in ("quarter", "month"))
 CALL = TaskTarget("close", {"month": "last"})

@@ -7,9 +7,9 @@ import pytest
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import HEALTHY
-from tests.rigs.runner import FakeWorker, Voter, cancel, elapsed_s, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import HEALTHY
+from tests.support.runner import FakeWorker, Voter, cancel, elapsed_s, operation, running, tick, trigger_run, voter
 
 
 async def stopped(one: Voter) -> float:

@@ -1,7 +1,7 @@
 import asyncio
 
 from fencepost.runner.owner.ticker import Ticker, wait_s
-from tests.rigs.clock import VirtualClock, simulate
+from tests.support.clock import VirtualClock, simulate
 
 
 def test_the_wait_ends_at_the_target_time_or_after_one_pulse() -> None:

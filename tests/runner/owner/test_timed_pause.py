@@ -3,8 +3,8 @@
 import asyncio
 
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
-from tests.rigs.clock import simulate
-from tests.rigs.runner import operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.runner import operation, running, tick, voter
 
 
 def test_planning_resumes_with_the_occurrence_at_the_end_of_the_pause():

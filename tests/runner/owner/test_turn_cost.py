@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
-from tests.rigs.checkpoint import CheckpointDriver, spec
+from tests.support.checkpoint import CheckpointDriver, spec
 
 A_CALL = 10  # steps of SQLite's machine
 

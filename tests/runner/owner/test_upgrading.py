@@ -11,9 +11,9 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import versions
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Trigger
-from tests.rigs.clock import simulate
-from tests.rigs.rows import spec
-from tests.rigs.runner import operation, running, tick, voter
+from tests.support.clock import simulate
+from tests.support.rows import spec
+from tests.support.runner import operation, running, tick, voter
 
 LATER: Final = ops.VERSION + 1
 

@@ -9,8 +9,8 @@ import pytest
 from fencepost.cluster.errors import OutcomeUnknown
 from fencepost.runner.owner.ticker import Ticker
 from fencepost.worker.protocol import NotOwner, Reports
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
 def test_an_exception_in_a_turn_stops_the_runner() -> None:

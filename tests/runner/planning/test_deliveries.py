@@ -6,7 +6,7 @@ from fencepost.runner.calendar.planning import MAX_ENUMERATED
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning.due_schedules import Cutoff, NextFireTime, next_fire_time_of, plan_due
 from fencepost.runner.schedule_spec import Cron, Every
-from tests.rigs.rows import NOON_MS, schedule, webhook
+from tests.support.rows import NOON_MS, schedule, webhook
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS

@@ -12,7 +12,7 @@ from fencepost.runner.planning.due_schedules import (
     plan_due,
 )
 from fencepost.runner.schedule_spec import AnyOf, Cron, Every, Missed
-from tests.rigs.rows import MINUTE_MS, NOON_MS, schedule
+from tests.support.rows import MINUTE_MS, NOON_MS, schedule
 
 HOUR_MS = 60 * MINUTE_MS
 WALKED = AnyOf((Cron("* * * * *"), Cron("*/2 * * * *")))

@@ -1,4 +1,4 @@
-"""The calendar's cases of house/behaviour.md: what an edit, other time zone data, a downtime and jitter do to occurrences."""
+"""The calendar's cases of project/behaviour.md: what an edit, other time zone data, a downtime and jitter do to occurrences."""
 
 import asyncio
 from typing import Literal
@@ -15,12 +15,12 @@ from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.due_schedules import next_fire_time_of, plan_due
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import CLUSTER_ID, FakeLog
-from tests.rigs.in_memory import InMemory
-from tests.rigs.rows import MINUTE_MS, NOON_MS, spec
-from tests.rigs.rows import schedule as schedule_row
-from tests.rigs.runner import Voter, running, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import CLUSTER_ID, FakeLog
+from tests.support.in_memory import InMemory
+from tests.support.rows import MINUTE_MS, NOON_MS, spec
+from tests.support.rows import schedule as schedule_row
+from tests.support.runner import Voter, running, voter
 
 HOUR_MS, DAY_MS = 60 * MINUTE_MS, 24 * 60 * MINUTE_MS
 NEXT_MORNING_MS = NOON_MS - 12 * HOUR_MS + DAY_MS  # 2026-03-30T00:00Z

@@ -18,10 +18,10 @@ from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning import next_fire_times as aims_module
 from fencepost.runner.planning.next_fire_times import MAX_COMPUTED, MAX_DUE, MAX_STALE_ENTRIES, NextFireTimes
 from fencepost.runner.schedule_spec import Cron, Every
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.rows import NOON_MS, schedule, spec
-from tests.rigs.runner import Voter, operation, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.rows import NOON_MS, schedule, spec
+from tests.support.runner import Voter, operation, running, tick, trigger_run, voter
 
 RARE = Cron("0 0 29 2 */7")
 

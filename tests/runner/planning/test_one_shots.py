@@ -13,10 +13,10 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import CLUSTER_ID, FakeLog
-from tests.rigs.rows import MINUTE_MS, NOON_MS, spec
-from tests.rigs.runner import FakeWorker, Voter, cancel, operation, running, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import CLUSTER_ID, FakeLog
+from tests.support.rows import MINUTE_MS, NOON_MS, spec
+from tests.support.runner import FakeWorker, Voter, cancel, operation, running, voter
 
 WINDOW_MS = 60 * MINUTE_MS
 SOON_MS = NOON_MS + 10_000

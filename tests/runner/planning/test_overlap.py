@@ -12,10 +12,10 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.worker.protocol import Claim
-from tests.rigs.clock import simulate
-from tests.rigs.fake_node import FakeLog
-from tests.rigs.rows import MINUTE_MS, NOON_MS, spec
-from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
+from tests.support.clock import simulate
+from tests.support.fake_node import FakeLog
+from tests.support.rows import MINUTE_MS, NOON_MS, spec
+from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
 
 MINUTELY = schedule_spec.Cron("* * * * *")
 HOUR_MS = 60 * MINUTE_MS

@@ -11,9 +11,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.runner.planning.due_schedules import next_fire_time_of, plan_due
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, TriggerSpec
-from tests.rigs.clock import simulate
-from tests.rigs.rows import MINUTE_MS, NOON_MS, schedule, spec
-from tests.rigs.runner import FakeWorker, Voter, operation, running, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.rows import MINUTE_MS, NOON_MS, schedule, spec
+from tests.support.runner import FakeWorker, Voter, operation, running, trigger_run, voter
 
 HOUR_MS = 60 * MINUTE_MS
 TENS = Cron("*/10 * * * * *")

@@ -15,7 +15,7 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
-from tests.rigs.rows import attempt, by_worker, contact, held, pool
+from tests.support.rows import attempt, by_worker, contact, held, pool
 
 
 def free(

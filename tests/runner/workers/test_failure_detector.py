@@ -8,7 +8,7 @@ from fencepost.runner.workers.registry import Contact, PermitRequestSeen
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.protocol import MAX_POLL_S
 from fencepost.worker.timing import Timing as WorkerTiming
-from tests.rigs.rows import attempt, contact, held
+from tests.support.rows import attempt, contact, held
 
 TIMING = Timing()
 S = AttemptState

@@ -7,8 +7,8 @@ import pytest
 
 from fencepost.runner.workers.output_requests import MAX_PENDING, RESPONSE_TIMEOUT_S, OutputRequests, OutputUnavailable
 from fencepost.worker.protocol import VERSION, OutputPiece, Outputs, OutputWanted
-from tests.rigs.clock import simulate
-from tests.rigs.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
 
 def piece(of: OutputWanted, data: bytes = b"so far") -> OutputPiece:

@@ -18,7 +18,7 @@ from fencepost.runner.workers.registry import (
 )
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
-from tests.rigs.pairs import in_state
+from tests.support.pairs import in_state
 
 
 def poll(number: int = 1, incarnation: str = "i1", **changes: Any) -> Poll:

@@ -14,7 +14,7 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import slot_demand
 from fencepost.worker.protocol.slots import Kind
 from fencepost.worker.protocol.task_form import TaskForm
-from tests.rigs.rows import attempt, by_worker, contact, held, pool
+from tests.support.rows import attempt, by_worker, contact, held, pool
 
 BOTH = (WorkScope("default", "command", "a"), WorkScope("default", "command", "b"))
 

@@ -17,7 +17,7 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import slot_demand
 from fencepost.worker.protocol.slots import KINDS, Kind, Places, Taken
 from fencepost.worker.protocol.task_form import TaskForm
-from tests.rigs.rows import attempt, by_worker, contact, held, pool
+from tests.support.rows import attempt, by_worker, contact, held, pool
 
 POOLS = ("default", "gpu", "big")
 LIMITS = {name: pool(name, 1_000) for name in POOLS}

@@ -10,9 +10,9 @@ from fencepost.runner.schedule_spec import EndpointSpec
 from fencepost.worker.protocol import targets
 from fencepost.worker.protocol.targets import CommandTarget, Endpoint, RemoteTarget, TaskTarget, WebhookTarget, kind_of
 from fencepost.worker.protocol.task_form import TaskForm
-from tests.rigs.clock import simulate
-from tests.rigs.management import OPERATOR
-from tests.rigs.runner import FakeWorker, running, tick, trigger_run, voter
+from tests.support.clock import simulate
+from tests.support.management import OPERATOR
+from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
 
 SHOP = EndpointSpec("demo", "shop", Endpoint("https://shop.example", 5_000), 1)
 TASKS = [TaskForm("close", ())]

@@ -5,7 +5,7 @@ import pytest
 from fencepost.runner.workers.task_fit import diagnose_task_call, first_argument_error
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
-from tests.rigs.rows import contact
+from tests.support.rows import contact
 
 CLOSE = TaskForm(
     "close", (Parameter("month", ("string",)), Parameter("kind", ("string",), ("full", "quick"), required=False))

@@ -18,8 +18,8 @@ from fencepost.worker.admission.reports import poll_entry
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Acknowledge, Fence, Reserve
 from fencepost.worker.protocol import Held, Poll
-from tests.rigs.clock import VirtualClock, VirtualLoop
-from tests.rigs.worker import START_MS, claim
+from tests.support.clock import VirtualClock, VirtualLoop
+from tests.support.worker import START_MS, claim
 
 MOST = 3
 RETURNING = [

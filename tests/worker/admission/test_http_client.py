@@ -25,7 +25,7 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
-from tests.rigs.worker import claim
+from tests.support.worker import claim
 
 TOKEN = b"marker-of-a-secret-token"
 BINDING = claim(("r1", 1), incarnation="i", ledger="l").binding

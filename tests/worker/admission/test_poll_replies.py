@@ -6,8 +6,8 @@ import pytest
 from fencepost.worker.admission.poll_replies import read_poll_reply
 from fencepost.worker.protocol import OutputWanted, PollReply, Stop
 from fencepost.worker.protocol.frozen_target import UNREADABLE, target_digest
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import World, claim
+from tests.support.clock import VirtualLoop
+from tests.support.worker import World, claim
 
 KNOWN, STRANGE = (claim((name, 1), incarnation="i", ledger="l") for name in ("known", "strange"))
 REPLY = PollReply(

@@ -42,8 +42,8 @@ from fencepost.worker.protocol import (
     Reports,
 )
 from fencepost.worker.timing import DAY_S, Timing
-from tests.rigs.clock import VirtualClock, VirtualLoop
-from tests.rigs.worker import START_MS, claim
+from tests.support.clock import VirtualClock, VirtualLoop
+from tests.support.worker import START_MS, claim
 
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 ENDED = StoreOutcome(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9))

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from fencepost.worker.admission.client import Rejected
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.worker import World
+from tests.support.clock import VirtualLoop
+from tests.support.worker import World
 
 PAUSE_S = 7.0
 

@@ -11,7 +11,7 @@ import pytest
 from fencepost.worker.engine import address_filter
 from fencepost.worker.engine.address_filter import AddressBlocked, check_address
 from fencepost.worker.engine.base import Refused
-from tests.rigs.receiver import LOOPBACK, delivery_claim, receiver, run_delivery, webhook_engine
+from tests.support.receiver import LOOPBACK, delivery_claim, receiver, run_delivery, webhook_engine
 
 INSIDE = [
     "http://[::ffff:127.0.0.1]/",

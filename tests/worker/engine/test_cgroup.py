@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.engine import cgroup
-from tests.rigs.cgroups import CAN_CREATE_CGROUPS, delegated_cgroup
+from tests.support.cgroups import CAN_CREATE_CGROUPS, delegated_cgroup
 
 ROOT = Path(__file__).parents[3]
 LIFE = """

@@ -17,7 +17,7 @@ from fencepost.worker.engine import host
 from fencepost.worker.engine.base import Refused, WorkRef
 from fencepost.worker.engine.output import MAX_BYTES
 from fencepost.worker.protocol import CommandTarget, SecretName
-from tests.rigs.commands import (
+from tests.support.commands import (
     count_open_fds,
     engine,
     fifo,
@@ -29,8 +29,8 @@ from tests.rigs.commands import (
     submit,
     wait_until_up,
 )
-from tests.rigs.receiver import write_secret
-from tests.rigs.worker import claim
+from tests.support.receiver import write_secret
+from tests.support.worker import claim
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 

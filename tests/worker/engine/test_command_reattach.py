@@ -23,7 +23,7 @@ from fencepost.worker.engine.output import PART_BYTES
 from fencepost.worker.engine.record import Limits, Record
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import CommandTarget
-from tests.rigs.commands import (
+from tests.support.commands import (
     cleanup_stack,
     engine,
     fifo,
@@ -38,8 +38,8 @@ from tests.rigs.commands import (
     submit,
     wait_until_up,
 )
-from tests.rigs.processes import wait_for
-from tests.rigs.worker import claim
+from tests.support.processes import wait_for
+from tests.support.worker import claim
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
@@ -47,7 +47,7 @@ KILLED = """
 import asyncio, os, signal, sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[2])
-from tests.rigs.commands import start
+from tests.support.commands import start
 async def main():
     timeout_ms = int(sys.argv[4]) or None
     await start(Path(sys.argv[1]), "sh", "-c", sys.argv[3], timeout_ms=timeout_ms)

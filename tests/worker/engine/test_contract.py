@@ -11,9 +11,9 @@ from fencepost.worker.capability import MINT, CapabilityMisuse, LaunchCapability
 from fencepost.worker.engine.base import OUTLIVES_WORKER, Engine, Refused, Work, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import kind_of
-from tests.rigs import pods
-from tests.rigs.commands import HostClock
-from tests.rigs.engines import HARNESSES, EngineHarness
+from tests.support import pods
+from tests.support.commands import HostClock
+from tests.support.engines import HARNESSES, EngineHarness
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 

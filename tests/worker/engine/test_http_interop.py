@@ -22,9 +22,9 @@ from fencepost.worker.engine.remote_response import EngineResponse, parse_status
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import build_request
 from fencepost.worker.protocol.targets import extensions_of
-from tests.rigs.clock import VirtualClock, simulate
-from tests.rigs.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
-from tests.rigs.remote_engines import remote_claim, remote_engine
+from tests.support.clock import VirtualClock, simulate
+from tests.support.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
+from tests.support.remote_engines import remote_claim, remote_engine
 
 METHODS = pytest.mark.parametrize("method", ["GET", "POST", "PUT", "PATCH", "DELETE"])
 

@@ -17,8 +17,8 @@ from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.errors import Unfit
 from fencepost.worker.outcome import Outcome
-from tests.rigs import commands
-from tests.rigs.tasks import submit, until
+from tests.support import commands
+from tests.support.tasks import submit, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers", "application")]
 

@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.masking import Masker, mask_text
 from fencepost.worker.protocol import SecretName
-from tests.rigs.commands import output, shell
-from tests.rigs.receiver import delivery_claim, receiver, run_delivery, submit_delivery, webhook_engine, write_secret
-from tests.rigs.remote_engines import TOKEN, remote_claim, remote_engine
+from tests.support.commands import output, shell
+from tests.support.receiver import delivery_claim, receiver, run_delivery, submit_delivery, webhook_engine, write_secret
+from tests.support.remote_engines import TOKEN, remote_claim, remote_engine
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from fencepost.worker.engine.base import OutcomeUnknown, WorkRef
 from fencepost.worker.engine.command import CommandWork
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.outcome import Outcome
-from tests.rigs.commands import (
+from tests.support.commands import (
     engine,
     fifo,
     is_alive,
@@ -29,7 +29,7 @@ from tests.rigs.commands import (
     start,
     wait_until_up,
 )
-from tests.rigs.processes import wait_for
+from tests.support.processes import wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
@@ -239,7 +239,7 @@ LAUNCHER = """
 import asyncio, os, signal, sys, time
 from pathlib import Path
 sys.path.insert(0, sys.argv[2])
-from tests.rigs.commands import start
+from tests.support.commands import start
 async def main():
     folder = Path(sys.argv[1])
     script = 'read go; echo "$(head -c 300000 /dev/zero | tr "\\\\0" x)"; echo done > ' + str(folder / "done")
@@ -270,7 +270,7 @@ GONE = """
 import asyncio, os, signal, sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[2])
-from tests.rigs.commands import start
+from tests.support.commands import start
 async def main():
     await start(Path(sys.argv[1]), "sh", "-c", sys.argv[3])
     os.kill(os.getpid(), signal.SIGKILL)

@@ -17,10 +17,10 @@ from fencepost.worker.engine.proxy import host_matches
 from fencepost.worker.engine.remote import RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook import WebhookEngine
-from tests.rigs.commands import HostClock
-from tests.rigs.processes import Cluster, running_cluster
-from tests.rigs.receiver import LOOPBACK, Receiver, delivery_claim, run_delivery, write_secret
-from tests.rigs.remote_engines import remote_claim
+from tests.support.commands import HostClock
+from tests.support.processes import Cluster, running_cluster
+from tests.support.receiver import LOOPBACK, Receiver, delivery_claim, run_delivery, write_secret
+from tests.support.remote_engines import remote_claim
 
 WORKER = """name = "w"
 pools = ["default"]

@@ -15,10 +15,10 @@ from fencepost.worker.engine.remote_response import Job
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim
-from tests.rigs.clock import VirtualClock, simulate
-from tests.rigs.commands import HostClock
-from tests.rigs.receiver import Received, receiver
-from tests.rigs.remote_engines import QUICK, TOKEN, remote_claim, remote_engine
+from tests.support.clock import VirtualClock, simulate
+from tests.support.commands import HostClock
+from tests.support.receiver import Received, receiver
+from tests.support.remote_engines import QUICK, TOKEN, remote_claim, remote_engine
 
 CUT = b""
 UNHEARD_OF = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"

@@ -8,7 +8,7 @@ import pytest
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import MAX_SECRET_BYTES, SecretFiles
 from fencepost.worker.protocol import SecretName
-from tests.rigs.receiver import write_secret
+from tests.support.receiver import write_secret
 
 
 def test_a_literal_resolves_to_itself_and_a_secret_name_to_its_file(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.engine.base import Refused
-from tests.rigs.commands import HOST_ENV, engine, output, run_to_completion, shell
+from tests.support.commands import HOST_ENV, engine, output, run_to_completion, shell
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
@@ -67,7 +67,7 @@ async def test_crlf_is_not_blamed_where_it_is_harmless(folder):
 WITHOUT_SYSCALL = """
 import asyncio, ctypes, struct, sys
 from pathlib import Path
-from tests.rigs.commands import cleanup_stack, engine, submit
+from tests.support.commands import cleanup_stack, engine, submit
 
 # seccomp(2): load the system call's number, fail one with an errno, and allow the rest.
 rules = [(0x20, 0, 0, 0), (0x15, 0, 1, int(sys.argv[2])), (6, 0, 0, 0x50000 | int(sys.argv[3])), (6, 0, 0, 0x7FFF0000)]

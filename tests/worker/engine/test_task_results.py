@@ -19,7 +19,7 @@ from fencepost.worker import task as registry
 from fencepost.worker.engine import task_result
 from fencepost.worker.engine.task_hooks import call_blocking
 from fencepost.worker.protocol import MAX_TAIL_BYTES
-from tests.rigs.tasks import outcome_of
+from tests.support.tasks import outcome_of
 
 RUN = Run(id="r1", instant=datetime(2026, 1, 1, tzinfo=UTC), idempotency_key="k", fencing_token=1)
 

@@ -14,7 +14,7 @@ import pytest
 
 from fencepost.worker.engine.signature import BadArguments, signatures
 from fencepost.worker.protocol.task_form import Parameter
-from tests.rigs.tasks import outcome_of, start, until
+from tests.support.tasks import outcome_of, start, until
 
 
 class Report(pydantic.BaseModel, strict=True):

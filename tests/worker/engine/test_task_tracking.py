@@ -20,7 +20,7 @@ from structlog.testing import capture_logs
 
 from fencepost import detached
 from fencepost.worker.engine import loop_watchdog, tasks
-from tests.rigs.tasks import outcome_of, start, until
+from tests.support.tasks import outcome_of, start, until
 
 
 class Job:

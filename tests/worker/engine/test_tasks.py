@@ -22,9 +22,9 @@ from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import MAX_TAIL_BYTES, TaskTarget
 from fencepost.worker.protocol.task_form import Parameter
 from fencepost.worker.task import Run, registered, task
-from tests.rigs.commands import HostClock
-from tests.rigs.ledger import BINDING
-from tests.rigs.worker import claim
+from tests.support.commands import HostClock
+from tests.support.ledger import BINDING
+from tests.support.worker import claim
 
 
 @asynccontextmanager

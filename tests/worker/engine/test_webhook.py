@@ -13,7 +13,7 @@ from standardwebhooks import Webhook
 from fencepost.worker.capability import MINT, CapabilityMisuse, LaunchCapability
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.protocol import MAX_TAIL_BYTES, SecretName
-from tests.rigs.receiver import (
+from tests.support.receiver import (
     OK,
     Receiver,
     delivery_claim,

@@ -7,7 +7,7 @@ from structlog.testing import capture_logs
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.ledger import Ledger
-from tests.rigs.ledger import FrozenClock
+from tests.support.ledger import FrozenClock
 
 RANDOM = Random(7)
 

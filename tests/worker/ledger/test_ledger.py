@@ -27,7 +27,7 @@ from fencepost.worker.ledger.row import (
 )
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Binding
-from tests.rigs.ledger import BINDING, FrozenClock, open_ledger
+from tests.support.ledger import BINDING, FrozenClock, open_ledger
 
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 

@@ -11,9 +11,9 @@ from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Lineage, LineageRelation, compare_lineages
 from fencepost.worker.ledger.row import Consume, Denied, Reserve, RowState
 from fencepost.worker.protocol import Finish, Permits, Poll, PollReply, Reports
-from tests.rigs.clock import VirtualLoop
-from tests.rigs.ledger import BINDING, open_ledger
-from tests.rigs.worker import World
+from tests.support.clock import VirtualLoop
+from tests.support.ledger import BINDING, open_ledger
+from tests.support.worker import World
 
 RUN: Key = ("r1", 1)
 

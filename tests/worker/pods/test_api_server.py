@@ -14,9 +14,9 @@ from fencepost.worker.engine.pods.evidence import is_running
 from fencepost.worker.engine.pods.settings import KubernetesSettings
 from fencepost.worker.engine.pods.status_text import describe
 from fencepost.worker.protocol import PodTarget
-from tests.rigs import kube_api
-from tests.rigs.commands import HostClock
-from tests.rigs.pods import KEY, MARKS, FaultProxy, PodNamespace, ref_of, script, submit, until
+from tests.support import kube_api
+from tests.support.commands import HostClock
+from tests.support.pods import KEY, MARKS, FaultProxy, PodNamespace, ref_of, script, submit, until
 
 pytestmark = MARKS
 WAIT = "while [ ! -e end ]; do sleep 0.1; done"

@@ -6,8 +6,8 @@ from collections import Counter
 
 import pytest
 
-from tests.rigs.pods import MARKS, FaultProxy, PodNamespace, one_run, pod_cluster
-from tests.rigs.processes import HANG_S, running_cluster, wait_for
+from tests.support.pods import MARKS, FaultProxy, PodNamespace, one_run, pod_cluster
+from tests.support.processes import HANG_S, running_cluster, wait_for
 
 pytestmark = MARKS
 FAULTS = ("worker", "owner", "api", "worker", "api", "owner", "worker")

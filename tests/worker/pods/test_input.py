@@ -12,8 +12,8 @@ from fencepost.process.pod_engine import check_kubernetes_client
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.engine.pods.settings import KubernetesSettings
-from tests.rigs.commands import HostClock
-from tests.rigs.pods import MARKS
+from tests.support.commands import HostClock
+from tests.support.pods import MARKS
 
 SPEC = 'spec.containers = [{ name = "a", image = "a" }]\n'
 ALLOW = 'allow = [{ namespace = "*", kubernetes_namespace = "jobs", service_accounts = ["default"] }]\n'

@@ -20,9 +20,9 @@ from fencepost.worker.engine.pods.settings import AllowRule, choose_identity
 from fencepost.worker.ledger.row import LedgerRow, RowState
 from fencepost.worker.protocol import Answer, PodTarget
 from fencepost.worker.timing import Timing
-from tests.rigs.pods import KEY, pod_claim, ref_of, script, submit
-from tests.rigs.rows import attempt
-from tests.rigs.worker import FakeWork
+from tests.support.pods import KEY, pod_claim, ref_of, script, submit
+from tests.support.rows import attempt
+from tests.support.worker import FakeWork
 
 TARGET = script("true")
 DELETED = {"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0}

@@ -34,7 +34,7 @@ from tests.explore.raft_faults.network import End, Network
 from tests.explore.raft_faults.power import write_out
 from tests.explore.raft_faults.recording import Sent
 from tests.explore.raft_faults.world import Killed, Process, World
-from tests.rigs.state_machine import appended
+from tests.support.state_machine import appended
 
 LOST: Final = "an acknowledged command is lost"
 TWICE: Final = "a command is applied twice"

@@ -13,7 +13,7 @@ from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
-from tests.rigs.state_machine import AppendMachine
+from tests.support.state_machine import AppendMachine
 
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"

@@ -16,7 +16,7 @@ from tests.explore.raft_faults.hazards.rig import (
     UNKNOWN,
     ScriptedCluster,
 )
-from tests.rigs.state_machine import appended
+from tests.support.state_machine import appended
 
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"

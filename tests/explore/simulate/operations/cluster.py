@@ -20,9 +20,9 @@ from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol import Accept, PollReply
 from tests.explore.simulate.operations.timetable import START_S
-from tests.rigs.clock import VirtualClock
-from tests.rigs.fake_node import FakeLog, FakeNode
-from tests.rigs.runner import URLS, FakeWorker
+from tests.support.clock import VirtualClock
+from tests.support.fake_node import FakeLog, FakeNode
+from tests.support.runner import URLS, FakeWorker
 
 # Idle ticks dominate the cost of an hour of virtual time, so they are rare; see `pulse_in`.
 TIMING = Timing(pulse_s=300, stalled_s=3000, poll_s=600, contact_s=3000, sweep_s=240, claim_s=5)

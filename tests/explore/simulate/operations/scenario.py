@@ -12,7 +12,7 @@ from tests.explore.simulate.loop import Loop, Task
 from tests.explore.simulate.operations.cluster import TIMING, Cluster, Worker
 from tests.explore.simulate.operations.oracle import Oracle
 from tests.explore.simulate.operations.timetable import OFFSETS_S, START_S, TRIGGER_KEYS, ZONE, seconds, timestamp
-from tests.rigs.zones import zone_with
+from tests.support.zones import zone_with
 
 NAMESPACE = "demo"
 STATEMENT = {"attester": "recovery", "statement": "the work has stopped", "evidence": "checked the host"}

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.imported import run_import
+from tests.support.imported import run_import
 
 WORK = "(sleep 0.2; echo done >> {})"
 

@@ -8,7 +8,7 @@ import pytest
 from fencepost.main import main
 from fencepost.schedules.importing.files import is_system_crontab, read_source
 from fencepost.schedules.importing.job import Defaults
-from tests.rigs.imported import run_import, runs
+from tests.support.imported import run_import, runs
 
 CRONTAB = r"""
 # the usual

@@ -10,8 +10,8 @@ import pytest
 
 from fencepost.models.common import Overlap
 from fencepost.models.definitions import CatchUpBody, RetryBody
-from tests.rigs.imported import Imported, run_import, runs
-from tests.rigs.scripted_voter import ScriptedVoter, responds_json
+from tests.support.imported import Imported, run_import, runs
+from tests.support.scripted_voter import ScriptedVoter, responds_json
 
 
 def job(folder: Path, *, executor: str = "shell", config: dict[str, str] | None = None, **more: Any) -> Imported:

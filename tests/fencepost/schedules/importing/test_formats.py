@@ -15,10 +15,10 @@ from fencepost.schedules.importing import host
 from fencepost.schedules.importing.files import read_source
 from fencepost.schedules.importing.job import Defaults
 from fencepost.schedules.schedule_file import load_schedules
-from tests.rigs.imported import run_import
-from tests.rigs.live_management import change, live_cluster
-from tests.rigs.management import decoded
-from tests.rigs.processes import ENVIRON, FENCEPOST
+from tests.support.imported import run_import
+from tests.support.live_management import change, live_cluster
+from tests.support.management import decoded
+from tests.support.processes import ENVIRON, FENCEPOST
 
 CRONTAB = "# m h dom mon dow\n*/5 * * * * /usr/bin/sync --quiet\n"
 UNITS = "# /etc/systemd/system/sync.timer\n[Timer]\nOnCalendar=*:0/5\n\n# /etc/systemd/system/sync.service\n[Service]\nExecStart=/usr/bin/sync --quiet\n"

@@ -9,7 +9,7 @@ import pytest
 from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody, RetryBody
 from fencepost.worker.protocol import SecretName
-from tests.rigs.imported import Imported, run_import, runs
+from tests.support.imported import Imported, run_import, runs
 
 # In the form of `kubectl get cronjobs -A -o yaml`.
 LIST = """\

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from fencepost.errors import InputError
 from fencepost.schedules.importing import dkron, documents
 from fencepost.schedules.importing.job import Defaults
-from tests.rigs.imported import run_import
-from tests.rigs.processes import ENVIRON, FENCEPOST
+from tests.support.imported import run_import
+from tests.support.processes import ENVIRON, FENCEPOST
 
 TIMER = "[Timer]\nOnCalendar=daily\n[Service]\n"
 CRONJOB = """\

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.rigs.imported import run_import
+from tests.support.imported import run_import
 
 TEMPLATES = {
     "variable": "0 1 * * * /bin/dump {{ database }}",

@@ -7,7 +7,7 @@ from fencepost.main import main
 from fencepost.schedules.importing.encoding import decode
 from fencepost.schedules.importing.job import Defaults
 from fencepost.worker.protocol.targets import PodTarget
-from tests.rigs.imported import run_import
+from tests.support.imported import run_import
 
 PODS = Defaults(pods=True, namespace="ops")
 CRONJOB = """\

@@ -9,7 +9,7 @@ from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody
 from fencepost.schedules.importing.files import read_source
 from fencepost.schedules.importing.job import Defaults
-from tests.rigs.imported import Imported, run_import, runs
+from tests.support.imported import Imported, run_import, runs
 
 SERVICE = "[Service]\nType=oneshot\nExecStart=/usr/bin/true\n"
 

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from fencepost.schedules.importing.files import read_source
-from tests.rigs.imported import NOW, run_import, runs
+from tests.support.imported import NOW, run_import, runs
 
 pytestmark = pytest.mark.host
 

@@ -1,0 +1,45 @@
+"""The files under `deploy/container` say what the program understands, and agree with each other."""
+
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+
+from fencepost.cli.commands import parser
+from tests.support.containers import FOLDER, services
+
+SERVICES = services()
+PARTS = {name: service for name, service in SERVICES.items() if name != "init"}
+
+
+@pytest.mark.parametrize("name", PARTS)
+def test_each_service_has_a_valid_command_and_its_own_volume(name: str) -> None:
+    arguments = parser().parse_words(PARTS[name]["command"])
+    assert arguments.command == ("worker" if name.startswith("worker") else "runner")
+    assert PARTS[name]["volumes"] == [f"{name}:{Path(arguments.config).parent}"]
+
+
+def test_a_containerized_worker_does_not_use_hand_over() -> None:
+    assert not parser().parse_words(PARTS["worker1"]["command"]).hand_over, "its commands end with the container"
+
+
+def test_stop_grace_periods_match_the_systemd_units() -> None:
+    unit = (FOLDER.parent / "systemd" / "fencepost-worker.service").read_text()
+    (needed,) = re.findall(r"^TimeoutStopSec=(\d+)$", unit, re.MULTILINE)
+    assert {service["stop_grace_period"] for service in PARTS.values()} == {f"{needed}s"}
+
+
+def test_commands_in_the_guide_and_init_script_parse() -> None:
+    (script,) = SERVICES["init"]["command"]
+    typed = re.findall(
+        r"^\$ (.*)$", (FOLDER.parents[1] / "docs" / "how-to" / "containers.md").read_text(), re.MULTILINE
+    )
+    lines = [*script.splitlines(), *typed]
+    found = [words for line in lines for words in re.findall(r"(?:^| )fencepost ([a-z][^|<>]*)", line)]
+    commands = [parser().parse_words(shlex.split(words)).command for words in found]
+    assert {"init", "status", "apply"} <= set(commands)
+
+
+def test_only_voters_keep_standard_input_open():
+    assert [name for name, service in SERVICES.items() if service.get("stdin_open")] == ["node1", "node2", "node3"]

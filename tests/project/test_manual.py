@@ -1,0 +1,73 @@
+"""Check the manual's commands, variables and states against the product."""
+
+import re
+import shlex
+import subprocess
+import tomllib
+
+import pytest
+
+from fencepost.cli.commands import parser
+from fencepost.runner.checkpoint.records import AttemptState, RunState
+from fencepost.worker.engine.command import INHERITED_VARIABLES
+from tests.support.one_machine import dev
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for
+
+DOCS = ROOT / "docs"
+GUIDES = "\n".join(
+    page.read_text() for page in [ROOT / "README.md", *DOCS.glob("tutorial/*.md"), *DOCS.glob("how-to/*.md")]
+)
+
+
+def commands(text):
+    """Return the arguments of each `$ fencepost` example, up to the first shell operator."""
+    return [shlex.split(line, comments=True) for line in re.findall(r"(?m)^\$ fencepost ([^|&<>\n]+)", text)]
+
+
+def test_example_commands_parse():
+    examples, cli = commands(GUIDES.replace("$CLUSTER_ID", "7a6e2f3c-0000-4000-8000-000000000001")), parser()
+    assert examples
+    for arguments in examples:
+        assert cli.parse_words(arguments).command.split()[0] == arguments[0]
+
+
+def test_install_commands_use_the_current_version():
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    assert set(re.findall(r"fencepost[-_](\d[\d.]+)-", GUIDES)) == {version}
+
+
+def test_every_environment_variable_is_documented():
+    page = (DOCS / "reference" / "environment-variables.md").read_text()
+    source = "".join(
+        path.read_text() for top in ("fencepost", "runner", "worker") for path in (ROOT / top).rglob("*.py")
+    )
+    django_settings = {"FENCEPOST_TASK_MODULES"}
+    assert set(re.findall(r"`(FENCEPOST_\w+)`", page)) == set(re.findall(r"FENCEPOST_\w+", source)) - django_settings
+    assert f"only `{'`, `'.join(INHERITED_VARIABLES[:-1])}` and `{INHERITED_VARIABLES[-1]}`" in page
+
+
+@pytest.mark.parametrize(("heading", "states"), [("a run", RunState), ("an attempt", AttemptState)])
+def test_every_state_is_documented(heading, states):
+    page = (DOCS / "reference" / "run-states.md").read_text()
+    section = page.partition(f"## States of {heading}\n")[2].partition("\n## ")[0]
+    _, *cells = re.findall(r"(?m)^\| (.*?) \|", section)
+    assert set(", ".join(cells).split(", ")) == {state.value for state in states}
+
+
+@pytest.mark.processes
+def test_the_quickstart_works(tmp_path):
+    page = (DOCS / "tutorial" / "quickstart.md").read_text()
+    (schedule,) = re.findall(r"(?s)```toml\n(.*?)```", page)
+    (tmp_path / "schedules.toml").write_text(
+        re.sub(r'every = ".*"', 'every = "1h"', schedule)
+    )  # so that `logs` finds the triggered run
+    start, *steps = commands(page)
+    assert start == ["dev", "schedules.toml"]
+    with dev(tmp_path) as (_, log):
+        wait_for("the schedule", lambda: "demo/hello created" in log.read_text())
+        output = {
+            step[0]: subprocess.check_output([*FENCEPOST, *step], cwd=tmp_path, env=ENVIRON, text=True)
+            for step in steps
+        }
+    assert "hello at 20" in output["trigger"]
+    assert "Succeeded" in output["runs"]
