@@ -25,8 +25,9 @@ from fencepost.runner.calendar import (
     timing_of,
 )
 from fencepost.runner.calendar.zone_cutover import updated_offsets
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
-from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION, OCCURRENCE_RULES, SINCE
+from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.schedule_spec import AnyOf, Every, max_lateness_ms
 from fencepost.worker.protocol import WebhookTarget
@@ -129,7 +130,7 @@ def is_current(fire_time: NextFireTime, row: Schedule) -> bool:
 def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int, version: int) -> dict[str, PinZone]:
     """Return, by schedule ID, the updates of pinned UTC offsets that must commit before the schedule is planned."""
     pins: dict[str, PinZone] = {}
-    for row in schedules if version >= SINCE[PinZone] else ():
+    for row in schedules if Feature.PINNED_OFFSETS.is_in(version) else ():
         restored_ms = head.restored_ms or 0
         lost_ms = (row.watermark_ms, restored_ms) if row.watermark_ms < restored_ms else None
         try:
@@ -210,7 +211,7 @@ def split_deferred(
     if count >= len(op.due):
         return (op,)
     is_common = row.spec.overlap in _SKIPPING and row.slot_run_id is None and not op.missed
-    if is_common and version >= SINCE[Materialise, "deferred"]:
+    if is_common and Feature.DEFERRED_PLANS.is_in(version):
         return (replace(op, deferred=len(op.due) - count),)
     if row.spec.overlap == "cancel_previous":
         count = len(op.due) - 1  # the newest supersedes all others
@@ -256,7 +257,7 @@ def plan_before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tu
         return plan_catch_up(row, now_ms, edit_cutoffs(head, now_ms))
     is_counted = row.spec.max_runs is not None and not row.reached_max_runs and row.deleted_ms is None
     restored_ms = 0 if isinstance(row.spec.target, WebhookTarget) else head.restored_ms or 0
-    if version < OCCURRENCE_RULES or not is_counted or restored_ms <= row.watermark_ms:
+    if not Feature.RESTORE_COUNTS_RUNS.is_in(version) or not is_counted or restored_ms <= row.watermark_ms:
         return [], True
     planned, reached = _consecutive_plans(row, restored_ms, MAX_CHAINED, restore_cutoffs(head))
     return [each.op for each in planned], reached

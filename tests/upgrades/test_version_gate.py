@@ -66,8 +66,8 @@ def table_violations(released, current):
 def test_everything_new_in_a_command_is_gated(release):
     gated = {
         key.__name__ if isinstance(key, type) else f"{key[0].__name__}.{key[1]}"
-        for key, version in SINCE.items()
-        if FORMATS[release]["version"] < version <= ops.VERSION
+        for key, feature in SINCE.items()
+        if FORMATS[release]["version"] < feature.since <= ops.VERSION
     }
     assert list(command_violations(FORMATS[release]["structs"], describe_structs(ops.Command), gated)) == []
 

@@ -7,8 +7,8 @@ from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, FenceOp
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Head, Run
 from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import attempt_commands as commands
@@ -99,7 +99,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     if endpoint is not None:
         commit.cache.put_endpoint(endpoint_states.after_claim(endpoint, commit.now_ms))
         run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))
-    fact = None if commit.version >= STORED_FACTS else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
+    fact = None if commit.has(Feature.STORED_FACTS) else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
     write_transition(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
     return OpResult("claimed")
 
@@ -135,7 +135,7 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
         return OpResult("granted", token=decision.token, again=True)
     assert admitted is not None
     commit.head = replace(commit.head, token_counter=counter)
-    fact = None if commit.version >= STORED_FACTS else Fact("permitted", token=decision.token)  # see `SELECT_EVENTS`
+    fact = None if commit.has(Feature.STORED_FACTS) else Fact("permitted", token=decision.token)  # see `SELECT_EVENTS`
     put_attempt(commit, attempt, admitted, Cause(op.worker, "admit", fact=fact))  # the run stays Active
     return OpResult("granted", token=decision.token)
 

@@ -5,9 +5,9 @@ from typing import Final
 
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import AttestIncarnationOp, AttestOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import attempt_commands as commands
@@ -80,7 +80,7 @@ def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object
 
     The result is empty if none were skipped, and under cluster version 1.
     """
-    if commit.version < OCCURRENCE_RULES:
+    if not commit.has(Feature.ATTESTATION_LISTS_SKIPS):
         return {}
     oldest = {run.schedule_id: run for run in sorted(runs, key=lambda run: run.run_id, reverse=True)}
     skipped = []

@@ -7,9 +7,9 @@ import msgspec
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications, quota
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, DeleteEndpoint, EnableEndpoint
-from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.tables import queries
@@ -122,7 +122,7 @@ def record_delivery_result(commit: Commit, run: Run, attempt: Attempt) -> None:
     if after == before:
         return
     commit.cache.put_endpoint(after)
-    state_of = endpoint_states.health_of if commit.version >= ENDPOINT_ALERTS else endpoint_states.breaker_state
+    state_of = endpoint_states.health_of if commit.has(Feature.ENDPOINT_ALERTS) else endpoint_states.breaker_state
     from_state, to_state = state_of(before), state_of(after)
     if from_state != to_state:
         reason = "failed" if attempt.state is AttemptState.FAILED else "delivered"

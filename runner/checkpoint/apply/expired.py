@@ -16,6 +16,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS, key_time_ms
 from fencepost.runner.checkpoint.apply.limits import MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.run import TERMINAL as FINISHED
@@ -25,8 +26,6 @@ from fencepost.runner.schedule_spec import OnNews
 
 MAX_PASSED_OVER: Final = 1_000
 """How many unexpired runs one scan passes over. More than this, as after a backfill, delays pruning."""
-NOTIFICATIONS_EXPIRE: Final = 2
-"""The cluster version from which notification runs are pruned."""
 
 _SETTLED: Final = ", ".join(f"'{state.value}'" for state in TERMINAL)
 _ATTEMPTS: Final = (
@@ -110,7 +109,7 @@ def expired_history(
     cutoff_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
     planned, budget = _take_within_budget(_expired_scheduled(db, schedule, before_ms, cutoff_ms), max(limit, 0))
     manual, budget = _take_within_budget(_expired_manual(db, schedule, cutoff_ms, now_ms), budget)
-    if version >= NOTIFICATIONS_EXPIRE and isinstance(schedule.spec.trigger, OnNews):
+    if Feature.NOTIFICATIONS_EXPIRE.is_in(version) and isinstance(schedule.spec.trigger, OnNews):
         notifications, budget = _take_within_budget(_expired_notifications(db, schedule, cutoff_ms), budget)
         manual += notifications
     until_ms = max(cutoff_ms, planned[-1].at_ms) if planned else cutoff_ms

@@ -18,9 +18,9 @@ from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notification_run
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Overdue
-from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS, STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
@@ -153,7 +153,7 @@ def on_endpoint_state_changed(commit: Commit, endpoint: Endpoint) -> None:
     """Emit an event and notify rules that an endpoint is off or, from cluster version 2, failing or recovered."""
     event = NotificationEvent("endpoint_off", endpoint.namespace, endpoint.name, commit.now_ms)
     if not endpoint.off:
-        if commit.version < ENDPOINT_ALERTS:
+        if not commit.has(Feature.ENDPOINT_ALERTS):
             return
         kind = "endpoint_recovered" if health_of(endpoint) == "well" else "endpoint_failing"
         event = replace(event, kind=kind, run_id=endpoint.failed_run, http_status=endpoint.http_status)
@@ -164,7 +164,7 @@ def on_endpoint_state_changed(commit: Commit, endpoint: Endpoint) -> None:
 def queue_test_notification(commit: Commit, rule: Schedule) -> str:
     """Queue a test notification and return its run id. Real events never join it, because readers would ignore them."""
     event = NotificationEvent("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
-    if commit.version >= STORED_FACTS:
+    if commit.has(Feature.STORED_FACTS):
         run = _new_notification(commit, rule, event, commit.now_ms, TEST_SUFFIX)
     else:
         assert isinstance(rule.spec.trigger, OnNews)
@@ -183,7 +183,7 @@ def target_for_claim(commit: Commit, run: Run, op: ClaimOp) -> Target | OpResult
     draft = draft_of(commit.tables, run) if run.is_notification else None
     if draft is None:
         return None
-    rendered = op.notification if commit.version >= STORED_FACTS else _render_v1(draft)
+    rendered = op.notification if commit.has(Feature.STORED_FACTS) else _render_v1(draft)
     if rendered is UNSET or rendered.count != draft.count:
         return OpResult("denied", "stale_plan")
     return _target_with_text(commit, run, rendered)

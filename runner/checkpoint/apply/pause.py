@@ -7,9 +7,9 @@ from msgspec import UNSET
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, SetEnabled
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -70,7 +70,7 @@ def end_pause(commit: Commit, op: EndPause) -> OpResult:
 def _store_enabled(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | None, *, enabled: bool) -> None:
     """Store the enabled flag and pause times, reset the expect deadline and advance the watermark to `from_ms`."""
     paused_ms = None
-    if not enabled and commit.version >= OCCURRENCE_RULES:
+    if not enabled and commit.has(Feature.COVERAGE):
         paused_ms = commit.now_ms if schedule.enabled else schedule.paused_ms
     expected = notifications.expect_deadline(schedule.spec, commit.now_ms, enabled=enabled)
     planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms)

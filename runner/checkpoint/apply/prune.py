@@ -7,9 +7,9 @@ from typing import Final
 import msgspec
 
 from fencepost.runner.checkpoint.apply.expired import ExpiredHistory, ExpiredRun, expired_history, is_tombstone_expired
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.tables import events, payloads, rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -94,7 +94,7 @@ def _advance_pruned_before(commit: Commit, schedule: Schedule, expired: ExpiredH
     This also deducts the pruned runs from `kept_runs`, and clears `tail_skip_ms` if that range was pruned.
     """
     runs_after = isinstance(schedule.spec.trigger, After)
-    is_planned = (schedule.enabled or commit.version >= OCCURRENCE_RULES) and not runs_after
+    is_planned = (schedule.enabled or commit.has(Feature.PRUNE_STOPS_AT_WATERMARK)) and not runs_after
     reached_ms = min(expired.until_ms, schedule.watermark_ms) if is_planned else expired.until_ms
     before = schedule.pruned_before_ms
     pruned_before_ms = reached_ms if before is None else max(before, reached_ms)

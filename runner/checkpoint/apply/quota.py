@@ -12,8 +12,9 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Endpoint, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
@@ -46,7 +47,7 @@ def endpoint_usage_delta(spec: EndpointSpec, stored: Endpoint | None) -> UsageDe
     return UsageDelta(spec.namespace, int(stored is None), _encoded_size(spec.spec) - before)
 
 
-def check_quota(db: sqlite3.Connection, deltas: Iterable[UsageDelta], version: int = STORED_FACTS) -> OpResult | None:
+def check_quota(db: sqlite3.Connection, deltas: Iterable[UsageDelta], version: int = VERSION) -> OpResult | None:
     """Return a refusal if the deltas take a namespace over `MAX_DEFINITIONS` or `MAX_DEFINITION_BYTES`, else None.
 
     A change that adds no usage always passes.
@@ -70,8 +71,8 @@ def _encoded_size(spec: Struct) -> int:
 
 
 def _quota_exceeded(version: int, namespace: str, unit: str, used: int, limit: int, added: int) -> OpResult:
-    """Build the NAMESPACE_FULL refusal, with the usage as fields, or as text before version STORED_FACTS."""
-    if version < STORED_FACTS:
+    """Build the NAMESPACE_FULL refusal, with the usage as fields, or as text without STORED_FACTS."""
+    if not Feature.STORED_FACTS.is_in(version):
         usage_text = legacy_text.quota_usage(namespace, unit, used, limit, added)
         return OpResult("refused", NAMESPACE_FULL, detail={"holds": usage_text})
     usage = {"namespace": namespace, "unit": unit, "used": used, "limit": limit, "added": added}

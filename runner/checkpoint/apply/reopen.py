@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail
@@ -35,8 +35,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     attempts = history.attempts
     alive = [attempt for attempt in attempts if attempt.last_word == ALIVE]
     succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
-    has_occurrence_rules = commit.version >= OCCURRENCE_RULES
-    is_stale = has_occurrence_rules and predates_restore(commit.head, run)
+    is_stale = commit.has(Feature.RERUN_CHECKS_RESTORE) and predates_restore(commit.head, run)
     violations = {
         "is_delivery": run.endpoint is not None,
         "uncertain": run.state in {RunState.UNKNOWN, RunState.CANCELLING},
@@ -53,7 +52,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         return OpResult("refused", reason, detail=detail | liveness)
     fact = Fact("rerun", "restored" if is_stale else None, despite=op.despite)
     closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else MAX_TIMESTAMP_MS
-    reopen = run_states.Reopen(closes_ms, skipped=has_occurrence_rules)
+    reopen = run_states.Reopen(closes_ms, skipped=commit.has(Feature.RERUN_SKIPPED))
     return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
 
 

@@ -8,8 +8,8 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import endpoints
 from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp, ResumeOp
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import run as run_states
@@ -127,7 +127,7 @@ def _store_reported(
     after, status = run_states.step(history, run_states.Settle(reported), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
     is_delivery = run.endpoint is not None
-    honours_retry_after = is_delivery or commit.version > FIRST_VERSION  # version 1 ignores it for remote jobs
+    honours_retry_after = is_delivery or commit.has(Feature.REMOTE_RETRY_AFTER)  # version 1 ignores it for remote jobs
     retry_after_ms = report.retry_after_ms if isinstance(report, Finish) and honours_retry_after else None
     write_transition(commit, run, history, after, cause, min_retry_delay_ms=retry_after_ms or 0)
     if is_delivery and isinstance(report, Finish):

@@ -16,8 +16,8 @@ from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_lost_runs_downstream
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation, SetFrozen
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
@@ -82,7 +82,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         run, history = found
         schedule = commit.cache.schedule(run.schedule_id)
         assert schedule is not None, "a schedule's row outlives its runs"
-        if commit.version >= OCCURRENCE_RULES and run.scheduled_for_ms is not None:
+        if commit.has(Feature.RESTORE_COUNTS_RUNS) and run.scheduled_for_ms is not None:
             count_lost_runs_downstream(commit, schedule, 1)
         if is_job(run.schedule) and run.state is RunState.PENDING:
             history = replace(history, releases=True)

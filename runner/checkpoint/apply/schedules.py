@@ -18,9 +18,9 @@ from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_wai
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries
@@ -91,7 +91,7 @@ def delete(commit: Commit, op: Delete) -> OpResult:
         spec = _encoder.encode(bare)
         written = (spec, NO_DIGEST, commit.now_ms, commit.revision, commit.revision, schedule_id)
         commit.db.execute(_TOMBSTONE, written)
-        if commit.version >= OCCURRENCE_RULES:
+        if commit.has(Feature.ONE_SHOT_RUNS_ONCE):
             commit.db.execute(_KEEP_DIGEST, (schedule.digest, schedule_id))
         payloads.delete_unused(commit.db, schedule.digest)
         commit.mark_changed(f"schedule:{schedule_id}")
@@ -233,7 +233,7 @@ def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResul
             return _refused(reason, schedule="/".join(name), **identity)
         if endpoints.names_unknown_endpoint(commit, spec, endpoint_names):
             return _refused(endpoints.UNKNOWN_ENDPOINT, schedule="/".join(name))
-        if commit.version >= OCCURRENCE_RULES and not op.force:
+        if commit.has(Feature.ONE_SHOT_RUNS_ONCE) and not op.force:
             repeated = check_repeated_one_shot(commit.tables, commit.head, spec, edit.stored, bounded=op.bounded)
             if repeated is not None:
                 return repeated
@@ -382,7 +382,7 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
         db.execute(_INSERT_SCHEDULE, (*identity, *defined, *planned))
     else:
         db.execute(_UPDATE_SCHEDULE, (*defined, *planned, spec.schedule_id))
-    if commit.version >= OCCURRENCE_RULES:
+    if commit.has(Feature.COVERAGE):
         db.execute(_PUT_COVERAGE, (*occurrence.coverage_after(spec, stored, now_ms), spec.schedule_id))
     if is_global_rule(spec):
         db.execute("UPDATE schedules SET troubled_by = 'untold' WHERE troubled_by = 'failed'")

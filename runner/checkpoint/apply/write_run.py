@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
@@ -33,7 +33,8 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
         cancelled=run.cancelled,
         given_up=run.reason if run.state is _SKIPPED else run_states.MISSED_WINDOW if run.closed else None,
         retried_codes=retried_exit_codes(run),
-        strict_cancel=version > FIRST_VERSION and run.state is not RunState.CANCELLED,  # an upgrade changes no result
+        strict_cancel=Feature.STRICT_CANCEL.is_in(version)
+        and run.state is not RunState.CANCELLED,  # an upgrade changes no result
     )
 
 

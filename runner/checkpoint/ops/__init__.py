@@ -12,7 +12,7 @@ from msgspec import Struct
 from fencepost.cluster.errors import FailStop
 from fencepost.runner.checkpoint.ops import attempt_ops, credential_ops, job_ops, management_ops, schedule_ops
 
-VERSION: Final = 2
+VERSION: Final = 3
 """The highest cluster version that this release can apply."""
 
 

@@ -1,6 +1,6 @@
 """Operations on one-off jobs. A job is a hidden one-off schedule, named by `ids.job_name`."""
 
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -19,7 +19,6 @@ class SubmitJob(Struct, frozen=True, tag="submit_job"):
         bounded: the namespace's job quota applies.
     """
 
-    since: ClassVar[int] = 2
     operation: Operation
     spec: ScheduleSpec
     delay_ms: int | None
@@ -29,7 +28,6 @@ class SubmitJob(Struct, frozen=True, tag="submit_job"):
 class CancelJob(Struct, frozen=True, tag="cancel_job"):
     """Cancel a job before it is due, or cancel its run."""
 
-    since: ClassVar[int] = 2
     operation: Operation
     namespace: str
     name: str
@@ -38,14 +36,12 @@ class CancelJob(Struct, frozen=True, tag="cancel_job"):
 class StartJobs(Struct, frozen=True, tag="start_jobs"):
     """Create the runs of those listed jobs that are due and have none yet."""
 
-    since: ClassVar[int] = 2
     schedule_ids: tuple[str, ...]
 
 
 class PruneJobs(Struct, frozen=True, tag="prune_jobs"):
     """Examine up to `limit` jobs, and delete those whose retention ended by `before_ms`."""
 
-    since: ClassVar[int] = 2
     before_ms: int
     limit: int
 

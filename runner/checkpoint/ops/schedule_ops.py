@@ -1,6 +1,6 @@
 """Operations on schedules and their occurrences."""
 
-from typing import ClassVar, Final, Literal
+from typing import Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -47,7 +47,6 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
 class EndPause(Struct, frozen=True, tag="end_pause"):
     """Enable a schedule whose `disable --until` has expired; refused (`not_yet`) otherwise."""
 
-    since: ClassVar[int] = 2
     schedule_id: str
 
 
@@ -179,7 +178,6 @@ class PinZone(Struct, frozen=True, tag="pin_zone"):
         offsets: opaque to the state machine; see `calendar.pinned_zone`.
     """
 
-    since: ClassVar[int] = 2
     schedule_id: str
     schedule_revision: int
     after_ms: int

@@ -12,7 +12,7 @@ from msgspec.structs import asdict, replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, REPORTS, Attest, Command, Facts, Lose
 from fencepost.runner.ids import format_timestamp
@@ -41,7 +41,7 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
         if not same_ledger or report.incarnation != attempt.incarnation:
             # The ledger's id is never shown, because it authenticates reports.
             fact = replace(fact, worker=facts.worker, incarnation=report.incarnation, same_ledger=same_ledger)
-    if facts.version >= STORED_FACTS:
+    if Feature.STORED_FACTS.is_in(facts.version):
         fields = msgspec.to_builtins(fact)
         message = fields.pop("message", "")[:MAX_EVIDENCE_CHARS] or None
         line = _encoder.encode((now_ms, fields.pop("code"), message, fields)).decode()
@@ -116,7 +116,7 @@ def liveness_detail(
     version: int, owner_evidence: str | None, attempts: Sequence[Attempt], *, of_incarnation: bool = False
 ) -> dict[str, object]:
     """Return the fields of a `still_alive` refusal: the owner's evidence and each attempt's last "alive" report."""
-    if version < STORED_FACTS:
+    if not Feature.STORED_FACTS.is_in(version):
         return {"heard": legacy_text.still_alive_text(owner_evidence, attempts, of_incarnation=of_incarnation)}
     alive = []
     for attempt in attempts:

@@ -7,6 +7,7 @@ from typing import Final, Unpack
 
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import (
     Attempt,
     Endpoint,
@@ -363,7 +364,7 @@ class Cache:
 
     def add_event(self, event: Event, version: int) -> None:
         """Buffer an audit event for the next flush, compactly if it is routine and the cluster version allows."""
-        row = routine_events.encode(event) if version >= routine_events.SINCE_VERSION else None
+        row = routine_events.encode(event) if Feature.COMPACT_EVENTS.is_in(version) else None
         if row is None:
             self._changes.events.append(event)
         else:

@@ -11,9 +11,6 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Event
 
-SINCE_VERSION: Final = 2
-"""The cluster version from which routine events are stored compactly."""
-
 KINDS: Final[dict[tuple[str, str | None, str | None, str | None], int]] = {
     ("materialise", None, "Pending", None): 0,
     ("claim", None, "Claimed", "Active"): 1,

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
-from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.events import encode_fact
@@ -83,6 +83,10 @@ class Commit:
         """The connection for reads and for writes to uncached rows. Each access flushes, so do not keep the value."""
         return self.cache.tables()
 
+    def has(self, feature: Feature) -> bool:
+        """Return whether this command's cluster version has a behavior."""
+        return feature.is_in(self.version)
+
     def mark_changed(self, key: str) -> None:
         """Add a row's key to the current operation's `changed`."""
         self._changed[key] = None
@@ -121,7 +125,7 @@ class Commit:
             self.operation.because if self.operation is not None and self.operation.principal == cause.actor else None
         )
         why, observed, fact = cause.why, cause.evidence, None
-        if cause.fact is not None and self.version >= STORED_FACTS:
+        if cause.fact is not None and self.has(Feature.STORED_FACTS):
             message = cause.fact.message
             fact = encode_fact(replace(cause.fact, message=message[:MAX_EVIDENCE_CHARS]) if message else cause.fact)
         elif cause.fact is not None:

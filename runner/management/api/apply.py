@@ -17,10 +17,10 @@ from fencepost.runner.checkpoint.apply import dependencies, quota
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.schedules import ALREADY_RAN, check_repeated_one_shot
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, ScopeCheck
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
@@ -359,7 +359,7 @@ def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) ->
     # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     after_ms = head.now_ms - (max_lateness_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)
-    anchor_ms = first_watermark.planning_start(spec, row, head, OCCURRENCE_RULES).anchor_ms
+    anchor_ms = first_watermark.planning_start(spec, row, head, Feature.EDIT_KEEPS_PLANNING.since).anchor_ms
     try:
         check_timing(timing_of(spec, anchor_ms, head.now_ms), after_ms)
     except BadExpression as error:

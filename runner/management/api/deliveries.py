@@ -15,8 +15,8 @@ from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import deliveries, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
@@ -128,7 +128,10 @@ def check_redelivery(db: sqlite3.Connection, voter: Voter, principal: Principal,
     Later versions refuse a disabled endpoint in the state machine, which stores the refusal under the key.
     """
     require_visible_runs(db, voter, principal, op)
-    if voter.node.status().cluster_version < OCCURRENCE_RULES and queries.stored_result(db, op.operation.key) is None:
+    if (
+        not Feature.REDELIVERY_CHECKS_ENDPOINT.is_in(voter.node.status().cluster_version)
+        and queries.stored_result(db, op.operation.key) is None
+    ):
         for run_id in op.run_ids:
             if (run := queries.run(db, run_id)) is not None and run.endpoint is not None:
                 _require_enabled(queries.endpoint(db, run.namespace, run.endpoint))

@@ -1,5 +1,6 @@
 """While some voters run an earlier program, the owner speaks as that one does, and says what has to wait."""
 
+from types import SimpleNamespace
 from typing import Final
 
 import msgspec
@@ -26,7 +27,7 @@ class Later(Struct, frozen=True):
 @pytest.fixture(autouse=True)
 def _is_later(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make this the next version, which brought manual runs, named instants and a field."""
-    since = {Trigger: LATER, schedule_spec.At: LATER, (Later, "nice"): LATER}
+    since = dict.fromkeys((Trigger, schedule_spec.At, (Later, "nice")), SimpleNamespace(since=LATER))
     monkeypatch.setattr(ops, "VERSION", LATER)
     monkeypatch.setattr(versions, "SINCE", since)
 

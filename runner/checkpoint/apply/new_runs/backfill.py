@@ -17,9 +17,9 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, 
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Backlog, Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt_numbers import forced_backfill_base_number
 from fencepost.runner.checkpoint.states.occurrence import (
@@ -69,8 +69,8 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
     reason = NO_SUCH_SCHEDULE if schedule is None else _refusal_reason(commit, schedule, op)
     if schedule is None or reason is not None:
         return OpResult("refused", reason)
-    has_occurrence_rules = commit.version >= OCCURRENCE_RULES
-    selection = (select_occurrences if has_occurrence_rules else select_occurrences_v1)(
+    has_coverage = commit.has(Feature.COVERAGE)
+    selection = (select_occurrences if has_coverage else select_occurrences_v1)(
         commit.tables, commit.head, schedule, op
     )
     chosen, cause = selection.chosen, Cause(op.operation.principal, "backfill")
@@ -83,9 +83,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
                 enqueue_past_run(commit, schedule, at_ms, "forced", replace(cause, fact=Fact("forced", verdict.reason)))
             )
         else:
-            created.append(
-                enqueue_past_run(commit, schedule, at_ms, "backfill" if has_occurrence_rules else None, cause)
-            )
+            created.append(enqueue_past_run(commit, schedule, at_ms, "backfill" if has_coverage else None, cause))
     if created:
         commit.mark_changed(f"schedule:{schedule.schedule_id}")
         if is_pruned(schedule, min(chosen)):

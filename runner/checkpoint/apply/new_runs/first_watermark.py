@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import keeps_upstream
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.schedule_spec import (
@@ -40,9 +40,9 @@ def planning_start(spec: ScheduleSpec, stored: Schedule | None, head: Head, vers
     """
     anchor_ms = -(-head.now_ms // 1000) * 1000
     if stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger:
-        if version >= OCCURRENCE_RULES and _keeps_unplanned(spec, stored):
+        if Feature.EDIT_KEEPS_PLANNING.is_in(version) and _keeps_unplanned(spec, stored):
             return PlanningStart(stored.watermark_ms, stored.anchor_ms, stored.defined_ms)
-        if version >= OCCURRENCE_RULES or isinstance(spec.trigger, Every):
+        if Feature.EDIT_KEEPS_PLANNING.is_in(version) or isinstance(spec.trigger, Every):
             anchor_ms = stored.anchor_ms
     return PlanningStart(watermark_ms(spec, stored, head), anchor_ms, head.now_ms)
 

@@ -22,9 +22,9 @@ from fencepost.runner.checkpoint.apply.overlap import (
     slot_state_of,
 )
 from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, counted_runs
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
@@ -125,7 +125,7 @@ def _write_missed(commit: Commit, planning: _BatchState, each: Missed) -> None:
     schedule = planning.schedule
     _write_blocked(commit, planning)
     _record_skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
-    if each.reason == RESTORED and commit.version >= OCCURRENCE_RULES:
+    if each.reason == RESTORED and commit.has(Feature.RESTORE_COUNTS_RUNS):
         planning.planned_runs = counted_runs(schedule.spec, planning.planned_runs, each.count)
         count_lost_runs_downstream(commit, schedule, each.count)
 
@@ -175,7 +175,7 @@ def _refusal_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str 
 
 def _records_restore(commit: Commit, op: Materialise) -> bool:
     """Return whether a plan only records occurrences lost to a restore, which a disabled schedule may do too."""
-    return commit.version >= OCCURRENCE_RULES and not op.due and op.until_ms <= (commit.head.restored_ms or -1)
+    return commit.has(Feature.RESTORE_COUNTS_RUNS) and not op.due and op.until_ms <= (commit.head.restored_ms or -1)
 
 
 def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
@@ -254,7 +254,7 @@ def _remaining_skips(commit: Commit, op: Materialise, index: int) -> tuple[int, 
 
     A skip leaves the slot unchanged, so the overlap policy would skip the rest for the same reason.
     """
-    if op.missed or index < op.caught_up or commit.version < OCCURRENCE_RULES:
+    if op.missed or index < op.caught_up or not commit.has(Feature.BULK_SKIPS):
         return ()
     return op.due[index + 1 :] if op.due[index] > commit.cache.queue_counts(op.schedule_id).newest_ms else ()
 
@@ -268,7 +268,7 @@ def _collect_blocked(commit: Commit, planning: _BatchState, at_ms: int, reason: 
         _write_blocked(commit, planning)
     planning.blocked.append(at_ms)
     planning.blocked_reason = reason
-    if commit.version < OCCURRENCE_RULES:  # there, a range's audit event names only its first occurrence
+    if not commit.has(Feature.BULK_SKIPS):  # there, a range's audit event names only its first occurrence
         _write_blocked(commit, planning)
 
 

@@ -9,9 +9,9 @@ from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables import queries
@@ -53,7 +53,7 @@ def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, st
         return {"run_id": run_id, "why": "no_such_run"}
     run, history = found
     endpoint = commit.cache.endpoint(run.namespace, run.endpoint or "")
-    if endpoint is not None and endpoint.off and commit.version >= OCCURRENCE_RULES:
+    if endpoint is not None and endpoint.off and commit.has(Feature.REDELIVERY_CHECKS_ENDPOINT):
         return {"run_id": run_id, "state": run.state.value, "why": "endpoint_disabled"}
     violations = {
         "no_delivery": run.endpoint is None,

@@ -1,0 +1,79 @@
+"""Every change to the state machine's behavior, with the cluster version that introduced it.
+
+A command is applied by the rules of the version that it carries, so a released entry never changes. `versions.py` maps each
+new operation and field to its feature. See cluster/DESIGN.md, Versions.
+"""
+
+# ruff: noqa: PIE796 -- `__new__` gives each member a distinct value
+
+from enum import Enum
+from typing import Self
+
+
+class Feature(Enum):
+    """A versioned behavior. Each member is assigned the first cluster version that has it."""
+
+    since: int
+
+    def __new__(cls, since: int) -> Self:
+        """Give each member its own value, so that features of one version do not become aliases."""
+        member = object.__new__(cls)
+        member._value_, member.since = len(cls.__members__), since
+        return member
+
+    def is_in(self, version: int) -> bool:
+        """Return whether a cluster version has this behavior."""
+        return version >= self.since
+
+    STORED_FACTS = 2
+    """Events, evidence and refusals are stored as codes and fields, and the owner renders notifications."""
+    COMPACT_EVENTS = 2
+    """Routine audit events are stored without their text columns."""
+    ENDPOINT_ALERTS = 2
+    """A failing or recovered endpoint raises an event."""
+    NOTIFICATIONS_EXPIRE = 2
+    """Notification runs are pruned."""
+    STRICT_CANCEL = 2
+    """A cancelled run with an attested attempt, also from before a rerun, is Quiesced instead of Cancelled."""
+    REMOTE_RETRY_AFTER = 2
+    """`Retry-After` delays the retry of a remote job, as it does for a webhook."""
+    COVERAGE = 2
+    """A schedule records which occurrences were planned and when it was paused, and a backfill obeys that record."""
+    EDIT_KEEPS_PLANNING = 2
+    """An edit that leaves the calendar alone keeps the watermark and the interval's anchor."""
+    ONE_SHOT_RUNS_ONCE = 2
+    """Applying an `at` time that already ran needs `force`, also after the schedule was deleted."""
+    BULK_SKIPS = 2
+    """Consecutive overlap skips are stored as one range."""
+    RERUN_SKIPPED = 2
+    """A Skipped run can be rerun."""
+    RERUN_CHECKS_RESTORE = 2
+    """Rerunning a run from before a restore needs `force`."""
+    RESTORE_COUNTS_RUNS = 2
+    """Runs that a restore may have lost count toward `max_runs`, also of disabled and downstream schedules."""
+    PRUNE_STOPS_AT_WATERMARK = 2
+    """Pruning never passes the watermark of a disabled schedule."""
+    ATTESTATION_LISTS_SKIPS = 2
+    """An attestation's result lists the occurrences that were skipped while the run was open."""
+    REDELIVERY_CHECKS_ENDPOINT = 2
+    """The state machine, instead of the API, refuses a redelivery to a disabled endpoint."""
+    JOBS = 2
+    """One-off jobs."""
+    PODS = 2
+    """Kubernetes pods as targets."""
+    PINNED_OFFSETS = 2
+    """A schedule stores its time zone's UTC offsets, so that voters with different tzdata plan alike."""
+    TIMED_PAUSES = 2
+    """A disabled schedule can be enabled again at a set time."""
+    PARAMETERS = 2
+    """Schedule parameters and manual-only schedules."""
+    SCOPED_CREDENTIALS = 2
+    """Credentials with target patterns and rate limits."""
+    DEFERRED_PLANS = 2
+    """One plan can carry the occurrences that fell due while load deferred its first."""
+    WEBHOOK_OPTIONS = 2
+    """A webhook's HTTP method and secret body fields."""
+    ALERT_SERVICES = 2
+    """Notification bodies in the formats of alerting and chat services."""
+    GLOBAL_RULES = 2
+    """Notification rules for all namespaces."""
