@@ -56,8 +56,45 @@ tests:
 
   - name: Prometheus reaches no voter.
     interval: 15s
+    input_series:
+      - {series: 'up{job="fencepost", instance="a"}', values: '0x20'}
+      - {series: 'up{job="fencepost", instance="b"}', values: '0x20'}
+    promql_expr_test: [*no_owner]
+
+  - name: Prometheus has no voter among its targets.
+    interval: 15s
     input_series: []
     promql_expr_test: [*no_owner]
+
+  - name: One of two clusters stops, and so does an unrelated service.
+    interval: 15s
+    input_series:
+      - *owner
+      - {series: 'up{job="fencepost", instance="a"}', values: '1x40'}
+      - {series: 'up{job="fencepost", instance="b"}', values: '0x40'}
+      - {series: 'fencepost_owner{job="scheduler", instance="c"}', values: '1x8 stale'}
+      - {series: 'up{job="scheduler", instance="c"}', values: '1x8 0x32'}
+      - {series: 'up{job="mail", instance="d"}', values: '0x40'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{labels: '{alertname="FencepostNoOwner", job="scheduler"}', value: 1}]
+
+  - name: A schedule is overdue, another namespace has one of the same name, and the targets have a namespace label.
+    interval: 15s
+    input_series:
+      - *owner
+      - {series: 'fencepost_schedule_success_expected_by_timestamp_seconds{job="fencepost", instance="a", namespace="ops", exported_namespace="billing", schedule="close"}', values: '600x100'}
+      - {series: 'fencepost_schedule_success_expected_by_timestamp_seconds{job="fencepost", instance="a", namespace="ops", exported_namespace="shop", schedule="close"}', values: '9000x100'}
+    alert_rule_test:
+      - alertname: FencepostScheduleOverdue
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fencepost, namespace: ops, exported_namespace: billing, schedule: close}
+            exp_annotations:
+              summary: billing/close should have succeeded 5m 0s ago.
+              description: >-
+                `fencepost why billing/close` shows the outcome of each occurrence and suggests a fix.
 
   - name: A voter is away, and another one cannot do its part.
     interval: 15s

@@ -1,11 +1,16 @@
 # Prometheus alerting rules. Each alert needs an operator's action and describes it.
 # Commands run on a voter's host, with FENCEPOST_CONFIG=/etc/fencepost/operator.toml.
-# `max without (instance)` deduplicates a value that several voters report.
+# Several voters report the same value, so each rule aggregates by cluster (the labels `cluster` and `job`) and by the
+# metric's own labels. Prometheus renames those to `exported_*` if a target has a label of the same name.
 groups:
   - name: fencepost
     rules:
       - alert: FencepostNoOwner
-        expr: max without (instance) (fencepost_owner) == 0 or absent(fencepost_owner)
+        # No voter is the owner, no voter of a cluster can be scraped, or no voter is scraped at all.
+        expr: >-
+          max by (cluster, job) (fencepost_owner) == 0
+          or max by (cluster, job) (up{job=~".*fencepost.*"} or up and on (cluster, job) last_over_time(fencepost_owner[7d])) == 0
+          or on () absent(fencepost_owner)
         for: 1m
         labels:
           severity: critical
@@ -18,7 +23,7 @@ groups:
             If the voters are healthy, Prometheus cannot reach them: check its targets.
 
       - alert: FencepostVoterAway
-        expr: max without (instance) (fencepost_voter_connected == 0 and on (job, instance) fencepost_owner == 1) == 0
+        expr: max by (cluster, job, voter) (fencepost_voter_connected == 0 and on (cluster, job, instance) fencepost_owner == 1) == 0
         for: 5m
         labels:
           severity: warning
@@ -39,7 +44,7 @@ groups:
             `fencepost status` on its host prints the cause and fix, such as a full disk, corrupt data or a disk that is not accepted yet.
 
       - alert: FencepostDiskNearlyFull
-        expr: max without (instance) (fencepost_voter_disk_low) == 1
+        expr: max by (cluster, job, voter) (fencepost_voter_disk_low) == 1
         for: 1m
         labels:
           severity: critical
@@ -50,18 +55,18 @@ groups:
             If Fencepost's own files fill the disk, lower `retention` or `keep` of the schedules that run most often: `fencepost apply -f FILE`.
 
       - alert: FencepostOverloaded
-        expr: max without (instance) (max_over_time(fencepost_namespace_overloaded[1m])) > 0
+        expr: max by (cluster, job, namespace, exported_namespace) (max_over_time(fencepost_namespace_overloaded[1m])) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: Namespace {{ $labels.namespace }} is overloaded. Its runs start late or are skipped.
+          summary: Namespace {{ or $labels.exported_namespace $labels.namespace }} is overloaded. Its runs start late or are skipped.
           description: >-
             Check slot usage with `fencepost status`. If all slots are in use, add workers or raise pool limits.
             Otherwise lengthen intervals or pause schedules. See docs/how-to/overload.md.
 
       - alert: FencepostClockDoubted
-        expr: max without (instance) (fencepost_clock_stepped + fencepost_clock_behind) > 0
+        expr: max by (cluster, job) (fencepost_clock_stepped + fencepost_clock_behind) > 0
         for: 2m
         labels:
           severity: critical
@@ -72,7 +77,7 @@ groups:
             Scheduling resumes 10 s after a majority agrees. If the clocks are correct and `fencepost status` reports `clock_stepped`, run `fencepost clock accept`.
 
       - alert: FencepostClockOff
-        expr: max without (instance) (abs(fencepost_voter_clock_offset_seconds) and on (job, instance) fencepost_owner == 1) > 2
+        expr: max by (cluster, job, voter) (abs(fencepost_voter_clock_offset_seconds) and on (cluster, job, instance) fencepost_owner == 1) > 2
         for: 10m
         labels:
           severity: warning
@@ -83,7 +88,7 @@ groups:
             On its host: `chronyc tracking`, or `timedatectl`. If this fires for all other voters, the owner's clock is wrong.
 
       - alert: FencepostCertificateEnds
-        expr: min without (instance) (fencepost_certificate_days) < 60
+        expr: min by (cluster, job, holder) (fencepost_certificate_days) < 60
         for: 1h
         labels:
           severity: warning
@@ -95,9 +100,9 @@ groups:
 
       - alert: FencepostWorkerAway
         expr: >-
-          time() - max without (instance) (last_over_time(fencepost_worker_last_contact_timestamp_seconds{worker!~".+/.+"}[1d])) > 300
-          and max without (instance) (fencepost_worker_credential) == 1
-          unless max without (instance) (fencepost_worker_drained) == 1
+          time() - max by (cluster, job, worker) (last_over_time(fencepost_worker_last_contact_timestamp_seconds{worker!~".+/.+"}[1d])) > 300
+          and max by (cluster, job, worker) (fencepost_worker_credential) == 1
+          unless max by (cluster, job, worker) (fencepost_worker_drained) == 1
         for: 1m
         labels:
           severity: warning
@@ -108,7 +113,7 @@ groups:
             If the host is lost: docs/recovery.md. If the worker was decommissioned, run `fencepost drain {{ $labels.worker }}` or revoke its credential to clear this alert.
 
       - alert: FencepostUnknownRun
-        expr: max without (instance) (fencepost_unresolved_attempts) > 0
+        expr: max by (cluster, job) (fencepost_unresolved_attempts) > 0
         for: 5m
         labels:
           severity: critical
@@ -119,40 +124,40 @@ groups:
             `fencepost unknown` lists them. Restart their workers first; if any is still listed a minute later, follow docs/recovery.md.
 
       - alert: FencepostScheduleOverdue
-        expr: time() - max without (instance) (fencepost_schedule_success_expected_by_timestamp_seconds) > 0
+        expr: time() - max by (cluster, job, namespace, exported_namespace, schedule) (fencepost_schedule_success_expected_by_timestamp_seconds) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.schedule }} should have succeeded {{ $value | humanizeDuration }} ago."
+          summary: "{{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }} should have succeeded {{ $value | humanizeDuration }} ago."
           description: >-
-            `fencepost why {{ $labels.namespace }}/{{ $labels.schedule }}` shows the outcome of each occurrence and suggests a fix.
+            `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` shows the outcome of each occurrence and suggests a fix.
 
       - alert: FencepostScheduleInTrouble
-        expr: max without (instance) (fencepost_schedule_troubled{by=~"failed|missed"}) == 1
+        expr: max by (cluster, job, namespace, exported_namespace, schedule, by) (fencepost_schedule_troubled{by=~"failed|missed"}) == 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.schedule }}: {{ $labels.by }}, and no success since."
+          summary: "{{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}: {{ $labels.by }}, and no success since."
           description: >-
-            `fencepost logs {{ $labels.namespace }}/{{ $labels.schedule }}` shows the last run's output, and
-            `fencepost why {{ $labels.namespace }}/{{ $labels.schedule }}` lists missed occurrences.
-            Once the cause is fixed: `fencepost trigger {{ $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
+            `fencepost logs {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` shows the last run's output, and
+            `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` lists missed occurrences.
+            Once the cause is fixed: `fencepost trigger {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
 
       - alert: FencepostEndpointUnhealthy
-        expr: max without (instance) (fencepost_endpoint_unhealthy) == 1
+        expr: max by (cluster, job, endpoint, exported_endpoint) (fencepost_endpoint_unhealthy) == 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "Webhook endpoint {{ $labels.endpoint }} is failing, or disabled with deliveries waiting."
+          summary: "Webhook endpoint {{ or $labels.exported_endpoint $labels.endpoint }} is failing, or disabled with deliveries waiting."
           description: >-
             `fencepost endpoints` shows its state. Once the receiver is fixed, run
-            `fencepost endpoint enable {{ $labels.endpoint }}` and redeliver as in docs/how-to/send-webhooks.md.
+            `fencepost endpoint enable {{ or $labels.exported_endpoint $labels.endpoint }}` and redeliver as in docs/how-to/send-webhooks.md.
 
       - alert: FencepostBackupOld
-        expr: time() - max without (instance) (fencepost_last_backup_timestamp_seconds) > 2 * 86400
+        expr: time() - max by (cluster, job) (fencepost_last_backup_timestamp_seconds) > 2 * 86400
         for: 1h
         labels:
           severity: warning
@@ -163,7 +168,7 @@ groups:
             docs/how-to/backup.md has a schedule that takes one each night.
 
       - alert: FencepostFrozen
-        expr: max without (instance) (fencepost_frozen) == 1
+        expr: max by (cluster, job) (fencepost_frozen) == 1
         for: 1h
         labels:
           severity: warning

@@ -6,6 +6,7 @@ global:
 rule_files: [alerts.yml]
 
 scrape_configs:
+  # Give each cluster its own job, such as fencepost-eu, or its own `cluster` target label.
   - job_name: fencepost
     # A read-only token. On a voter's host, run `fencepost credential add prometheus --role viewer` and then
     # `fencepost join`, which writes credentials/prometheus.token (docs/how-to/credentials.md).
