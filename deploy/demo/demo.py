@@ -31,6 +31,8 @@ SCHEDULES = [
     tally.Interval("slow-rollup", 2),
 ]
 READY_S, SETTLE_S = 30.0, 20.0
+DEFAULT_SECONDS, MAX_SECONDS = 20, 86_400
+"""How long runs are shown. Starting and stopping the cluster add about ten seconds."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -200,7 +202,7 @@ def show(demo: Demo, watch: Watch, started: float, note: str) -> None:
 def live(demo: Demo, watch: Watch, seconds: float | None) -> None:
     """Show runs until the time is up or Ctrl-C; kill the owner about a third of the way in, restart it later."""
     started = time.monotonic()
-    kill_at, victim, note = (seconds or 30.0) / 3, None, "Ctrl-C stops the demo"
+    kill_at, victim, note = (seconds or DEFAULT_SECONDS) / 3, None, "Ctrl-C stops the demo"
     restart_at = float("inf")
     while seconds is None or time.monotonic() - started < seconds:
         elapsed = time.monotonic() - started
@@ -258,7 +260,13 @@ def summary(total: tally.Tally, watch: Watch) -> int:
     print(f"  launched twice   {len(total.launched_twice)} {' '.join(total.launched_twice[:3])}")
     print(f"  unaccounted      {len(total.unaccounted)} {', '.join(total.unaccounted[:3])}")
     print(f"  without owner    {watch.unowned_s:.1f} s")
-    return 0 if not total.launched_twice and not total.unaccounted else 1
+    passed = not total.launched_twice and not total.unaccounted
+    if passed:
+        print("\nPASSED: no run was launched twice, and every occurrence is accounted for.")
+    else:
+        print("\nFAILED: a run was launched twice, or an occurrence is unaccounted for.")
+    print("To run your own schedule, continue with docs/tutorial/quickstart.md.")
+    return 0 if passed else 1
 
 
 @contextmanager
@@ -278,11 +286,12 @@ def running(folder: Path) -> Iterator[Demo]:
 
 def main() -> int:
     """Run the demo and return its exit code."""
-    wanted = os.environ.get("DEMO_SECONDS")
-    if wanted and not (wanted.isascii() and wanted.isdigit() and 5 <= int(wanted) <= 86_400):
-        print(f"demo: DEMO_SECONDS must be an integer from 5 to 86400, not {wanted!r}", file=sys.stderr)
+    wanted = os.environ.get("DEMO_SECONDS") or str(DEFAULT_SECONDS)
+    if not (wanted.isascii() and wanted.isdigit() and (float(wanted) == 0 or 5 <= float(wanted) <= MAX_SECONDS)):
+        advice = f"an integer from 5 to {MAX_SECONDS}, or 0 to run until Ctrl-C"
+        print(f"demo: DEMO_SECONDS must be {advice}, not {wanted!r}", file=sys.stderr)
         return 2
-    seconds = float(wanted) if wanted else None
+    seconds = float(wanted) or None
     for signum in SIGNALS:
         signal.signal(signum, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="fencepost-demo-") as folder:
