@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import sys
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from random import Random
 from statistics import median
 
@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.worker.protocol import Answers, PermitRequest, PollReply, Reports
 from tests import promises
+from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, operation, running, tick, voter
@@ -32,15 +33,17 @@ class Load:
     namespaces: int = 1
     slots: int = SLOTS
     failover_s: float | None = None
-    version: int = ops.VERSION
+
+    def as_plan(self, seed=0, version=None):
+        return Plan(seed, "overload", version, actions=(Action(0, "load", (asdict(self),)),))
 
 
-def draw_load(seed):
-    """Return a load of two to four times the cluster's capacity."""
+def draw_overload(seed):
+    """Return the plan of a load of two to four times the cluster's capacity."""
     random = Random(f"{seed} overload")
     failover_s = random.choice([None, random.uniform(2, LOAD_S - 2)])
     shape = random.randint(350, 650), random.choice([1, 2, 3]), random.choice([50, SLOTS])
-    return Load(*shape, failover_s, random.choice([1, ops.VERSION]))
+    return Load(*shape, failover_s).as_plan(seed, random.choice([1, None]))
 
 
 class OverloadScenario:
@@ -51,8 +54,9 @@ class OverloadScenario:
         overloaded: the namespaces reported at the end of the load, and after recovery.
     """
 
-    def __init__(self, load):
-        self.load = load
+    def __init__(self, plan):
+        self.plan, self.transcript = plan, []
+        self.load = Load(**{key: value for action in plan.actions for key, value in action.args[0].items()})
         self.launched_ms = {}
         self.overloaded = []
         self.violations = []
@@ -73,7 +77,7 @@ class OverloadScenario:
         self.owner = voter()
         standby = voter(self.owner.log, name="node2")
         for each in (self.owner, standby):
-            each.node.cluster_version = self.load.version
+            each.node.cluster_version = self.plan.version or ops.VERSION
             _charge_per_operation(each.node)
         async with running(self.owner, standby), asyncio.TaskGroup() as group:
             pools = {"default": self.load.slots, "canary": 4}
@@ -179,17 +183,3 @@ async def _until_answered(send):
             if isinstance(reply := await send(), Answers):
                 return reply.items
         await asyncio.sleep(0.02)
-
-
-def main(seeds):
-    """Run each seed and print its load and first violations; return 1 if there were any."""
-    failed = False
-    for load in map(draw_load, seeds):
-        violations = OverloadScenario(load).run().violations
-        print(load, *violations[:5], sep="\n  ")
-        failed |= bool(violations)
-    return int(failed)
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:] or range(10)))

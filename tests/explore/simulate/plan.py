@@ -40,7 +40,7 @@ class Plan:
     """A scenario.
 
     Attributes:
-        kind: "faults", or "operations" or "jobs", which use only `version` and `actions`.
+        kind: a key of `scenario.DRAW`. All but "faults" use only `version` and `actions`.
         version: the cluster version to start with; None for the latest.
         slots: each worker's general slots.
         webhooks: each worker's dedicated webhook slots; 0 for none.
@@ -70,7 +70,7 @@ class Plan:
     def to_json(self) -> str:
         """Serialize the plan, so that it can be replayed even if the generator changes."""
         own = {each.name: getattr(self, each.name) for each in fields(self) if each.name != "actions"}
-        if self.kind == "operations":
+        if self.kind != "faults":
             own = {key: own[key] for key in ("seed", "kind", "version")}
         actions = [[action.at_s, action.kind, *action.args] for action in self.actions]
         return json.dumps({**own, "actions": actions})

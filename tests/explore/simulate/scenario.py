@@ -16,13 +16,15 @@ from tests.explore.simulate.jobs.scenario import JobScenario, draw_jobs
 from tests.explore.simulate.loop import Stuck, Task
 from tests.explore.simulate.operations.plans import draw_operations
 from tests.explore.simulate.operations.scenario import Scenario
+from tests.explore.simulate.overload import OverloadScenario, draw_overload
 from tests.explore.simulate.plan import FAULTY_S, Plan, draw
 from tests.explore.simulate.timings import permits_expire_early
 from tests.explore.simulate.twins import find_divergence
 from tests.explore.simulate.world import CLUSTER_ID, World
 
 MEMORY = Path("/dev/shm")
-DRAW = {"operations": draw_operations, "faults": draw, "jobs": draw_jobs}
+DRAW = {"operations": draw_operations, "faults": draw, "jobs": draw_jobs, "overload": draw_overload}
+_SCENARIOS = {"operations": Scenario, "jobs": JobScenario, "overload": OverloadScenario}
 
 
 @dataclass(frozen=True)
@@ -35,12 +37,10 @@ class ScenarioResult:
     world: World
 
 
-def run_plan(plan: Plan) -> ScenarioResult | Scenario:
+def run_plan(plan: Plan) -> ScenarioResult | Scenario | OverloadScenario:
     """Run a plan of any kind. All results have `plan`, `violations` and `transcript`."""
-    if plan.kind == "operations":
-        return Scenario(plan).run()
-    if plan.kind == "jobs":
-        return JobScenario(plan).run()
+    if plan.kind != "faults":
+        return _SCENARIOS[plan.kind](plan).run()
     Task.serials = count()
     memory = MEMORY if MEMORY.is_dir() else None
     short = permits_expire_early()

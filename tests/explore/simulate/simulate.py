@@ -4,6 +4,7 @@ import argparse
 import multiprocessing
 import sys
 import time
+import traceback
 from collections import Counter, defaultdict
 from functools import partial
 from pathlib import Path
@@ -18,9 +19,15 @@ REGRESSIONS = Path(__file__).parent / "regressions"
 
 def run_one(kind, seed):
     """Return a seed's plan, its violations and its coverage counters."""
-    with logs_silenced():
-        result = run_plan(DRAW[kind](seed))
-    if kind in {"operations", "jobs"}:
+    plan = DRAW[kind](seed)
+    try:
+        with logs_silenced():
+            result = run_plan(plan)
+    except Exception:  # noqa: BLE001 - a crash is a finding, and its plan must be saved
+        return plan, [f"crashed: {traceback.format_exc(limit=-3)}"], {}
+    if kind == "overload":
+        counters = {"totals": {"launches": len(result.launched_ms)}}
+    elif kind != "faults":
         counters = {"totals": result.oracle.counts + Counter(launches=len(result.oracle.launches()))}
     else:
         checker, seen = result.world.checker, result.world.coverage
@@ -97,11 +104,12 @@ def main(arguments=None):
     parser.add_argument("seeds", nargs="?", type=int, default=1000, help="number of seeds of each kind")
     parser.add_argument("first", nargs="?", type=int, default=0, help="first seed")
     parser.add_argument("stop", nargs="?", choices=["stop"], help="stop each kind at its first violation")
-    parser.add_argument("--kind", choices=DRAW, help="run only this kind of plan")
+    parser.add_argument("--kind", choices=DRAW, help="the kind of plan (default: all but overload, which is slow)")
     parser.add_argument("--jobs", type=int, help="number of processes (default: one per core)")
     parser.add_argument("--save", type=Path, default=REGRESSIONS, help="directory for failing plans")
     options = parser.parse_args(arguments)
-    return 1 if sum(_run_kind(kind, options) for kind in DRAW if options.kind in {None, kind}) else 0
+    kinds = [options.kind] if options.kind else [kind for kind in DRAW if kind != "overload"]
+    return 1 if sum(_run_kind(kind, options) for kind in kinds) else 0
 
 
 if __name__ == "__main__":

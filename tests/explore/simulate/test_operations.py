@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.explore.simulate.operations import oracle, timetable
+from tests.explore.simulate.operations.cluster import Worker
 from tests.explore.simulate.operations.plans import draw_operations, held_at_version_1
 from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.quiet import logs_silenced
@@ -40,6 +41,19 @@ def test_oracle_detects_defect_of_version_1(name):
     with logs_silenced():
         violations = run_plan(held_at_version_1(plan)).violations
     assert "\n".join(violations).startswith(VERSION_1_DEFECTS[name])
+
+
+def test_oracle_detects_a_second_launch(monkeypatch):
+    execute = Worker._execute
+
+    async def execute_twice(worker, claim):
+        launch = (claim.schedule, claim.scheduled_for, claim.idempotency_key, claim.binding.run_id, ())
+        worker._oracle.launched(*launch)
+        await execute(worker, claim)
+
+    monkeypatch.setattr(Worker, "_execute", execute_twice)
+    with logs_silenced():
+        assert run_plan(draw_operations(7)).violations[0].startswith("rule 2: launched again")
 
 
 @pytest.mark.slow

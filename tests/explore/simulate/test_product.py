@@ -8,13 +8,17 @@ from pathlib import Path
 
 import pytest
 
+from tests import promises
+from tests.explore.simulate import overload, simulate
+from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
+from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
 from tests.explore.simulate.plan import Plan, draw
 from tests.explore.simulate.quiet import logs_silenced
-from tests.explore.simulate.scenario import run_plan
+from tests.explore.simulate.scenario import DRAW, run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (10, 49)))
-REGRESSIONS = sorted((Path(__file__).parent / "regressions").glob("*.json"))
+PLANTED_IN = {"operations": OperationsOracle, "jobs": JobOracle}
 ROOT = Path(__file__).parents[3]
 
 
@@ -26,21 +30,36 @@ def test_fixed_seeds_violate_nothing(seed: int) -> None:
     assert ended.world.checker.submissions, "nothing was launched: this shows nothing"
 
 
-def saved_plans():
-    for path in REGRESSIONS:
-        is_slow = Plan.from_json(path.read_text(encoding="utf-8")).kind == "faults"
-        yield pytest.param(path, id=path.stem, marks=[pytest.mark.slow] if is_slow else [])
+def replay_saved(path):
+    with logs_silenced():
+        return run_plan(Plan.from_json(path.read_text(encoding="utf-8"))).violations
 
 
-@pytest.mark.parametrize("path", list(saved_plans()))
+@pytest.mark.parametrize("path", sorted(simulate.REGRESSIONS.glob("*.json")), ids=lambda path: path.stem)
 @pytest.mark.slow
 def test_saved_plans_violate_nothing(path: Path) -> None:
-    with logs_silenced():
-        ended = run_plan(Plan.from_json(path.read_text(encoding="utf-8")))
-    assert not ended.violations, f"{path}: {ended.violations[:3]}"
+    assert replay_saved(path) == []
 
 
-@pytest.mark.slow  # it tells three long stories
+@pytest.mark.parametrize("kind", DRAW)
+@pytest.mark.slow
+def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_path, monkeypatch, capsys):
+    if kind == "faults":
+        monkeypatch.setattr(promises, "check_slots", lambda usage: [f"planted at {usage}"])
+    elif kind == "overload":
+        monkeypatch.setattr(overload, "RECOVERY_S", 0)
+        monkeypatch.setattr(overload, "LOAD_S", 2)
+        monkeypatch.setattr(promises, "check_occurrences", lambda *_: ["planted"])
+    else:
+        monkeypatch.setattr(PLANTED_IN[kind], "launched", lambda oracle, *args: oracle._report(f"planted at {args}"))
+    assert simulate.main(["1", "2", f"--kind={kind}", "--jobs=1", f"--save={tmp_path}"]) == 1
+    (saved,) = tmp_path.iterdir()
+    printed = capsys.readouterr().out
+    assert saved.read_text() in printed
+    assert f"seed 2: {replay_saved(saved)[0][:600]}" in printed
+
+
+@pytest.mark.slow
 def test_a_seed_replays_exactly_regardless_of_earlier_runs() -> None:
     program = """if True:
         import sys

@@ -187,6 +187,17 @@ def test_restore_never_launches_a_task_that_may_have_run(driver):
     assert job(driver).state == "Pending"
 
 
+@pytest.mark.parametrize("admitted", [False, True], ids=["claimed", "admitted"])
+def test_restored_job_that_was_claimed_keeps_its_pool_slot(driver, admitted):
+    submit(driver)
+    run_id = job(driver).run_id
+    driver.claim(run_id)
+    if admitted:
+        driver.admit(run_id)
+    driver.restore()
+    assert (job(driver).state, queries.pool(driver.db, "default").held) == ("Unknown", 1)
+
+
 def test_frozen_restore_lets_a_lost_cancellation_be_repeated(driver):
     submit(driver, delay_ms=5_000)
     submit(driver, "wanted", delay_ms=5_000)

@@ -48,7 +48,11 @@ class Intent:
     provable_since_s: float
     disabled_s: float | None = None
     resumes_s: float = math.inf
-    deleted: bool = False
+    deleted_s: float | None = None
+
+    @property
+    def deleted(self):
+        return self.deleted_s is not None
 
 
 @dataclass
@@ -150,7 +154,7 @@ class Oracle:
             history.allowed |= {each for each in timetable.one_shots if each <= now_s}
 
     def deleted(self, name):
-        self.intents[name].deleted = True
+        self.intents[name].deleted_s = self.intents[name].deleted_s or self._now()
 
     def disabled(self, name, until_s):
         intent = self.intents[name]
@@ -241,9 +245,8 @@ class Oracle:
         launch = Launch(name, occurrence, at_s, run_id, tuple(argv), self._now(), occurrence in history.backfilled)
         history.launches.append(launch)
         history.owed.pop(occurrence, None)
-        counted = {
-            e.occurrence for e in history.launches if not e.backfilled and e.scheduled_s > intent.counted_since_s
-        }
+        firsts = {each.occurrence: each for each in reversed(history.launches)}.values()  # reruns never count
+        counted = [each for each in firsts if not each.backfilled and each.scheduled_s > intent.counted_since_s]
         broken = {
             "rule 2: launched again without an override": len(earlier) > overrides,
             "rule 1: launched although skipped on purpose": occurrence in history.shadowed and not overrides,
@@ -256,7 +259,7 @@ class Oracle:
         }
         for rule in filter(broken.get, broken):
             self._violation(rule, name, occurrence)
-        launch.backfilled &= not earlier or earlier[-1].outcome == "succeeded"  # a rerun is an ordinary run
+        launch.backfilled &= not earlier or earlier[-1].outcome == "succeeded"  # a rerun overlaps as an ordinary run
         return launch
 
     def _ran_under_another_name(self, launch):
@@ -293,6 +296,12 @@ class Oracle:
             denies = row.get("launch") == "never_launched" or "did not run" in row["says"]
             if denies and self.histories[name].launches_of(occurrence):
                 self._violation("rule 2: reported as not run although it launched", name, occurrence)
+
+    def check_deleted_schedule(self, name, rows):
+        """Its occurrences must predate the deletion. A later run has no target, so no launch would reveal it."""
+        for at_s in (seconds(row["scheduled_for"]) for row in rows):
+            if at_s > self.intents[name].deleted_s:
+                self._violation("rule 3: a deleted schedule got an occurrence", name, at_s)
 
     def check_idle_schedules(self):
         """A schedule with no unfinished run must have launched everything it owes."""

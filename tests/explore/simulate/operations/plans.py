@@ -51,6 +51,7 @@ def _workflows(random, name, at_s, *, restores):
     fix = ("edit", name, {"command": _command(random.choice((5, 40)), f"fix {at_s}")})
     move = ("edit", name, _trigger(random))
     disable, enable = ("disable", name), ("enable", name, random.random() < 0.7)
+    pause, delete, reapply = ("disable", name, random.randrange(60, 1_200)), ("delete", name), ("reapply", name)
     rerun = ("rerun", name, random.random() < 0.2)
     recovery = [
         [("backup",), ("restore",), ("attest",), backfill],
@@ -64,9 +65,11 @@ def _workflows(random, name, at_s, *, restores):
         [move, backfill],
         [disable, fix, enable],
         [disable, random.choice((move, ("failover",))), enable, backfill],
-        [("disable", name, random.randrange(60, 1_200)), random.choice((fix, enable, ("failover",))), backfill],
-        [("delete", name), ("reapply", name), backfill],
-        [("delete", name), ("outage", random.choice((600, FORGOTTEN_S))), ("reapply", name), backfill],
+        [pause, random.choice((fix, enable, ("failover",))), backfill],
+        [pause, delete, random.choice((("failover",), ("outage", 600)))],
+        [pause, delete, reapply, random.choice((disable, backfill))],
+        [delete, reapply, backfill],
+        [delete, ("outage", random.choice((600, FORGOTTEN_S))), reapply, backfill],
         [("rename", name, name + "2"), ("rename", name + "2", name), backfill],
         [("lose", name), ("failover",), ("attest",), backfill],
         [("fail", name), ("lose reply",), rerun],

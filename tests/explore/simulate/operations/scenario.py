@@ -77,6 +77,10 @@ class Scenario:
         await asyncio.sleep(1.4 - self.cluster.now_s() % 1)
         self.oracle.advance()
         self.oracle.check_idle_schedules()
+        for name in [name for name, intent in self.oracle.intents.items() if intent.deleted]:
+            status, rows = await self.cluster.get("/v1/runs", schedule=f"{NAMESPACE}/{name}", limit="1")
+            assert status in {200, 404}, rows
+            self.oracle.check_deleted_schedule(name, rows if status == 200 else ())
 
     async def _finish(self):
         """Let the schedules run on, pause them, then backfill everything that was skipped."""
