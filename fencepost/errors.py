@@ -81,19 +81,29 @@ class Unauthenticated(Failure):
 
 
 class Uncertain(Exception):
-    """The response to a change was lost: it may take effect now, later or never. Retrying with its key is safe."""
+    """A change may have taken effect or may still do so. Retrying with its key is safe.
+
+    Attributes:
+        retry_options: values of options other than `--key` for that retry, by option name with `_` for `-`.
+        is_final: the cluster no longer has the key's result, so a retry cannot settle the outcome.
+    """
 
     def __init__(
-        self, key: str, reason: str, retry_options: Mapping[str, Sequence[object]] = MappingProxyType({})
+        self,
+        key: str,
+        reason: str,
+        retry_options: Mapping[str, Sequence[object]] = MappingProxyType({}),
+        *,
+        is_final: bool = False,
     ) -> None:
-        """Record the options needed for an idempotent retry.
-
-        Args:
-            retry_options: values of options other than `--key`, by option name with `_` for `-`.
-        """
         super().__init__(reason)
         self.key = key
         self.retry_options = retry_options
+        self.is_final = is_final
+
+    def advice(self) -> str:
+        """Return how to settle the outcome."""
+        return "repeating it with the same key cannot help" if self.is_final else f"repeat with {self.retry_flags()}"
 
     def retry_flags(self) -> str:
         """Return the options to add to the command for a safe retry."""

@@ -47,7 +47,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _fail(str(error), Exit.REFUSED)
     except Uncertain as error:
         warn(str(error))
-        write_stderr(f"outcome unknown; repeat with {error.retry_flags()}")
+        write_stderr(f"outcome unknown; {error.advice()}")
         return Exit.UNKNOWN
     except OutputError as error:  # only reads get here; a committed change still exits with 0
         return Exit.REFUSED if error.is_broken_pipe else _fail(str(error), Exit.REFUSED)

@@ -117,7 +117,8 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
         raise Forbidden(f"{error}; attest with a recovery credential, such as --config {config}") from error
     except Uncertain as lost:
         # If it was done, the rows have other revisions now, and the same key with another body would be refused.
-        raise Uncertain(lost.key, str(lost), retry_options=attestation.repeat_with) from lost
+        lost.retry_options = attestation.repeat_with
+        raise
 
 
 @dataclass(frozen=True, slots=True)

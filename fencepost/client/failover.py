@@ -17,6 +17,7 @@ import msgspec
 from fencepost.client.results import Result
 from fencepost.errors import Failure, Forbidden, NoResponse, StaleNotFound, Unauthenticated, Uncertain, Unprocessable
 from fencepost.models.calls import Call, Change, Read
+from fencepost.models.common import LOST_RESULT_CODES
 
 T = TypeVar("T")
 
@@ -147,7 +148,7 @@ def change_steps(
 
     Raises:
         Failure: definitely not done: it was refused, or no voter accepted a connection.
-        Uncertain: it was sent, and the response was lost or the wait was interrupted.
+        Uncertain: it was sent, and the response or stored result was lost, or the wait was interrupted.
     """
     started_s = mono_s()
     while True:
@@ -178,8 +179,9 @@ def _try_each_voter(voters: Sequence[str], call: Change[T], key: str) -> Steps[R
             continue
         if response.status < HTTPStatus.BAD_REQUEST:
             return parse_result(call, response, invalid=Uncertain(key, f"{voter}: the response is not JSON"))
-        if is_uncertain(response):
-            raise Uncertain(key, response.error_message(voter))
+        is_final = response.problem.code in LOST_RESULT_CODES  # older voters report two of these as `not_done`
+        if is_final or is_uncertain(response):
+            raise Uncertain(key, response.error_message(voter), is_final=is_final)
         if not _is_transient(response):
             raise refusal_error(voter, response)
         if response.status == HTTPStatus.UNAUTHORIZED:

@@ -18,12 +18,18 @@ MAX_REASONS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result shown to the user. After an attestation, `skipped` lists the occurrences missed meanwhile."""
+    """The result shown to the user.
+
+    Attributes:
+        skipped: after an attestation, the occurrences missed meanwhile.
+        is_final: the outcome is unknown, and a retry cannot settle it.
+    """
 
     kind: Literal["done", "not_done", "unknown"]
     title: str
     detail: str = ""
     skipped: Sequence[SkippedMeanwhile] = ()
+    is_final: bool = False
 
 
 async def perform(action: Action[Any, Any], fields: Mapping[str, str], key: str, account: Account) -> Outcome:
@@ -58,9 +64,8 @@ def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:
     if len(outcomes) == 1:
         return outcomes[0]
     if kinds["unknown"]:
-        return Outcome(
-            "unknown", f"{kinds['unknown']} of {len(outcomes)} unknown.", f"{kinds['done']} done. {detail}".strip()
-        )
+        title, detail = f"{kinds['unknown']} of {len(outcomes)} unknown.", f"{kinds['done']} done. {detail}".strip()
+        return Outcome("unknown", title, detail, is_final=sum(each.is_final for each in outcomes) == kinds["unknown"])
     if kinds["done"]:
         title = (
             f"All {len(outcomes)} done."
@@ -84,7 +89,7 @@ async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key:
     except Failure as error:
         return Outcome("not_done", "Not done.", error.summary)
     except Uncertain as error:
-        return Outcome("unknown", "Outcome unknown.", str(error))
+        return Outcome("unknown", "Outcome unknown.", str(error), is_final=error.is_final)
     if result and (reason := action.not_run(result)):
         return Outcome("not_done", "Not run.", reason)
     skipped = (result.skipped or ()) if isinstance(result, Attested) else ()

@@ -57,3 +57,7 @@ class Decided(Struct):
     """
 
     again: bool
+
+
+LOST_RESULT_CODES: Final = frozenset({"job_outcome_unknown", "key_before_restore", "key_too_old"})
+"""Error codes of a change whose result was pruned or lost in a restore. Its outcome is unknown, and stays so on a retry."""

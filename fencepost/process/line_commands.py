@@ -45,7 +45,7 @@ class LineResponse(msgspec.Struct, omit_defaults=True, kw_only=True):
         command: the command name, if the line could be parsed.
         certainty: `done`, `not_done`, or `unknown` for a change that may take effect now, later or never.
         key: the idempotency key of a change.
-        repeat: options for safely retrying a change whose outcome is unknown.
+        repeat: options for safely retrying a change whose outcome is unknown; absent if a retry cannot settle it.
         stale_index: this voter's applied index, if it served a read without reaching the owner.
         more: options that request the next page of a list.
         answer: the result, as the management API returns it.
@@ -92,8 +92,8 @@ class LineCommands:
         except (InputError, Failure, Unfit) as error:
             _record_failure(reply, printed, "not_done", str(error))
         except Uncertain as error:
-            reply.repeat = {"key": error.key, **error.retry_options}
-            _record_failure(reply, printed, "unknown", f"{error}; repeat with {error.retry_flags()}")
+            reply.repeat = None if error.is_final else {"key": error.key, **error.retry_options}
+            _record_failure(reply, printed, "unknown", f"{error}; {error.advice()}")
         if aliases is not None:
             _add_old_members(reply, aliases)
             printed += aliases.warnings

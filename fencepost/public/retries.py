@@ -16,6 +16,7 @@ from fencepost.client import failover
 from fencepost.client.failover import RELAYED_HEADER, STALE_HEADER, Request, Response, ResponseLost, Steps
 from fencepost.client.results import Result, UnexpectedResponse
 from fencepost.models.calls import Call, Change
+from fencepost.models.common import LOST_RESULT_CODES
 from fencepost.models.uuid7 import uuid7_ms
 from fencepost.public.errors import ClientError, Conflict, NotDone, NotFound, OutcomeUnknown, Refused, Unavailable
 from fencepost.public.keys import new_key
@@ -29,8 +30,6 @@ MIN_LAST_TRY_S: Final = 1.0
 """Time allowed to a try just before the deadline, which would otherwise turn "not done" into "unknown"."""
 AVOID_S: Final = 30.0
 """How long an address that failed is tried after those that relay to the owner."""
-_EXPIRED_KEY: Final = frozenset({"key_before_restore", "key_too_old"})
-"""The cluster no longer has the key's result, so no repeat can settle the outcome."""
 _REFUSALS: Final[dict[int, type[Refused]]] = {HTTPStatus.NOT_FOUND: NotFound, HTTPStatus.CONFLICT: Conflict}
 
 
@@ -92,7 +91,7 @@ class _Tries(Generic[T]):
             return
         if problem.certainty == "unknown":
             raise OutcomeUnknown(message, key=self.key, code=problem.code, status=status)
-        if self.maybe_done and problem.code in _EXPIRED_KEY:
+        if self.maybe_done and problem.code in LOST_RESULT_CODES:  # older voters report these as `not_done`
             advice = "the change may have taken effect; check its effects, and use a new key only if it is still needed"
             raise OutcomeUnknown(f"{advice}. Last error: {message}", key=self.key, code=problem.code, status=status)
         self.cause = _REFUSALS.get(status, Refused)(message, code=problem.code, status=status)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
@@ -36,17 +37,22 @@ def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResu
     if len(operation.key) > MAX_KEY_CHARS:
         return OpResult("refused", "bad_key")
     minted_ms = key_time_ms(operation.key, default_ms=commit.now_ms)
-    # The backup lacks later results, so this may be a retry.
-    if minted_ms < (commit.head.restored_ms or 0):
-        return OpResult("refused", "key_before_restore")
-    # Compare with pruned keys, not with the time: changes must still work after a clock jumps years ahead.
-    if minted_ms < commit.head.forgotten_ms:
-        return OpResult("refused", "key_too_old")
+    if (reason := lost_result_reason(commit.head, minted_ms)) is not None:
+        return OpResult("refused", reason)
     result = change()
     # If the client's clock is ahead, retention counts from the key's own timestamp.
     row = (operation.key, operation.digest, _encoder.encode(result), max(commit.now_ms, minted_ms))
     commit.cache.db.execute("INSERT INTO operations (key, digest, result, kept_from_ms) VALUES (?, ?, ?, ?)", row)
     return result
+
+
+def lost_result_reason(head: Head, minted_ms: int) -> str | None:
+    """Return why a key of this time may have had a result that is no longer stored, or None if it cannot have."""
+    # The backup lacks later results, so this may be a retry.
+    if minted_ms < (head.restored_ms or 0):
+        return "key_before_restore"
+    # Compare with pruned keys, not with the time: changes must still work after a clock jumps years ahead.
+    return "key_too_old" if minted_ms < head.forgotten_ms else None
 
 
 def key_time_ms(key: str, *, default_ms: int) -> int:

@@ -8,11 +8,13 @@ from msgspec import UNSET
 
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
+from fencepost.runner.checkpoint.apply.idempotency import lost_result_reason
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7_ms
 from fencepost.runner.management.api.parameters import BECAUSE
 from fencepost.runner.management.api.plain_line import is_one_plain_line
+from fencepost.runner.management.api.replies import refusal_problem
 
 MAX_BECAUSE_CHARS: Final = 500
 """Maximum length of `because`."""
@@ -59,6 +61,13 @@ def reject_future_key(db: sqlite3.Connection, *, operation: Operation) -> None:
         raise _bad_request(
             "Idempotency-Key is dated over an hour in the future; correct this host's or the client's clock."
         )
+
+
+def reject_lost_key(db: sqlite3.Connection, *, operation: Operation) -> None:
+    """Raise an error with an unknown outcome if the key's result may have been pruned or lost in a restore."""
+    reason = lost_result_reason(queries.head(db), uuid7_ms(operation.key) or 0)
+    if reason is not None and queries.stored_result(db, operation.key) is None:
+        raise refusal_problem(reason, {"reason": reason, "again": False})
 
 
 def _bad_request(detail: str) -> Problem:

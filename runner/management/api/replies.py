@@ -9,9 +9,9 @@ import structlog
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.listener import Reply
-from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
+from fencepost.cluster.http.problem import CONTENT_TYPE, Certainty, Problem
 from fencepost.cluster.ports import Status
-from fencepost.runner.checkpoint.apply.jobs import OUTCOME_UNKNOWN
+from fencepost.models.common import LOST_RESULT_CODES
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.forms.refusal_text import explain_refusal, with_text_fields
@@ -70,7 +70,7 @@ def json_reply(form: object, *, stale_index: int | None = None, next_page: str |
 
 
 def result_reply(result: OpResult, model: type, extra_fields: Mapping[str, object] = MappingProxyType({})) -> Reply:
-    """Return the response for a committed result. A refusal is final and had no effect.
+    """Return the response for a committed result. A refusal is final.
 
     Args:
         model: the type of a successful response.
@@ -104,17 +104,18 @@ def _typed_response(fields: dict[str, object], model: type) -> dict[str, object]
 def refusal_problem(code: str, detail: Mapping[str, object] = MappingProxyType({})) -> Problem:
     """Return the HTTP error, with advice, for a state machine reason code: 403, 404, 422 or by default 409.
 
-    Its outcome is `not_done`, except for the code `OUTCOME_UNKNOWN`.
+    Its outcome is `not_done`, except for `LOST_RESULT_CODES`.
     """
     status = 404 if code.startswith("no_such_") else 422 if code in UNPROCESSABLE else CONFLICT
     if code == OUT_OF_SCOPE:
         status = 403
     advice = explain_refusal(code, detail)
-    if code == OUTCOME_UNKNOWN:  # not a 503, because no retry can resolve it
-        return Problem(status, "Outcome Unknown", f"Outcome unknown: {advice}.", "unknown", code=code, fields=detail)
+    is_lost = code in LOST_RESULT_CODES  # not a 503, because no retry can resolve it
+    title, verdict = ("Outcome Unknown", "Outcome unknown") if is_lost else (TITLES[status], "Refused")
     summary = str(advice) if advice.command is None else advice.summary
-    fields = {**with_text_fields(detail), "summary": f"Refused: {summary}.", "command": advice.command}
-    return Problem(status, TITLES[status], f"Refused: {advice}.", "not_done", code=code, fields=fields)
+    fields = {**with_text_fields(detail), "summary": f"{verdict}: {summary}.", "command": advice.command}
+    certainty: Certainty = "unknown" if is_lost else "not_done"
+    return Problem(status, title, f"{verdict}: {advice}.", certainty, code=code, fields=fields)
 
 
 def not_found(kind: str, name: str) -> Problem:

@@ -24,7 +24,12 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
-from fencepost.runner.management.api.idempotency_key import is_future_key, operation_of, reject_future_key
+from fencepost.runner.management.api.idempotency_key import (
+    is_future_key,
+    operation_of,
+    reject_future_key,
+    reject_lost_key,
+)
 from fencepost.runner.management.api.parameters import resolve_relative_times
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import JoinConfig, Member, Owner, Relay
@@ -213,6 +218,8 @@ class Management:
         except Problem:  # this voter may be stale, so confirm leadership and retry
             if not await self._confirm_leadership():
                 raise unavailable(f"{self.name} could not confirm that it still leads") from None
+            # The current state says nothing about an earlier try whose result is lost.
+            await self.node.read(partial(reject_lost_key, operation=operation))
             change, op = await self._build_op(endpoint, parsed, operation, request)
         model = endpoint.responses[0]  # any other is that of a dry run
         if (known_refusal := endpoint.known_refusal) is not None and await self._confirm_leadership():

@@ -55,7 +55,8 @@ _ADVICE: Final = {
         "a job with this id exists and has a different task, arguments, timeout or webhook", "use another id"
     ),
     "job_outcome_unknown": Advice(
-        "there is no such job, but this request was first sent before a restore or over 7 days ago, so it may have run",
+        "this request was first sent before a restore or over 7 days ago, so it may have created a job that ran and"
+        " is no longer recorded",
         "check its effects, and submit it with a new Idempotency-Key only if it is still needed",
     ),
     "key_before_restore": Advice(

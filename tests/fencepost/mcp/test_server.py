@@ -303,3 +303,12 @@ async def test_why_merges_long_stretches_of_identical_occurrences():
         ("planned", 2, "2026-01-01T00:02:00Z"),
     ]
     assert [row["what"] for row in short["answer"]] == ["planned", "planned"]
+
+
+async def test_a_key_from_before_a_restore_is_unknown_without_repeat_arguments() -> None:
+    voter, _ = cluster()
+    voter.owner.answer = OpResult("refused", "key_before_restore")
+    async with agent(voter, allow_changes=True) as client:
+        result = await said(client, "trigger", schedule="demo/tick")
+    assert (result["certainty"], result["problem"]["code"]) == ("unknown", "key_before_restore")
+    assert "repeat" not in result
