@@ -5,7 +5,15 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
-from fencepost.client.records import AnyRun, blocking_run, first_due, last_due, occurrence_count, schedule_of
+from fencepost.client.records import (
+    AnyRun,
+    blocking_run,
+    first_due,
+    last_attempt,
+    last_due,
+    occurrence_count,
+    schedule_of,
+)
 from fencepost.console.run_rows import SKIP_REASONS, describe_failure
 
 INTENTIONAL: Final = frozenset({"excluded", "dst_gap", "shadow"})
@@ -22,6 +30,7 @@ class Cause:
         code: the reason code of a skip.
         blocked_by: the blocking run, if it is the same for all.
         timezone: None if several schedules are affected.
+        ended_at: when the latest occurrence finished, or was due if it never started.
     """
 
     at: str
@@ -34,6 +43,7 @@ class Cause:
     run_id: str | None
     blocked_by: str | None
     timezone: str | None
+    ended_at: str
 
 
 def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
@@ -46,6 +56,11 @@ def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
         if row.reason not in INTENTIONAL:
             groups.setdefault(_group_key(row), []).append(row)
     return sorted(map(_summarize_cause, groups.values()), key=lambda cause: cause.state != "Failed")
+
+
+def is_followed_by(cause: Cause, success: AnyRun) -> bool:
+    """Return whether a successful run of the cause's schedule finished after the cause's latest occurrence."""
+    return datetime.fromisoformat(_ended_at(success)) > datetime.fromisoformat(cause.ended_at)
 
 
 def count_intentional(rows: Iterable[AnyRun]) -> int:
@@ -83,4 +98,10 @@ def _summarize_cause(group: Sequence[AnyRun]) -> Cause:
         run_id=newest.run_id,
         blocked_by=blocking_run(newest) if len(set(map(blocking_run, group))) == 1 else None,
         timezone=newest.timezone if len(schedules) == 1 else None,
+        ended_at=_ended_at(newest),
     )
+
+
+def _ended_at(run: AnyRun) -> str:
+    attempt = last_attempt(run)
+    return (attempt and attempt.ended_at) or last_due(run)

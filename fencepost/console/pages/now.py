@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
@@ -9,7 +10,7 @@ from fencepost.client import api, health
 from fencepost.client.problems import cluster_problems, job_problems
 from fencepost.client.records import schedule_of
 from fencepost.console import fence
-from fencepost.console.causes import count_intentional, group_by_cause
+from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
 from fencepost.console.changes import group_changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.headline import findings
@@ -26,6 +27,7 @@ BUCKETS_PER_HOUR: Final = 6
 ROWS: Final = 100
 MAX_CASES: Final = 5
 """Unknown runs shown in detail; each costs a request."""
+MAX_CAUSES: Final = 20
 MAX_CHANGES: Final = 8
 WAITING: Final = {"frozen": "waits for the unfreeze", "no_task": "waits for a worker"}
 INFREQUENT_RUNS: Final = 2
@@ -62,7 +64,6 @@ async def _load_problems(ctx: PageContext) -> PageData:
     return {
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
-        "troubled": {schedule.name for schedule in status.troubled} if status else (),
         "unknown": unknown,
         "held": held,
         "cases": cases,
@@ -105,9 +106,24 @@ async def _load_failures(ctx: PageContext, since: str) -> PageData:
         "skipped": skipped,
         "failed": failed,
         "causes": causes,
+        "max_causes": MAX_CAUSES,
+        "recovered": await _find_recovered(ctx, causes[:MAX_CAUSES]),
         "last_lines": await fetch_failure_lines(ctx, causes[:MAX_CASES]),
         "intentional": count_intentional(skipped.rows),
     }
+
+
+async def _find_recovered(ctx: PageContext, causes: Sequence[Cause]) -> set[str | None]:
+    """Return the run IDs of the causes whose schedule has a later successful run."""
+
+    async def has_recovered(cause: Cause) -> bool:
+        call = api.runs(schedule=cause.schedules[0], state="Succeeded", limit=1)
+        newest = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
+        return any(is_followed_by(cause, run) for run in newest.rows)
+
+    runs = [cause for cause in causes if cause.run_id and len(cause.schedules) == 1]
+    answers = await asyncio.gather(*map(has_recovered, runs))
+    return {cause.run_id for cause, is_recovered in zip(runs, answers, strict=True) if is_recovered}
 
 
 async def _load_successes(ctx: PageContext, since: str) -> PageData:

@@ -1,4 +1,4 @@
-"""Now, below its headline: what failed stands first, what runs is there, and nothing is promised that will be skipped."""
+"""The sections of the overview page below its headline."""
 
 import re
 
@@ -9,6 +9,7 @@ from fencepost.console.fence import history_posts as drawn
 from fencepost.models.runs import RangeForm, RunForm, SpanForm
 from tests.support import incident, payouts
 from tests.support.console import console
+from tests.support.jobs import submit
 from tests.support.responses import build
 
 
@@ -63,3 +64,22 @@ async def test_the_now_page_shows_the_last_backup_or_its_absence() -> None:
             await site.sign_in()
             told = (await site.get()).partition("<dt>Last backup</dt>")[2].partition("</div>")[0]
             assert said in told
+
+
+async def test_only_a_later_successful_run_counts_as_having_succeeded_since():
+    driver = incident.IncidentDriver()
+    driver.run_occurrence("ops/nightly-backup", "16T02:30:00", 5)
+    driver.run_occurrence("ops/ping", "17T01:00:00", 5, succeeded=False)
+    driver.run_occurrence("ops/ping", "17T01:00:30", 5)
+    driver.run_occurrence("ops/nightly-backup", "17T02:30:00", 5, succeeded=False)
+    job_run = submit(driver).detail["run_id"]
+    driver.finish(job_run, driver.launch(job_run), succeeded=False)
+    async with console(incident.voters(driver.db)) as site:
+        await site.sign_in()
+        causes = (await site.get()).partition('class="rows causes"')[2].partition("</table>")[0].split("<tr>")
+    failed = [each for each in causes if "Failed" in each]
+    claims = {
+        name: ["Has succeeded since" in each for each in failed if name in each]
+        for name in ("ping", "backup", "Order-42")
+    }
+    assert claims == {"ping": [True], "backup": [False], "Order-42": [False]}
