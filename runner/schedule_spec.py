@@ -7,16 +7,13 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap
 from fencepost.models.params import Param
-from fencepost.runner.ids import MAX_TIMESTAMP_MS
-from fencepost.worker.protocol import CommandTarget, Endpoint, RemoteTarget, Target, TaskTarget, WebhookTarget
-from fencepost.worker.protocol.slots import Kind
-from fencepost.worker.protocol.targets import PodTarget
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, is_job
+from fencepost.worker.protocol import Endpoint, Target
+from fencepost.worker.protocol.kinds import TARGET_KINDS, endpoint_of, kind_of
 
 DEFAULT_DEADLINE_S: Final = 86_400
 """How long a webhook delivery is retried."""
 
-REMOTE: Final = "@remote"  # no task can have this name
-POD: Final = "@pod"
 LATENESS_MS: Final = 60_000
 """An occurrence up to this late always runs, regardless of the catch-up policy."""
 
@@ -193,6 +190,33 @@ class ScheduleSpec(Struct, frozen=True):
     shadow: bool = False
     params: dict[str, Param] | UnsetType = UNSET
 
+    @property
+    def is_job(self) -> bool:
+        return is_job(self.name)
+
+    @property
+    def is_rule(self) -> bool:
+        return isinstance(self.trigger, OnNews)
+
+    @property
+    def is_global_rule(self) -> bool:
+        """Whether this is a notification rule with `namespace = "*"`."""
+        return isinstance(self.trigger, OnNews) and bool(self.trigger.all_namespaces)
+
+    @property
+    def is_delivery(self) -> bool:
+        """Whether its runs are webhook deliveries, which are sent at least once."""
+        return TARGET_KINDS[kind_of(self.target)].is_delivery
+
+    @property
+    def endpoint(self) -> str | None:
+        return endpoint_of(self.target)
+
+    @property
+    def delivery_endpoint(self) -> str | None:
+        """The `Run.endpoint` of its runs. Unlike `endpoint`, it is None for remote jobs."""
+        return self.endpoint if self.is_delivery else None
+
 
 class PoolSpec(Struct, frozen=True):
     """A pool's name and its limit on concurrent attempts."""
@@ -224,43 +248,12 @@ class Missed(Struct, frozen=True):
     reason: Literal["missed_window", "restored", "frozen", "dst_gap", "excluded", "shadow"]
 
 
-def is_global_rule(spec: ScheduleSpec) -> bool:
-    """Whether this is a notification rule with `namespace = "*"`."""
-    return isinstance(spec.trigger, OnNews) and bool(spec.trigger.all_namespaces)
-
-
-def required_capability(target: Target) -> str | None:
-    """Return the worker capability that a target needs: a task name, `REMOTE`, `POD`, or None for other kinds."""
-    match target:
-        case CommandTarget():
-            return None
-        case TaskTarget():
-            return target.task
-        case RemoteTarget():
-            return REMOTE
-        case PodTarget():
-            return POD
-        case WebhookTarget():
-            return None
-
-
-def kind_from_capability(needs: str | None, endpoint: str | None) -> Kind:
-    """Return a run's target kind, from its `required_capability` value and webhook endpoint."""
-    if endpoint is not None:
-        return "webhook"
-    if needs is None:
-        return "command"
-    if needs == POD:
-        return "pod"
-    return "remote" if needs == REMOTE else "task"
-
-
 def max_lateness_ms(spec: ScheduleSpec) -> int:
     """Return the maximum lateness, inclusive, of an occurrence's first launch.
 
     This is the catch-up window or the webhook deadline, but at least `LATENESS_MS`.
     """
-    window_s = spec.deadline_s if isinstance(spec.target, WebhookTarget) else spec.catch_up.window_s
+    window_s = spec.deadline_s if spec.is_delivery else spec.catch_up.window_s
     return max(window_s * 1000, LATENESS_MS)
 
 

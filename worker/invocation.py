@@ -8,7 +8,6 @@ from fencepost.log import get_logger
 from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import (
-    OUTLIVES_WORKER,
     Engine,
     Refused,
     SubmissionUnknown,
@@ -36,6 +35,7 @@ from fencepost.worker.outcome import refused_outcome
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
 from fencepost.worker.protocol.frozen_target import DIGEST_MISMATCH, target_digest
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.invocation")
@@ -96,7 +96,7 @@ class Invocation:
     @property
     def outlives_worker(self) -> bool:
         """Whether the work keeps running after this process exits."""
-        return self._is_isolated or self.kind in OUTLIVES_WORKER
+        return self._is_isolated or TARGET_KINDS[self.kind].outlives_worker
 
     async def run(self) -> None:
         """Get the permit, launch the work, wait for it without a time limit, and store the result.

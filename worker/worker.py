@@ -29,7 +29,8 @@ from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
-from fencepost.worker.protocol.slots import MAX_SLOTS, Kind, Occupancy, Places
+from fencepost.worker.protocol.kinds import Kind
+from fencepost.worker.protocol.slots import MAX_SLOTS, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
 

@@ -44,7 +44,8 @@ from fencepost.worker.protocol import (
     TaskTarget,
 )
 from fencepost.worker.protocol.frozen_target import target_digest
-from fencepost.worker.protocol.slots import KINDS, Places
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS
+from fencepost.worker.protocol.slots import Places
 from fencepost.worker.task import Run, registered, task
 from fencepost.worker.timing import Timing
 from fencepost.worker.worker import Worker
@@ -159,7 +160,7 @@ def main() -> None:
         return
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     raise_gc_threshold()
-    ensure_limits(Places(int(rest[0])), KINDS[1:])
+    ensure_limits(Places(int(rest[0])), DEFAULT_KINDS[1:])
     asyncio.run(_run_worker(kind, int(rest[0]), rest[1]))
 
 

@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import events, queries, schema
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.ids import format_timestamp
 
 MAX_SKEW_MS: Final = 3_600_000
@@ -232,7 +233,7 @@ def _load_backup(
             )
             changed_ms = queries.head(db).now_ms
             (schedules,) = db.execute(
-                "SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL AND listens >= 0"
+                f"SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL AND {NOT_JOB}"  # noqa: S608 -- a constant
             ).fetchone()
             runs = restore(db, operation)
             (jobs,) = db.execute("SELECT COUNT(*) FROM schedules WHERE job_due_ms IS NOT NULL").fetchone()

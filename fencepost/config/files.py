@@ -45,7 +45,8 @@ from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.engine.pods.settings import KubernetesSettings
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.protocol import GRANT_EXPIRY_S, MAX_POLL_S
-from fencepost.worker.protocol.slots import MAX_POOLS, Kind, Places
+from fencepost.worker.protocol.kinds import Kind
+from fencepost.worker.protocol.slots import MAX_POOLS, Places
 from fencepost.worker.timing import Timing as WorkerTiming
 
 Network = IPv4Network | IPv6Network

@@ -9,8 +9,8 @@ from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import TomlFile
 from fencepost.worker.engine.pods.settings import ANY_NAMESPACE, SERVICE_ACCOUNT_DIR, AllowRule, KubernetesSettings
 from fencepost.worker.protocol import NAME_PATTERN
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS, TARGET_KINDS, Kind
 from fencepost.worker.protocol.pod_rules import ACCOUNT_NAME, NAMESPACE_NAME
-from fencepost.worker.protocol.slots import KINDS, Kind
 
 
 class KubernetesForm(Struct, forbid_unknown_fields=True):
@@ -29,9 +29,9 @@ def served_kinds(file: TomlFile, serves: Sequence[Kind] | None, form: Kubernetes
     A [kubernetes] table adds pods to the default. Raises InputError if `serves` is empty, or lists pods without it.
     """
     if serves is None:
-        return None if form is None else (*KINDS, "pod")
+        return None if form is None else (*DEFAULT_KINDS, "pod")
     if not serves:
-        kinds = '"command", "webhook", "task", "remote" and "pod"'
+        kinds = " and ".join(", ".join(f'"{kind}"' for kind in TARGET_KINDS).rsplit(", ", 1))
         raise file.error_at(("serves",), f"serves is empty; name some of {kinds}, or leave it out")
     if "pod" in serves and form is None:
         raise file.error_at(("serves",), 'serves lists "pod", which needs a [kubernetes] table')

@@ -1,13 +1,13 @@
 """Parses `slots` in worker.toml: one number, or a table of limits by job kind and pool."""
 
 from collections.abc import Collection
-from typing import get_args
 
 from msgspec import Struct
 
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.toml_lines import Keys
-from fencepost.worker.protocol.slots import KINDS, MAX_SLOTS, Kind, Places
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS, TARGET_KINDS, Kind
+from fencepost.worker.protocol.slots import MAX_SLOTS, Places
 
 
 class SlotsForm(Struct, forbid_unknown_fields=True):
@@ -31,11 +31,11 @@ def parse_slots(
     """
     if isinstance(slots, int):
         return Places(_check_slot_count(file, ("slots",), slots))
-    configured: dict[Kind, int | None] = {kind: getattr(slots, kind) for kind in get_args(Kind)}
+    configured: dict[Kind, int | None] = {kind: getattr(slots, kind) for kind in TARGET_KINDS}
     kinds: dict[str, int] = {
         kind: _check_slot_count(file, ("slots", kind), limit) for kind, limit in configured.items() if limit is not None
     }
-    served = KINDS if serves is None else serves
+    served = DEFAULT_KINDS if serves is None else serves
     for kind in kinds:
         if kind not in served:
             raise file.error_at(("slots", kind), f'slots.{kind} has no effect, because serves does not list "{kind}"')

@@ -15,7 +15,7 @@ from fencepost.config.address import Address
 from fencepost.config.files import WorkerConfig
 from fencepost.doctor.facts import Disk, Port
 from fencepost.process import host_limits
-from fencepost.worker.protocol.slots import KINDS
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS
 
 SYNCS: Final = 20
 MAX_SECRETS: Final = 10_000
@@ -86,7 +86,7 @@ def _time_fdatasync(descriptor: int, mono_s: Callable[[], float]) -> float:
 def check_limits(config: WorkerConfig) -> str | None:
     """Raise the soft open file limit as a worker would; return why limits or privileges fall short, or None."""
     try:
-        host_limits.ensure_limits(config.slots, KINDS if config.serves is None else config.serves)
+        host_limits.ensure_limits(config.slots, DEFAULT_KINDS if config.serves is None else config.serves)
         host_limits.check_users(config.users)
     except Unfit as error:
         return str(error)

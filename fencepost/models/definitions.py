@@ -26,6 +26,7 @@ from fencepost.models.common import (
     Overlap,
 )
 from fencepost.models.params import Param
+from fencepost.worker.protocol.kinds import TARGET_KEYS
 from fencepost.worker.protocol.targets import (
     MAX_SECRETS,
     NAME_PATTERN,
@@ -33,6 +34,7 @@ from fencepost.worker.protocol.targets import (
     PodTarget,
     RemoteTarget,
     SecretName,
+    Target,
     TaskTarget,
     Value,
     WebhookTarget,
@@ -152,6 +154,11 @@ class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):
     call: TaskTarget | None = None
     remote: RemoteTarget | None = None
     pod: PodTarget | None = None
+
+    @property
+    def targets(self) -> list[Target]:
+        """The targets that are set. A valid schedule has one."""
+        return [target for key in TARGET_KEYS if (target := getattr(self, key)) is not None]
 
 
 class EndpointBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from fencepost.worker.protocol.slots import KINDS
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS
 from fencepost.worker.protocol.targets import NAME_PATTERN
 
 MAX_PATTERNS: Final = 64
@@ -23,9 +23,9 @@ _NAMED: Final = re.compile(rf"(task|webhook):({NAME_PATTERN}|[a-z0-9._-]{{0,63}}
 def pattern_error(patterns: Iterable[str]) -> str | None:
     """Return an error message for the first invalid target pattern, or None."""
     for pattern in patterns:
-        if pattern not in KINDS and _NAMED.fullmatch(pattern) is None:
+        if pattern not in DEFAULT_KINDS and _NAMED.fullmatch(pattern) is None:
             return (
-                f"invalid target {pattern[:80]!r}; use a kind ({', '.join(KINDS)}), task:NAME or webhook:ENDPOINT,"
+                f"invalid target {pattern[:80]!r}; use a kind ({', '.join(DEFAULT_KINDS)}), task:NAME or webhook:ENDPOINT,"
                 " where the name may end in *"
             )
     return None

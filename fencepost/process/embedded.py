@@ -25,7 +25,7 @@ from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.output_log import OutputLog
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.task import registered
 from fencepost.worker.worker import Worker
 

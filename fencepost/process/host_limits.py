@@ -10,12 +10,12 @@ from typing import Final
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
-from fencepost.worker.protocol.slots import Kind, Places
+from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
+from fencepost.worker.protocol.slots import Places
 
 _OWN_FILES: Final = 100  # ledger, links to the voters, log, and the interpreter's temporary descriptors
-# Per attempt: a keeper connection, a request's IPv4 and IPv6 sockets, or a pod's log file. Tasks manage their own.
-_FILES: Final[dict[Kind, int]] = {"command": 2, "webhook": 2, "task": 0, "remote": 2, "pod": 1}
-_PROCESSES: Final[dict[Kind, int]] = {"command": 2}  # a keeper, and a command that starts no other
+_FILES: Final = {kind: row.open_files for kind, row in TARGET_KINDS.items()}
+_PROCESSES: Final = {kind: row.processes for kind, row in TARGET_KINDS.items()}
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 _LISTENERS: Final = 3
 _RUNNERS_OWN_FILES: Final = 256  # stores, links, relayed requests, and connections just accepted or dropped
@@ -69,10 +69,8 @@ def check_users(users: Collection[str]) -> None:
 
 def _peak_usage(slots: Places, serves: Collection[Kind], cost_by_kind: Mapping[Kind, int]) -> int:
     """Return the peak use of a resource, given its cost per attempt of each kind. Shared slots count at the highest cost."""
-    dedicated = sum(slots.kinds[kind] * cost_by_kind.get(kind, 0) for kind in serves if kind in slots.kinds)
-    return dedicated + slots.other * max(
-        (cost_by_kind.get(kind, 0) for kind in serves if kind not in slots.kinds), default=0
-    )
+    dedicated = sum(slots.kinds[kind] * cost_by_kind[kind] for kind in serves if kind in slots.kinds)
+    return dedicated + slots.other * max((cost_by_kind[kind] for kind in serves if kind not in slots.kinds), default=0)
 
 
 def _require_limit(slots: Places, needed: int, limit: int, resource_name: str, settings_hint: str) -> None:

@@ -36,7 +36,7 @@ from fencepost.worker.ledger.file import LOCK, legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.output_log import OutputLog
-from fencepost.worker.protocol.slots import KINDS
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS
 from fencepost.worker.worker import Worker
 
 _log = structlog.get_logger("fencepost.worker")
@@ -64,7 +64,7 @@ def run(
         log_to_stderr(worker=config.name, never_block=config.log_output)
     if logging.lastResort:  # prints task tracebacks unless a task module configures logging
         logging.lastResort.setFormatter(EscapingFormatter())
-    ensure_limits(config.slots, KINDS if config.serves is None else config.serves)
+    ensure_limits(config.slots, DEFAULT_KINDS if config.serves is None else config.serves)
     check_users(config.users)
     this_host = Host(host.machine(), host.boot_id(), _enter_own_cgroup() if own_cgroup else None)
     clock, randomness = SystemClock(), SystemRandom()

@@ -15,6 +15,7 @@ from fencepost.runner.calendar.duration import MS_PER, format_duration
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS, STRING_MAPS
 from fencepost.schedules.calendar_files import CalendarForm
 from fencepost.schedules.schedule_file import TRIGGER_KEYS
+from fencepost.worker.protocol.kinds import TARGET_KEYS
 
 Schema = dict[str, Any]
 
@@ -26,7 +27,7 @@ _SECTIONS: Final = {
     "calendar": CalendarForm,
 }
 _EXACTLY_ONE: Final[dict[str, list[tuple[str, ...]]]] = {
-    "ScheduleBody": [TRIGGER_KEYS, ("command", "webhook", "call", "remote", "pod")],
+    "ScheduleBody": [TRIGGER_KEYS, TARGET_KEYS],
     "PodTarget": [("image", "spec")],
     "TriggerBody": [("cron", "every", "at")],
     "NotifyBody": [("endpoint", "command")],

@@ -14,6 +14,7 @@ from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
+from fencepost.worker.protocol.kinds import endpoint_of
 
 
 class NextOccurrence(Struct, frozen=True):
@@ -103,8 +104,8 @@ def _references(body: ApplyBody) -> Iterator[str]:
         yield f"pool {schedule.pool}"
         if schedule.after:
             yield f"schedule {schedule.namespace}/{schedule.after}"
-        if target := schedule.webhook or schedule.remote:
-            yield f"endpoint {schedule.namespace}/{target.endpoint}"
+        for endpoint in filter(None, map(endpoint_of, schedule.targets)):
+            yield f"endpoint {schedule.namespace}/{endpoint}"
     for rule in body.notify:
         yield f"pool {rule.pool}"
         if rule.endpoint:

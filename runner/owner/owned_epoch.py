@@ -34,7 +34,7 @@ from fencepost.runner.workers.assignment import Assignment
 from fencepost.runner.workers.failure_detector import StateTimer
 from fencepost.runner.workers.output_requests import OutputRequests
 from fencepost.runner.workers.registry import AttemptKey, ServedTime, WorkerRegistry
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import Kind
 
 DEADLINE_CHECK_INTERVAL_S: Final = 0.2
 MAX_CHECKS_PER_S: Final = 5_000

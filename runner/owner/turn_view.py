@@ -24,7 +24,7 @@ from fencepost.runner.workers.assignment import (
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.target_support import TargetSupport
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import Kind
 
 MAX_OWNER_OPS: Final = 500
 """The largest budget for the owner's own operations."""

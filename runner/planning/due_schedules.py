@@ -30,7 +30,6 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.schedule_spec import AnyOf, Every, max_lateness_ms
-from fencepost.worker.protocol import WebhookTarget
 
 # Plans per schedule in one command. Catching up after a long outage takes several (calendar.planning).
 MAX_CHAINED: Final = 2
@@ -205,7 +204,7 @@ def split_deferred(
     The plan stays whole if none was deferred, if it catches up, or if the schedule's runs may overlap.
     In the common case, if the cluster `version` allows, one plan with `deferred` set has the same effect for less work.
     """
-    if since_ms is None or op.caught_up or row.spec.overlap == "allow" or isinstance(row.spec.target, WebhookTarget):
+    if since_ms is None or op.caught_up or row.spec.overlap == "allow" or row.spec.is_delivery:
         return (op,)
     count = max(bisect_right(op.due, since_ms), 1)
     if count >= len(op.due):
@@ -256,7 +255,7 @@ def plan_before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tu
     if row.enabled:
         return plan_catch_up(row, now_ms, edit_cutoffs(head, now_ms))
     is_counted = row.spec.max_runs is not None and not row.reached_max_runs and row.deleted_ms is None
-    restored_ms = 0 if isinstance(row.spec.target, WebhookTarget) else head.restored_ms or 0
+    restored_ms = 0 if row.spec.is_delivery else head.restored_ms or 0
     if not Feature.RESTORE_COUNTS_RUNS.is_in(version) or not is_counted or restored_ms <= row.watermark_ms:
         return [], True
     planned, reached = _consecutive_plans(row, restored_ms, MAX_CHAINED, restore_cutoffs(head))
@@ -302,7 +301,7 @@ def _plan_once(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, sk
 
     A restore skips no webhooks: receivers deduplicate them, and their deadline restarts at the restore.
     """
-    is_webhook, restored_ms = isinstance(row.spec.target, WebhookTarget), None
+    is_webhook, restored_ms = row.spec.is_delivery, None
     for cutoff in skip_cutoffs:
         if is_webhook and cutoff.reason == "restored":
             restored_ms = cutoff.until_ms

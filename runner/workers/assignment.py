@@ -14,13 +14,13 @@ from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import required_capability
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
 from fencepost.runner.workers.task_fit import accepts_arguments
-from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
-from fencepost.worker.protocol.slots import Kind, Occupancy
+from fencepost.worker.protocol.kinds import Kind, required_capability
+from fencepost.worker.protocol.slots import Occupancy
 from fencepost.worker.protocol.targets import extensions_of
 
 # A worker that has missed two polls gets no new claims, since they would only be fenced.
@@ -110,7 +110,7 @@ def predict_new_runs(
     predicted = []
     for op in planned:
         row = schedules[op.schedule_id]
-        if isinstance(row.spec.target, WebhookTarget):
+        if row.spec.is_delivery:
             continue  # the next turn checks the endpoint's concurrency limit
         if op.after_ms != row.watermark_ms:
             continue  # the first part of a split plan takes the slot
@@ -211,7 +211,7 @@ def _can_run(contact: Contact, candidate: Claimable) -> bool:
     if not candidate.extensions <= contact.extensions:
         return False
     needs, call = candidate.needs, candidate.call
-    is_supported = contact.accepts_kind("webhook") if candidate.endpoint is not None else contact.has_capability(needs)
+    is_supported = contact.supports(candidate.kind, needs)
     if is_supported and needs is not None and call is not None:
         is_supported = accepts_arguments(contact.tasks[needs], call)
     return is_supported and contact.serves_scope(candidate.pool, candidate.namespace)

@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Pool
 from fencepost.runner.checkpoint.tables.claimable import ServedScopes
 from fencepost.runner.workers.assignment import WorkerCapacity
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,8 +27,8 @@ class ClaimFilter:
     by_pool: Mapping[str, int]
 
 
-_DELIVERIES: Final[tuple[Kind, ...]] = ("webhook",)
-_RUNS: Final[tuple[Kind, ...]] = ("command", "task", "remote", "pod")
+_DELIVERIES: Final = tuple(kind for kind, row in TARGET_KINDS.items() if row.is_delivery)
+_RUNS: Final = tuple(kind for kind in TARGET_KINDS if kind not in _DELIVERIES)
 
 
 def delivery_filter(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:

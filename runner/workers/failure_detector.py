@@ -42,7 +42,7 @@ def update_timers(
     for attempt in attempts:
         key = (attempt.run_id, attempt.n)
         known = before.get(key)
-        if known and attempt.timeout_ms is not None and known.state is not AttemptState.CLAIMED:
+        if known and attempt.is_delivery and known.state is not AttemptState.CLAIMED:
             timers[key] = known
         else:
             timers[key] = known if known and known.state is attempt.state else StateTimer(attempt.state, served_s)
@@ -72,7 +72,7 @@ def overdue_attempt_ops(
     ops: list[FenceOp | LoseOp] = [
         _lose_op(attempt, NO_ANSWER, contact_of(attempt.worker))
         for attempt in attempts
-        if attempt.timeout_ms is not None and _response_deadline_passed(attempt, now_ms)
+        if attempt.is_delivery and _response_deadline_passed(attempt, now_ms)
         if _is_unsendable(attempt, contact_of(attempt.worker), timers, permit_requests, epoch, served_s, timing)
     ]
     silence_s = timing.contact_s if lose_silent else float("inf")
@@ -301,7 +301,7 @@ def _can_be_lost(attempt: Attempt) -> bool:
 
     Webhook deliveries, handed-over attempts and already unresolved cancellations are excluded.
     """
-    if attempt.handed_by is not None or attempt.timeout_ms is not None:
+    if attempt.handed_by is not None or attempt.is_delivery:
         return False  # handed over, or a webhook with its own timeout
     match attempt.state:
         case AttemptState.ADMITTED | AttemptState.ACCEPTED:

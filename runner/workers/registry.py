@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
-from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
-from fencepost.worker.protocol.slots import Kind, Occupancy, Places, SlotGroup, Taken
+from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
+from fencepost.worker.protocol.slots import Occupancy, Places, SlotGroup, Taken
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 
@@ -27,6 +27,8 @@ MAX_HELD: Final = 20_000
 """Attempts listed by all workers of one credential."""
 HELD_CHECK_THRESHOLD: Final = 100
 """Up to this many attempts per worker, the `MAX_HELD` check is skipped."""
+_IMPLIED_KINDS: Final = ("command", "webhook", "task", "remote")
+"""The kinds served by a worker that lists none. Such workers are old, so this never grows."""
 AttemptKey = tuple[str, int]  # (run_id, n)
 PollItem = tuple[str, str, int]  # ("claim" or "stop", run_id, n)
 
@@ -121,21 +123,14 @@ class Contact:
 
     def capabilities(self, kind: Kind) -> Iterable[str]:
         """Return the `Run.needs` values of this kind that the worker satisfies; "" stands for commands."""
-        if kind == "task":
-            return self.tasks
-        return ({"remote": REMOTE, "pod": POD}.get(kind, ""),)
+        return self.tasks if kind == "task" else (TARGET_KINDS[kind].capability or "",)
 
     def accepts_kind(self, kind: Kind) -> bool:
-        """Whether the worker accepts this target kind. One that reports no kinds accepts all but pods."""
-        return kind != "pod" if self.serves is None else kind in self.serves
+        return kind in (_IMPLIED_KINDS if self.serves is None else self.serves)
 
-    def has_capability(self, needs: str | None) -> bool:
-        """Whether the worker has the capability in a run's `Run.needs`."""
-        if needs is None:
-            return self.accepts_kind("command")
-        if needs == POD:
-            return self.accepts_kind("pod")
-        return self.accepts_kind("remote") if needs == REMOTE else needs in self.tasks
+    def supports(self, kind: Kind, needs: str | None) -> bool:
+        """Whether the worker can launch a run with this `Run.kind` and `Run.needs`."""
+        return needs in self.tasks if kind == "task" else self.accepts_kind(kind)
 
     def serves_scope(self, pool: str, namespace: str) -> bool:
         """Whether the worker serves both this pool and this namespace."""

@@ -11,7 +11,8 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Attempt, Pool
 from fencepost.runner.checkpoint.tables.planned import WorkScope
 from fencepost.runner.workers.registry import Contact
-from fencepost.worker.protocol.slots import Kind, SlotGroup
+from fencepost.worker.protocol.kinds import Kind
+from fencepost.worker.protocol.slots import SlotGroup
 from fencepost.worker.protocol.task_form import TaskForm
 
 SlotScope = tuple[frozenset[str] | None, frozenset[str] | None, frozenset[str] | None, frozenset[TaskForm], SlotGroup]

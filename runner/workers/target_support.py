@@ -11,7 +11,8 @@ from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.assignment import acceptance_check
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import TargetProblem
-from fencepost.worker.protocol.targets import Target, TaskTarget, extensions_of, kind_of, supported_extensions
+from fencepost.worker.protocol.kinds import kind_of, required_capability
+from fencepost.worker.protocol.targets import Target, extensions_of, supported_extensions
 
 
 class TargetSupport:
@@ -62,7 +63,7 @@ def diagnose_outdated_workers(
     missing = {
         worker.worker: used - worker.extensions
         for worker in workers
-        if (target.task in worker.tasks if isinstance(target, TaskTarget) else worker.accepts_kind(kind_of(target)))
+        if worker.supports(kind_of(target), required_capability(target))
         and not is_worker_listed(worker.worker, drained)
     }
     if not missing or not all(missing.values()):

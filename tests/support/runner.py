@@ -31,7 +31,7 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import VirtualClock

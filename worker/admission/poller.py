@@ -25,7 +25,8 @@ from fencepost.worker.protocol import (
     Stop,
     kind_of,
 )
-from fencepost.worker.protocol.slots import KINDS, MAX_SLOTS, Kind, Occupancy, SlotGroup
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS, Kind
+from fencepost.worker.protocol.slots import MAX_SLOTS, Occupancy, SlotGroup
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
@@ -89,7 +90,7 @@ class Poller:
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
-        self._serves: list[str] = sorted(KINDS if serves is None else serves)
+        self._serves: list[str] = sorted(DEFAULT_KINDS if serves is None else serves)
         self._tasks = list(tasks)
         self._ledger = ledger
         self._listing = HeldListing(ledger, self._poll_entry)

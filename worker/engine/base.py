@@ -1,7 +1,7 @@
 """The engine interface. `tests/worker/engine/test_contract.py` checks every engine against it."""
 
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -9,14 +9,7 @@ from msgspec.structs import replace
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, RemoteTarget, StreamName
-from fencepost.worker.protocol.slots import Kind, KindName
-
-OUTLIVES_WORKER: Final = frozenset[Kind]({"command", "remote", "pod"})
-"""Kinds of work that survive the worker process, so that the next incarnation can reattach."""
-ENDS_WITH_WORKER: Final = frozenset[Kind]({"webhook"})
-"""Kinds of work that stop completely when the worker process exits."""
-LIVES_ON_HOST: Final = frozenset[Kind]({"command", "task"})
-"""Kinds of work that run on the worker's host, and so cannot survive a reboot."""
+from fencepost.worker.protocol.slots import KindName
 
 
 def claim_to_store(claim: Claim) -> Claim | None:

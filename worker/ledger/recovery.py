@@ -4,14 +4,17 @@ from collections.abc import Iterable
 from typing import Final
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.base import ENDS_WITH_WORKER, LIVES_ON_HOST, Engine, HostEngine, Work, WorkRef
+from fencepost.worker.engine.base import Engine, HostEngine, Work, WorkRef
 from fencepost.worker.engine.engines import ISOLATED_TASK
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import LedgerRow, MarkLost, RowState, StoreOutcome, StoreReceipt
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
 _EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
+_ENDS_WITH_WORKER: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.is_delivery)
+_RUNS_ON_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_on_host)
 _SENDER_EXITED: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
 
 _log = get_logger("worker.recovery")
@@ -44,7 +47,7 @@ def recover_rows(
             _log.info("attempt_resumed", run_id=key[0], attempt=key[1])
             continue
         loss = loss_command(row, engine)
-        proof = _SENDER_EXITED if row.kind in ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
+        proof = _SENDER_EXITED if row.kind in _ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
         if proof is not None:
             loss = MarkLost(f"{proof}; before that: {loss.evidence}", quiet=True)
         commands.append((key, loss))
@@ -78,7 +81,7 @@ def recheck_lost(
 
 def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
     """Describe the reboot or empty cgroup that proves an attempt stopped for good; None without such proof."""
-    if host is None or row.host is None or row.kind not in LIVES_ON_HOST:
+    if host is None or row.host is None or row.kind not in _RUNS_ON_HOST:
         return None
     if host.was_rebooted_since(row.host):
         return _RESTARTED

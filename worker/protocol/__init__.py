@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
+from fencepost.worker.protocol.kinds import kind_of as kind_of
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
 from fencepost.worker.protocol.targets import LARGEST as LARGEST
 from fencepost.worker.protocol.targets import MAX_SECRETS as MAX_SECRETS
@@ -24,7 +25,6 @@ from fencepost.worker.protocol.targets import Target as Target
 from fencepost.worker.protocol.targets import TaskTarget as TaskTarget
 from fencepost.worker.protocol.targets import Value as Value
 from fencepost.worker.protocol.targets import WebhookTarget as WebhookTarget
-from fencepost.worker.protocol.targets import kind_of as kind_of
 from fencepost.worker.protocol.task_form import TaskForm
 
 VERSION: Final = 1

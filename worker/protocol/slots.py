@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import Annotated, Final, Literal, Self
+from typing import Annotated, Final, Self
 
 from msgspec import Meta, Struct
 
@@ -10,10 +10,6 @@ MAX_SLOTS: Final = 10_000
 """The maximum number of slots per worker, across all kinds."""
 MAX_POOLS: Final = 100
 
-Kind = Literal["command", "webhook", "task", "remote", "pod"]
-"""The kinds of target, each with its own engine."""
-KINDS: Final[tuple[Kind, ...]] = ("command", "webhook", "task", "remote")
-"""The kinds that a worker serves by default. Pods need a `[kubernetes]` table in its configuration."""
 KindName = Annotated[str, Meta(max_length=64)]
 """A kind in messages and ledgers, where newer releases may use unknown ones."""
 

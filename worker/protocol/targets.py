@@ -10,8 +10,6 @@ from typing import Annotated, Any, Final, Literal, cast, get_args
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import fields
 
-from fencepost.worker.protocol.slots import Kind
-
 MAX_SECRETS: Final = 2
 NAME_PATTERN: Final = r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?"
 LARGEST: Final = (1 << 53) - 1  # the largest integer that every JSON parser preserves
@@ -140,11 +138,6 @@ class PodTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind
 Target = CommandTarget | WebhookTarget | TaskTarget | RemoteTarget | PodTarget
 
 
-def kind_of(target: Target) -> Kind:
-    """Return which engine a target is for: its tag on the wire."""
-    return cast("Kind", target.__struct_config__.tag)
-
-
 class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
     """The destination of a webhook or remote job, as configured at the time of this attempt.
 
@@ -173,5 +166,5 @@ def supported_extensions() -> frozenset[str]:
 
 def extensions_of(target: Target) -> frozenset[str]:
     """Return the optional fields added after 0.1.0 that a target sets, each as `KIND.FIELD`."""
-    kind = kind_of(target)
+    kind = cast("str", target.__struct_config__.tag)
     return frozenset(f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)

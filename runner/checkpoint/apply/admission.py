@@ -18,7 +18,6 @@ from fencepost.runner.checkpoint.states.attempt_commands import Denied, Granted,
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, next_attempt_number
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import fencing_token
-from fencepost.runner.schedule_spec import kind_from_capability
 from fencepost.worker.protocol import Binding
 from fencepost.worker.protocol.frozen_target import target_digest
 
@@ -58,7 +57,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         return OpResult("denied", NO_SUCH_RUN)
     run, history = found
     endpoint = None if run.endpoint is None else commit.cache.endpoint(run.namespace, run.endpoint)
-    if endpoint is None and run.endpoint is not None:
+    if endpoint is None and run.is_delivery:
         return OpResult("denied", "no_such_endpoint")
     assert commit.head.owner is not None, "the machine applies nothing before an Acquire"
     notification = notifications.target_for_claim(commit, run, op)
@@ -79,7 +78,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         namespace=run.namespace,
         namespaces=_optional_set(op.namespaces),
         timeout_ms=None if endpoint is None else endpoint.spec.timeout_ms,
-        kind=kind_from_capability(run.needs, run.endpoint),
+        kind=run.kind,
     )
     existing = find_attempt(history.attempts, op.attempt)
     facts = _claim_facts(commit, run, history, op, endpoint)

@@ -13,11 +13,10 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, DeleteEndpoint, 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.schema import TARGET_ENDPOINT
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB, TARGET_ENDPOINT
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
-from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
 NO_SUCH_ENDPOINT: Final = "no_such_endpoint"
 UNKNOWN_ENDPOINT: Final = "unknown_endpoint"
@@ -28,7 +27,7 @@ _PUT: Final = (
 )
 _SCHEDULES: Final = (
     f"SELECT name FROM schedules WHERE namespace = ? AND deleted_ms IS NULL AND {TARGET_ENDPOINT} = ?"  # noqa: S608 -- a constant
-    " AND (listens >= 0 OR job_due_ms IS NOT NULL) ORDER BY name LIMIT 1"
+    f" AND ({NOT_JOB} OR job_due_ms IS NOT NULL) ORDER BY name LIMIT 1"
 )
 _RUNS: Final = "SELECT run_id FROM runs WHERE namespace = ?1 AND endpoint = ?2 AND state IN ('Pending', 'Active', 'Cancelling') LIMIT 1"
 
@@ -52,9 +51,9 @@ def check_names(specs: Sequence[EndpointSpec]) -> OpResult | None:
 
 def names_unknown_endpoint(commit: Commit, spec: ScheduleSpec, applied: Container[Name]) -> bool:
     """Return whether a schedule's target names an endpoint that is neither in this apply nor stored."""
-    if not isinstance(spec.target, WebhookTarget | RemoteTarget):
+    if spec.endpoint is None:
         return False
-    name = (spec.namespace, spec.target.endpoint)
+    name = (spec.namespace, spec.endpoint)
     return name not in applied and queries.endpoint(commit.tables, *name) is None
 
 

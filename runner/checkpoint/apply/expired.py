@@ -22,7 +22,6 @@ from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.run import TERMINAL as FINISHED
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.ids import NOTIFICATION_PREFIX
-from fencepost.runner.schedule_spec import OnNews
 
 MAX_PASSED_OVER: Final = 1_000
 """How many unexpired runs one scan passes over. More than this, as after a backfill, delays pruning."""
@@ -109,7 +108,7 @@ def expired_history(
     cutoff_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
     planned, budget = _take_within_budget(_expired_scheduled(db, schedule, before_ms, cutoff_ms), max(limit, 0))
     manual, budget = _take_within_budget(_expired_manual(db, schedule, cutoff_ms, now_ms), budget)
-    if Feature.NOTIFICATIONS_EXPIRE.is_in(version) and isinstance(schedule.spec.trigger, OnNews):
+    if Feature.NOTIFICATIONS_EXPIRE.is_in(version) and schedule.spec.is_rule:
         notifications, budget = _take_within_budget(_expired_notifications(db, schedule, cutoff_ms), budget)
         manual += notifications
     until_ms = max(cutoff_ms, planned[-1].at_ms) if planned else cutoff_ms

@@ -23,8 +23,9 @@ from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import jobs, payloads, queries
 from fencepost.runner.checkpoint.tables.jobs import Job
+from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import MAX_TIMESTAMP_MS, NAME, format_timestamp, is_job, job_id
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, NAME, format_timestamp, job_id
 from fencepost.runner.schedule_spec import At, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
@@ -41,7 +42,7 @@ NO_SUCH_JOB: Final = "no_such_job"
 _INSERT: Final = (
     "INSERT INTO schedules (schedule_id, namespace, name, spec, digest, job_bytes, job_due_ms, watermark_ms,"
     " anchor_ms, created_ms, definition_revision, revision, enabled, listens)"
-    " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?7, ?8, ?8, ?9, ?9, 0, -1)"
+    " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?7, ?8, ?8, ?9, ?9, 0, ?10)"
 )
 # A trigger counts every row of `schedules` as a definition. This moves a job to its own quota, or back.
 _CHARGE: Final = (
@@ -74,7 +75,7 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
     if (reason := _refusal_reason(commit, job, bounded=op.bounded)) is not None:
         return OpResult("refused", reason, detail={"pool": spec.pool} if reason == "unknown_pool" else {})
     defined = (spec.schedule_id, spec.namespace, spec.name, _encode_compactly(spec), job.digest, job.size)
-    db.execute(_INSERT, (*defined, job.at_ms, commit.now_ms, commit.revision))
+    db.execute(_INSERT, (*defined, job.at_ms, commit.now_ms, commit.revision, listens_of(spec)))
     _charge_quota(commit, job, 1)
     payloads.store(db, job.digest, target)
     _audit(commit, job, Cause(op.operation.principal, "submit_job"), SCHEDULED)
@@ -185,7 +186,7 @@ def _refusal_reason(commit: Commit, job: Job, *, bounded: bool) -> str | None:
     spec = job.spec
     count, size = jobs.usage(commit.cache.db, spec.namespace) if bounded else (0, 0)
     violations = {
-        "bad_name": NAME.fullmatch(spec.namespace) is None or not is_job(spec.name),
+        "bad_name": NAME.fullmatch(spec.namespace) is None or not spec.is_job,
         "malformed_plan": not isinstance(spec.target, TaskTarget | WebhookTarget),
         "out_of_range": not isinstance(spec.trigger, At) or not 0 <= job.at_ms <= MAX_TIMESTAMP_MS,
         "target_too_large": job.size > payloads.MAX_TARGET_BYTES,

@@ -35,7 +35,6 @@ from fencepost.runner.checkpoint.tables.notifications import (
     is_alert,
 )
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.ids import is_job
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
@@ -169,7 +168,7 @@ def queue_test_notification(commit: Commit, rule: Schedule) -> str:
     else:
         assert isinstance(rule.spec.trigger, OnNews)
         run = _new_notification(commit, rule, event, commit.now_ms)
-        draft = Draft(event.subject, rule.spec.trigger, run.endpoint is not None, [event], 1)
+        draft = Draft(event.subject, rule.spec.trigger, run.is_delivery, [event], 1)
         run = _store_target(commit, run, _target_with_text(commit, run, _render_v1(draft)))
     commit.cache.insert_run(run)
     return run.run_id
@@ -254,7 +253,7 @@ def _mark_unhealthy(commit: Commit, schedule: Schedule, event: NotificationEvent
     """
     before = schedule.troubled_by
     is_new_problem = before is None or (event.kind == FAILED and before != FAILED)
-    if is_new_problem and not is_job(schedule.spec.name):
+    if is_new_problem and not schedule.spec.is_job:
         _update_schedule(commit, schedule, troubled_by=event.kind)
     if event.kind == before == FAILED:
         commit.emit(event)
@@ -270,7 +269,7 @@ def _emit_and_notify(commit: Commit, schedule: Schedule, event: NotificationEven
 
 def _notify(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:
     """Queue notifications of a schedule's event for matching rules, unless the schedule is itself a rule."""
-    if not isinstance(schedule.spec.trigger, OnNews):  # failed notifications cause no notifications
+    if not schedule.spec.is_rule:  # failed notifications cause no notifications
         _notify_rules(commit, schedule.spec.namespace, event)
 
 
@@ -292,7 +291,7 @@ def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
     kinds = {*trigger.kinds, "recovered"} if trigger.service == "pagerduty" else {*trigger.kinds}
     if event.kind not in {"endpoint_failing", "endpoint_recovered"}:
         return event.kind in kinds and (event.kind == "endpoint_off" or fnmatchcase(event.of, trigger.schedules))
-    if isinstance(rule.target, WebhookTarget) and (rule.namespace, rule.target.endpoint) == (event.namespace, event.of):
+    if (rule.namespace, rule.endpoint) == (event.namespace, event.of):
         return False  # it could arrive only once it is no longer true
     if trigger.body == "events":
         return False  # its event types are frozen in contracts/openapi/scheduler.yaml

@@ -14,7 +14,6 @@ from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import ScheduleSpec
-from fencepost.worker.protocol import WebhookTarget
 
 QUEUE_ONE: Final = "queue_one"
 QUEUE_ALL: Final = "queue_all"
@@ -104,7 +103,7 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
         delayed: the batch follows a run of another schedule that a backfill delayed.
     """
     spec, slot_run_id = schedule.spec, schedule.slot_run_id
-    if isinstance(spec.target, WebhookTarget):
+    if spec.is_delivery:
         return SlotState(ALLOW, 0, 0, taken=False, held=False, waiting=0, beside=0, is_webhook=True)
     queue = commit.cache.queue_counts(schedule.schedule_id)
     taken = slot_run_id is not None

@@ -37,7 +37,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
     is_stale = commit.has(Feature.RERUN_CHECKS_RESTORE) and predates_restore(commit.head, run)
     violations = {
-        "is_delivery": run.endpoint is not None,
+        "is_delivery": run.is_delivery,
         "uncertain": run.state in {RunState.UNKNOWN, RunState.CANCELLING},
         "not_ended": run.state in {RunState.PENDING, RunState.ACTIVE},
         "schedule_deleted": schedule.deleted_ms is not None,
@@ -67,7 +67,7 @@ def reopen_run(
     after, status = run_states.step(history, reopen, now_ms=commit.now_ms)
     if status is None:
         return OpResult("refused", "illegal_move", detail={"run_id": run.run_id, "state": run.state.value})
-    is_webhook = run.endpoint is not None
+    is_webhook = run.is_delivery
     reopened = replace(run, reopened_after=after.reopened_after, beside=is_webhook, apart=is_webhook)
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"

@@ -126,7 +126,7 @@ def _store_reported(
         return
     after, status = run_states.step(history, run_states.Settle(reported), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
-    is_delivery = run.endpoint is not None
+    is_delivery = run.is_delivery
     honours_retry_after = is_delivery or commit.has(Feature.REMOTE_RETRY_AFTER)  # version 1 ignores it for remote jobs
     retry_after_ms = report.retry_after_ms if isinstance(report, Finish) and honours_retry_after else None
     write_transition(commit, run, history, after, cause, min_retry_delay_ms=retry_after_ms or 0)

@@ -26,7 +26,6 @@ from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCounts
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.ids import is_job
 
 _OPEN: Final = "SELECT run_id FROM runs WHERE ended_ms IS NULL ORDER BY run_id"
 
@@ -84,7 +83,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         assert schedule is not None, "a schedule's row outlives its runs"
         if commit.has(Feature.RESTORE_COUNTS_RUNS) and run.scheduled_for_ms is not None:
             count_lost_runs_downstream(commit, schedule, 1)
-        if is_job(run.schedule) and run.state is RunState.PENDING:
+        if run.is_job and run.state is RunState.PENDING:
             history = replace(history, releases=True)
         command = run_states.Restore(
             run_id=run_id,

@@ -25,10 +25,11 @@ from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, delete_unused, store
+from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
-from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys, is_global_rule
+from fencepost.runner.schedule_spec import PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
@@ -156,7 +157,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     values = resolve_values(schedule.spec.params or {}, op.params or {})
     if isinstance(values, ParamError):
         return OpResult("refused", INVALID_PARAM, detail={"param": msgspec.to_builtins(values)})
-    if _is_rule(schedule.spec):
+    if schedule.spec.is_rule:
         return OpResult("done", detail={"run_id": notifications.queue_test_notification(commit, schedule)})
     if commit.head.frozen:
         return OpResult("refused", FROZEN)
@@ -277,7 +278,7 @@ def _check_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | None:
     if not _is_within_limits(edit.spec):
         return "out_of_range"
     stored = edit.stored
-    if stored is not None and stored.deleted_ms is None and _is_rule(stored.spec) is not _is_rule(edit.spec):
+    if stored is not None and stored.deleted_ms is None and stored.spec.is_rule is not edit.spec.is_rule:
         return "other_kind"
     new_id = edit.spec.schedule_id
     taken = edit.stored is None and (new_id in ids or queries.has_schedule(commit.tables, new_id))
@@ -286,18 +287,6 @@ def _check_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | None:
     return (
         first_watermark.AT_HAS_PASSED if first_watermark.all_times_passed(edit.spec, edit.stored, commit.head) else None
     )
-
-
-def _is_rule(spec: ScheduleSpec) -> bool:
-    """Return whether the definition is a notification rule."""
-    return isinstance(spec.trigger, OnNews)
-
-
-def _listens_column(spec: ScheduleSpec) -> int:
-    """Return the `listens` column: 0 for a schedule; for a rule, 1 (its namespace), 2 (the cluster) or 3 (everything)."""
-    if is_global_rule(spec):
-        return 3
-    return 0 if not isinstance(spec.trigger, OnNews) else 2 if spec.trigger.is_cluster_rule else 1
 
 
 def _is_within_limits(spec: ScheduleSpec) -> bool:
@@ -368,7 +357,7 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
         _encoder.encode(spec),
         digest,
         overlap.concurrency_limit(spec),
-        _listens_column(spec),
+        listens_of(spec),
         *expected.values(),
     )
     planned = (
@@ -384,9 +373,9 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
         db.execute(_UPDATE_SCHEDULE, (*defined, *planned, spec.schedule_id))
     if commit.has(Feature.COVERAGE):
         db.execute(_PUT_COVERAGE, (*occurrence.coverage_after(spec, stored, now_ms), spec.schedule_id))
-    if is_global_rule(spec):
+    if spec.is_global_rule:
         db.execute("UPDATE schedules SET troubled_by = 'untold' WHERE troubled_by = 'failed'")
-    elif _is_rule(spec):
+    elif spec.is_rule:
         db.execute(_NOTIFY_AGAIN, (spec.namespace,))
     if stored is None or stored.digest != digest:
         store(db, digest, target)

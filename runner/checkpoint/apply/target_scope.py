@@ -19,8 +19,9 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import jobs, queries
-from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec, kind_from_capability, required_capability
-from fencepost.worker.protocol.targets import PodTarget, SecretName, WebhookTarget, kind_of
+from fencepost.runner.schedule_spec import After, ScheduleSpec
+from fencepost.worker.protocol.kinds import kind_of, kind_of_run, required_capability
+from fencepost.worker.protocol.targets import PodTarget, SecretName
 
 OUT_OF_SCOPE: Final = "out_of_scope"
 
@@ -29,15 +30,13 @@ _OPEN_TARGETS: Final = "SELECT DISTINCT needs, endpoint FROM runs WHERE schedule
 
 def allows_spec(targets: Sequence[str], spec: ScheduleSpec) -> bool:
     """Return whether the patterns allow a schedule's own target. They never allow a notification rule."""
-    name = spec.target.endpoint if isinstance(spec.target, WebhookTarget) else required_capability(spec.target)
-    return not isinstance(spec.trigger, OnNews) and matches(targets, kind_of(spec.target), name)
+    name = spec.delivery_endpoint or required_capability(spec.target)
+    return not spec.is_rule and matches(targets, kind_of(spec.target), name)
 
 
 def allows_run(targets: Sequence[str], run: Run) -> bool:
     """Return whether the patterns allow the target that a run was created with. They never allow a notification."""
-    return not run.is_notification and matches(
-        targets, kind_from_capability(run.needs, run.endpoint), run.endpoint or run.needs
-    )
+    return not run.is_notification and matches(targets, run.kind, run.endpoint or run.needs)
 
 
 class ScopeCheck:
@@ -113,7 +112,7 @@ class ScopeCheck:
         if self._is_forbidden(row):
             return _scope_refusal(violation, row.spec)
         for needs, endpoint in self._db.execute(_OPEN_TARGETS, (row.schedule_id,)).fetchall():
-            if not matches(self._targets, kind_from_capability(needs, endpoint), endpoint or needs):
+            if not matches(self._targets, kind_of_run(needs, endpoint), endpoint or needs):
                 return _scope_refusal("unfinished_run", row.spec)
         namespace = row.spec.namespace
         if namespace not in self._dependants:
@@ -124,7 +123,7 @@ class ScopeCheck:
     def _is_forbidden(self, row: Schedule) -> bool:
         """Return whether a stored definition is out of scope. A deleted one is only if it was a notification rule."""
         if row.deleted_ms is not None:
-            return isinstance(row.spec.trigger, OnNews)
+            return row.spec.is_rule
         return not allows_spec(self._targets, row.spec)
 
 

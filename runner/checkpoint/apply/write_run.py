@@ -26,7 +26,7 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
     return RunHistory(
         attempts=tuple(attempts),
         attempts_allowed=run.attempts_allowed,
-        delivers=run.endpoint is not None,
+        delivers=run.is_delivery,
         closes_ms=run.closes_ms,
         releases=run.on_unknown == "release",
         reopened_after=run.reopened_after,

@@ -294,7 +294,7 @@ def _next_state(rule: Transition, attempt: Attempt, command: Command, facts: Fac
         return rule.to[not command.succeeded]
     if isinstance(command, Resume):
         return rule.to[attempt.execution_id is not None]
-    if attempt.timeout_ms is not None:
+    if attempt.is_delivery:
         return rule.to[-1]
     return rule.to[isinstance(command, Quiet) and facts.accepts_host_proof]
 
@@ -395,7 +395,7 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
             return replace(attempt, state=state, reason=NOT_CONSUMED, ended_ms=now_ms, unresolved=False)
         case HandOver(by=by):
             return replace(attempt, state=state, handed_by=by, handed_ms=now_ms)
-        case CannotTell() | Lose() | Quiet() if attempt.timeout_ms is not None:
+        case CannotTell() | Lose() | Quiet() if attempt.is_delivery:
             return replace(attempt, state=state, reason=NO_ANSWER, ended_ms=now_ms)
         case Resume():
             reason = attempt.reason if state is _CANCELLING else None
@@ -415,7 +415,7 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
             return replace(attempt, state=state, cancelling_ms=now_ms, unresolved=attempt.state is _UNKNOWN)
         case Attest():
             return replace(attempt, state=state, unresolved=False, ended_ms=now_ms, last_word=GONE)
-        case Restore() if attempt.timeout_ms is not None:
+        case Restore() if attempt.is_delivery:
             return replace(attempt, state=state, admitted_ms=now_ms)  # it may have been permitted after the backup
         case Restore():
             return replace(attempt, state=state, reason=RESTORED, unresolved=state is _CANCELLING)

@@ -21,7 +21,7 @@ from fencepost.worker.protocol import (
     HandOver,
     Quiet,
 )
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import Kind
 
 NOT_CONSUMED: Final = "not_consumed"
 """Reason of an attempt that its own incarnation fenced durably before it consumed the permit."""

@@ -77,7 +77,7 @@ def _is_other_incarnation(attempt: Attempt, report: Report, facts: Facts, _: int
 
 def _is_not_awaited(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:
     """Return True unless the report is a late success of an unanswered delivery that its run still awaits."""
-    was_lost = attempt.timeout_ms is not None and attempt.reason == NO_ANSWER
+    was_lost = attempt.is_delivery and attempt.reason == NO_ANSWER
     return not (was_lost and facts.awaited and isinstance(report, Finish) and report.succeeded)
 
 

@@ -46,7 +46,7 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
         message = fields.pop("message", "")[:MAX_EVIDENCE_CHARS] or None
         line = _encoder.encode((now_ms, fields.pop("code"), message, fields)).decode()
         return replace(attempt, evidence=_append_line(attempt.evidence, line, ","))
-    line = f"{format_timestamp(now_ms)} {legacy_text.report_line(fact, is_delivery=attempt.timeout_ms is not None)}"
+    line = f"{format_timestamp(now_ms)} {legacy_text.report_line(fact, is_delivery=attempt.is_delivery)}"
     return replace(attempt, evidence=_append_line(attempt.evidence, line, " ")[:MAX_EVIDENCE_CHARS])
 
 

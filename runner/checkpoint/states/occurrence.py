@@ -116,8 +116,7 @@ def may_backfill(verdict: Verdict, schedule: Schedule, *, include_skipped: bool,
     if verdict.launch is Launch.NEVER:
         return verdict.record is None or include_skipped
     # Webhooks are at least once: a delivery that a restore lost is sent again under the same key.
-    is_delivery = isinstance(schedule.spec.target, WebhookTarget)
-    return force or (is_delivery and verdict.reason == RESTORED and verdict.record is None)
+    return force or (schedule.spec.is_delivery and verdict.reason == RESTORED and verdict.record is None)
 
 
 def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:

@@ -41,7 +41,7 @@ def retry_delay_ms(run: Run, attempts: Sequence[Attempt]) -> int:
     max_delay_ms = min(run.max_backoff_ms, MAX_BACKOFF_MS)
     grown_ms: int = run.backoff_ms * run.factor_milli**steps // 1_000**steps
     delay_ms = min(grown_ms, max_delay_ms)
-    return delay_ms if run.endpoint is None else _jittered(delay_ms, recent[-1])
+    return _jittered(delay_ms, recent[-1]) if run.is_delivery else delay_ms
 
 
 def _jittered(max_delay_ms: int, attempt: Attempt) -> int:

@@ -27,7 +27,6 @@ from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount, RunCounts
 from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
-from fencepost.runner.ids import is_job
 
 MAX_CACHED: Final = 20_000
 """The cache is cleared after a flush, or before a read between commands, if it holds more runs and schedules than this."""
@@ -297,7 +296,7 @@ class Cache:
             self._changes.tallies[before.state] -= 1
             self._changes.tallies[run.state] += 1
             self.count_for_metrics(run.schedule_id, run.state)
-        if run.endpoint is not None:
+        if run.is_delivery:
             self._update_in_flight(before, run)
         if run.run_id not in self._changes.new_runs:
             self._changes.runs.setdefault(run.run_id, before)
@@ -359,7 +358,7 @@ class Cache:
 
     def count_for_metrics(self, schedule_id: str, state: RunState, by: int = 1) -> None:
         """Add `by` to a schedule's metric for `state`. One-off jobs and states outside `COUNTED` are ignored."""
-        if state in COUNTED and not is_job(self._existing_schedule(schedule_id).spec.name):
+        if state in COUNTED and not self._existing_schedule(schedule_id).spec.is_job:
             self._changes.counts[schedule_id, state] += by
 
     def add_event(self, event: Event, version: int) -> None:

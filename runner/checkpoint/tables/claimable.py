@@ -14,10 +14,9 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.tables.schema import CONCURRENT, HOLDING, IN_SLOT_QUEUE, NEXT_ATTEMPT
+from fencepost.runner.checkpoint.tables.schema import CONCURRENT, HOLDING, IN_SLOT_QUEUE, NEXT_ATTEMPT, NOT_DELIVERY
 from fencepost.runner.ids import NOTIFICATION_PREFIX
-from fencepost.runner.schedule_spec import POD, REMOTE, kind_from_capability
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import Kind, kind_of_run
 
 MAX_SCHEDULES: Final = 1_000
 """Schedules examined per scan."""
@@ -42,10 +41,7 @@ _NEXT_SCHEDULE: Final = (
     " AND waits.schedule_id > "
 )
 _SUPPORTED: Final = "instr(:does, char(10) || IFNULL(runs.needs, '') || char(10)) > 0"
-_CALL: Final = (
-    f"CASE WHEN runs.needs IS NOT NULL AND runs.needs NOT IN ('{REMOTE}', '{POD}')"
-    " THEN (SELECT target FROM payloads WHERE payloads.digest = runs.digest) END"
-)
+_CALL: Final = "IIF(runs.needs NOT GLOB '@*', (SELECT target FROM payloads WHERE payloads.digest = runs.digest), NULL)"
 _QUEUE_HEAD: Final = (
     f"SELECT line.run_id FROM runs AS line WHERE line.schedule_id = heads.schedule_id AND {IN_SLOT_QUEUE}"
     " AND line.state = 'Pending' ORDER BY line.run_id LIMIT 1"
@@ -69,7 +65,7 @@ _CONCURRENT: Final = f"""
     SELECT runs.not_before_ms, {_SUPPORTED}, runs.run_id, runs.namespace, runs.pool,
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
     FROM runs
-    WHERE runs.state = 'Pending' AND runs.beside = 1 AND runs.endpoint IS NULL
+    WHERE runs.state = 'Pending' AND runs.beside = 1 AND {NOT_DELIVERY}
         AND runs.pool = :pool AND runs.namespace = :namespace
         AND (runs.not_before_ms, runs.run_id) > (:after_ms, :after)
         AND (NOT :only_notices OR runs.occurrence GLOB '{NOTIFICATION_PREFIX}*')
@@ -102,7 +98,7 @@ class Claimable(Struct, frozen=True, gc=False):
     @property
     def kind(self) -> Kind:
         """The kind of work that a worker must support to take this run."""
-        return kind_from_capability(self.needs, self.endpoint)
+        return kind_of_run(self.needs, self.endpoint)
 
 
 @dataclass(frozen=True, slots=True)

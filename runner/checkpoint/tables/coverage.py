@@ -15,7 +15,6 @@ from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_o
 from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, At, ScheduleSpec
-from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import target_digest
 
 # The audit event of a deletion outlives the schedule's row, under every cluster version.
@@ -95,7 +94,7 @@ def schedule_that_ran_target(
 
     The search is limited to the namespace of `spec` if `same_namespace` is set or the target uses an endpoint.
     """
-    is_scoped = same_namespace or isinstance(spec.target, WebhookTarget | RemoteTarget)  # endpoints are per namespace
+    is_scoped = same_namespace or spec.endpoint is not None  # endpoints are per namespace
     values = {
         "digest": target_digest(default_target(spec)),
         "namespace": spec.namespace if is_scoped else None,

@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
-from fencepost.runner.checkpoint.tables.schema import TARGET_ENDPOINT
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB, TARGET_ENDPOINT
 
 EndpointName = tuple[str, str]
 """Namespace and name."""
@@ -21,7 +21,7 @@ _BY_ENDPOINT: Final = "runs.namespace = ? AND runs.endpoint = ? AND runs.state =
 _NEWEST: Final = f"SELECT run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id < ? ORDER BY run_id DESC LIMIT ?"
 _ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? ORDER BY run_id LIMIT ?"
 _SCHEDULES: Final = (
-    f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_sending WHERE listens >= 0 AND namespace = ? AND deleted_ms IS NULL"
+    f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_sending WHERE {NOT_JOB} AND namespace = ? AND deleted_ms IS NULL"
     f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook' ORDER BY schedule_id"
 )
 _SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips WHERE schedule_id = ?"

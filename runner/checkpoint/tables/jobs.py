@@ -1,4 +1,4 @@
-"""Reads one-off jobs: the rows of `schedules` with `listens = -1`.
+"""Reads one-off jobs: the rows of `schedules` that match `IS_JOB`.
 
 They are stored disabled and found through indexes, so neither the owner's memory nor a takeover grows with their number.
 """
@@ -14,6 +14,7 @@ from msgspec import Struct
 from fencepost.models.jobs import SCHEDULED
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.runner.checkpoint.tables.schema import IS_JOB
 from fencepost.runner.schedule_spec import At, ScheduleSpec
 
 MAX_NAMESPACES: Final = 200
@@ -67,7 +68,7 @@ class Job(Struct, frozen=True, gc=False):
 
 def by_name(db: sqlite3.Connection, namespace: str, name: str) -> Job | None:
     """Return the job with this schedule name, or None."""
-    return next(iter(_select(db, "namespace = ? AND name = ? AND listens < 0", namespace, name)), None)
+    return next(iter(_select(db, f"namespace = ? AND name = ? AND {IS_JOB}", namespace, name)), None)
 
 
 def page(

@@ -1,5 +1,7 @@
 """Reads notifications whose text is not fixed yet: they collect events until their first claim."""
 
+# ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
+
 import hashlib
 import sqlite3
 from collections.abc import Collection, Sequence
@@ -13,6 +15,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, IS_SCHEDULE
 from fencepost.runner.ids import NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.protocol import WebhookTarget
@@ -22,7 +25,7 @@ TEST_SUFFIX: Final = ".test"
 _ALERT: Final = "alert."
 _SUBJECT_CHARS: Final = 16
 IN_ORDER: Final = (
-    f"(occurrence NOT GLOB '{NOTIFICATION_PREFIX}{_ALERT}*' OR IFNULL((SELECT prior.ended_ms IS NOT NULL FROM runs AS prior"  # noqa: S608 -- constants
+    f"(occurrence NOT GLOB '{NOTIFICATION_PREFIX}{_ALERT}*' OR IFNULL((SELECT prior.ended_ms IS NOT NULL FROM runs AS prior"
     " WHERE prior.schedule_id = runs.schedule_id AND prior.trigger_id < runs.trigger_id"
     f" AND prior.trigger_id > substr(runs.trigger_id, 1, {len(_ALERT) + _SUBJECT_CHARS})"
     " ORDER BY prior.trigger_id DESC LIMIT 1), TRUE))"
@@ -35,12 +38,12 @@ SUBJECT_TYPES: Final = {
 }
 """The subject of each kind of event, if not a schedule."""
 _COVERING: Final = (
-    "SELECT IIF(listens = 3, '*', namespace) FROM schedules, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
-    " WHERE listens > 0 AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown')"
+    f"SELECT IIF({IS_GLOBAL_RULE}, '*', namespace) FROM schedules, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
+    f" WHERE {IS_RULE} AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown')"
 )
 _IN_USE: Final = (
     "SELECT namespace FROM stored WHERE jobs > 0 OR EXISTS (SELECT 1 FROM schedules"
-    " WHERE namespace = stored.namespace AND listens = 0 AND deleted_ms IS NULL) ORDER BY namespace"
+    f" WHERE namespace = stored.namespace AND {IS_SCHEDULE} AND deleted_ms IS NULL) ORDER BY namespace"
 )
 _BATCH: Final = "SELECT run_id, count, news, quiet_until_ms FROM notices WHERE schedule_id = ?"
 _AMONG: Final = "SELECT run_id FROM runs WHERE run_id IN (SELECT value FROM json_each(?)) AND instr(occurrence, ?) = 1"
@@ -92,7 +95,7 @@ def is_alert(run: Run) -> bool:
 
 def global_rules(db: sqlite3.Connection) -> list[ScheduleSpec]:
     """Return the notification rules that apply to every namespace, including disabled but not deleted ones."""
-    rows = db.execute("SELECT spec FROM schedules WHERE listens = 3 AND deleted_ms IS NULL")
+    rows = db.execute(f"SELECT spec FROM schedules WHERE {IS_GLOBAL_RULE} AND deleted_ms IS NULL")
     return [msgspec.json.decode(spec, type=ScheduleSpec) for (spec,) in rows]
 
 
@@ -134,9 +137,7 @@ def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
         return None
     # The run's own target decides, because the rule may have changed since.
     cluster_id = queries.head(db).cluster_id if isinstance(target, WebhookTarget) and target.secret_fields else None
-    return Draft(
-        f"{run.namespace}/{run.schedule}", rule.spec.trigger, run.endpoint is not None, events, count, cluster_id
-    )
+    return Draft(f"{run.namespace}/{run.schedule}", rule.spec.trigger, run.is_delivery, events, count, cluster_id)
 
 
 def drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:

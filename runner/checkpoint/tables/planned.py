@@ -1,26 +1,28 @@
 """Lists the namespaces with enabled schedules or retained jobs per pool and target kind, with one index seek each."""
 
+# ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
+
 import sqlite3
 from collections.abc import Iterator
 from typing import Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.tables.schema import PLANNED, WORK_SCOPE
+from fencepost.runner.checkpoint.tables.schema import IS_JOB, NOT_DELIVERY, PLANNED, WORK_SCOPE
 from fencepost.runner.ids import is_job
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import Kind
 
 MAX_PLANNED: Final = 200
 """Read limit; this many suffice to show that slots are shared."""
 
 _AMONG: Final = f"FROM schedules INDEXED BY schedules_planned WHERE {PLANNED} AND {WORK_SCOPE}"
 _NEXT: Final = f"SELECT {WORK_SCOPE} {_AMONG} > ? ORDER BY {WORK_SCOPE} LIMIT 1"
-_JOBS: Final = "FROM schedules INDEXED BY jobs_planned WHERE listens < 0"
+_JOBS: Final = f"FROM schedules INDEXED BY jobs_planned WHERE {IS_JOB}"
 _NEXT_OF_JOBS: Final = f"SELECT {WORK_SCOPE} {_JOBS} AND {WORK_SCOPE} > ? ORDER BY {WORK_SCOPE} LIMIT 1"
 _BY_SCOPE: Final = f"SELECT name, digest {_AMONG} = ? AND NOT IFNULL(json_extract(spec, '$.shadow'), 0) LIMIT ?"
 _OLDEST_PENDING: Final = (
     "SELECT schedule, digest FROM runs INDEXED BY runs_beside"
-    " WHERE state = 'Pending' AND beside = 1 AND endpoint IS NULL AND pool = ? AND namespace = ?"
+    f" WHERE state = 'Pending' AND beside = 1 AND {NOT_DELIVERY} AND pool = ? AND namespace = ?"
     " ORDER BY not_before_ms, run_id LIMIT ?"
 )
 

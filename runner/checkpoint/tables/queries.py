@@ -37,7 +37,20 @@ from fencepost.runner.checkpoint.tables.rows import (
     run_of,
     schedule_of,
 )
-from fencepost.runner.checkpoint.tables.schema import CHANGES, HOLDING, OPEN, REPLACEMENTS, RUNS_AFTER, SENDING
+from fencepost.runner.checkpoint.tables.schema import (
+    CHANGES,
+    HOLDING,
+    IS_GLOBAL_RULE,
+    IS_NAMESPACE_RULE,
+    IS_RULE,
+    IS_SCHEDULE,
+    NOT_JOB,
+    OPEN,
+    REPLACEMENTS,
+    RUNS_AFTER,
+    SENDING,
+    WATCHES_CLUSTER,
+)
 from fencepost.runner.ids import JOB_PREFIX
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
@@ -48,7 +61,7 @@ _OPEN_STATES: Final = ", ".join(f"'{state.value}'" for state in RunState if stat
 _ATTEMPTS: Final = f"SELECT {ATTEMPT_COLUMNS} FROM attempts"
 _SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips"
 _SCHEDULES: Final = f"SELECT {SCHEDULE_COLUMNS} FROM schedules"
-_NO_JOBS: Final = "INDEXED BY schedules_defined WHERE listens >= 0"
+_NO_JOBS: Final = f"INDEXED BY schedules_defined WHERE {NOT_JOB}"
 
 _ENDPOINTS: Final = (
     f"SELECT {ENDPOINT_COLUMNS}, (SELECT COUNT(*) FROM runs WHERE runs.namespace = endpoints.namespace"
@@ -76,7 +89,7 @@ def head(db: sqlite3.Connection) -> Head:
 
 def schedules(db: sqlite3.Connection) -> list[Schedule]:
     """Return the schedules by namespace and name, without deleted ones, notification rules or one-off jobs."""
-    sql = "WHERE deleted_ms IS NULL AND listens = 0 ORDER BY namespace, name"
+    sql = f"WHERE deleted_ms IS NULL AND {IS_SCHEDULE} ORDER BY namespace, name"
     return list(map(schedule_of, db.execute(f"{_SCHEDULES} {sql}")))
 
 
@@ -114,9 +127,11 @@ def notification_rules(db: sqlite3.Connection, namespace: str | None) -> tuple[S
     Rules for all namespaces are included in both cases.
     """
     among, values = (
-        ("listens >= 2", ()) if namespace is None else ("(listens = 3 OR listens = 1 AND namespace = ?)", (namespace,))
+        (WATCHES_CLUSTER, ())
+        if namespace is None
+        else (f"({IS_GLOBAL_RULE} OR {IS_NAMESPACE_RULE} AND namespace = ?)", (namespace,))
     )
-    sql = "listens > 0 AND enabled = 1 AND deleted_ms IS NULL ORDER BY namespace, name"  # matches the partial index
+    sql = f"{IS_RULE} AND enabled = 1 AND deleted_ms IS NULL ORDER BY namespace, name"  # matches the partial index
     return tuple(map(schedule_of, db.execute(f"{_SCHEDULES} WHERE {among} AND {sql}", values)))
 
 

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.tables.schedule_lists import page_condition
+from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE
 
 _EXPECTED: Final = (
     "CASE WHEN enabled AND well_ms IS NOT NULL AND NOT IFNULL(json_extract(spec, '$.shadow'), 0)"
@@ -23,7 +24,7 @@ _DURATION: Final = (
     " ORDER BY n DESC LIMIT 1"
 )
 _SELECT_HEALTH: Final = (
-    f"SELECT schedule_id, namespace, name, listens > 0, CASE WHEN enabled THEN troubled_by END, {_EXPECTED},"
+    f"SELECT schedule_id, namespace, name, {IS_RULE}, CASE WHEN enabled THEN troubled_by END, {_EXPECTED},"
     f" ({_RUN.format('ended_ms', 'Succeeded', 'DESC')}), ({_RUN.format('not_before_ms', 'Pending', 'ASC')}),"
     f" ({_DURATION}) FROM schedules"
 )
@@ -58,7 +59,7 @@ def by_name(
 ) -> list[ScheduleHealth]:
     """Return the health of up to `limit` live schedules after a (namespace, name), without rules or one-off jobs."""
     remaining, values = page_condition(namespaces, after)
-    where = f"deleted_ms IS NULL AND listens = 0 AND {remaining}"
+    where = f"deleted_ms IS NULL AND {IS_SCHEDULE} AND {remaining}"
     return _select(db, where, (*values, limit), "INDEXED BY schedules_listed")  # others include one-off jobs
 
 
@@ -72,7 +73,7 @@ def count_schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) 
     """Count the live schedules in `namespaces` (None for all), excluding notification rules and one-off jobs."""
     namespace_filter, values = _namespace_filter(namespaces)
     stored = f"SELECT IFNULL(SUM(definitions), 0) FROM stored WHERE TRUE{namespace_filter}"
-    rules = f"SELECT COUNT(*) FROM schedules WHERE listens > 0 AND deleted_ms IS NULL{namespace_filter}"
+    rules = f"SELECT COUNT(*) FROM schedules WHERE {IS_RULE} AND deleted_ms IS NULL{namespace_filter}"
     endpoints = f"SELECT COUNT(*) FROM endpoints WHERE TRUE{namespace_filter}"
     query = f"SELECT ({stored}) - ({rules}) - ({endpoints})"
     count: int = db.execute(query, (*values, *values, *values)).fetchone()[0]

@@ -10,12 +10,13 @@ from typing import Final, Literal, get_args
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of
+from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE
 
 Only = Literal["disabled", "troubled"]
 """Filters: disabled schedules, or those with a problem since their last success."""
 ONLY: Final[tuple[Only, ...]] = get_args(Only)
 
-_ALL: Final = "deleted_ms IS NULL AND listens = 0"
+_ALL: Final = f"deleted_ms IS NULL AND {IS_SCHEDULE}"
 _FILTERS: Final[dict[Only, str]] = {"disabled": "enabled = 0", "troubled": "troubled_by IS NOT NULL AND enabled = 1"}
 _MATCH: Final = "INSTR(namespace || '/' || name, ?) > 0"
 _SKIPS: Final = (
@@ -60,7 +61,7 @@ def page(
         match: a substring of NAMESPACE/NAME.
         only: list just the disabled or the unhealthy schedules.
     """
-    kind = "listens > 0" if rules else "listens = 0"  # matches the partial index
+    kind = IS_RULE if rules else IS_SCHEDULE  # matches the partial index
     remaining, values = page_condition(namespaces, after)
     where = ["deleted_ms IS NULL", kind, remaining, *([] if only is None else [_FILTERS[only]])]
     if match:

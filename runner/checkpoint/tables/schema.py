@@ -10,6 +10,7 @@ from functools import cache
 from typing import Final
 
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
+from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 
 _HEAD: Final = """
 CREATE TABLE head (
@@ -30,7 +31,7 @@ CREATE TABLE pools (
 # `defined_ms`: when its definition took effect.
 # `beside_limit`: the slot holder starts only while there are fewer concurrent runs than this.
 # `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
-# `listens` is -1 for a one-off job. `job_due_ms` is set until it gets its run or is cancelled; from then on,
+# `listens`: see `listens_of`. `job_due_ms` is set until a one-off job gets its run or is cancelled; from then on,
 # `job_check_ms` is the earliest time at which its retention can end.
 _SCHEDULES: Final = """
 CREATE TABLE schedules (
@@ -158,6 +159,17 @@ CREATE TABLE routine_events (
     PRIMARY KEY (revision, ordinal)
 ) STRICT, WITHOUT ROWID"""
 
+# SQL: the kind of a row of `schedules`, and of `runs`. SQLite uses a partial index only if a query repeats its text.
+IS_SCHEDULE: Final = "listens = 0"
+IS_JOB: Final = "listens < 0"
+NOT_JOB: Final = "listens >= 0"
+IS_RULE: Final = "listens > 0"
+IS_NAMESPACE_RULE: Final = "listens = 1"
+IS_GLOBAL_RULE: Final = "listens = 3"
+WATCHES_CLUSTER: Final = "listens >= 2"
+IS_DELIVERY: Final = "endpoint IS NOT NULL"
+NOT_DELIVERY: Final = "endpoint IS NULL"
+
 HOLDING: Final = "ended_ms IS NULL AND released = 0"
 """SQL: the attempt holds capacity of its pool (`checkpoint.states.attempt.holds_capacity` says the same; a test compares them)."""
 OPEN: Final = "ended_ms IS NULL AND state != 'Unknown'"
@@ -176,9 +188,9 @@ NEXT_ATTEMPT: Final = (
 )
 """SQL: the number that the next attempt of a run gets (`checkpoint.states.attempt_numbers` says the same; a test compares them)."""
 
-SENDING: Final = "endpoint IS NOT NULL AND state IN ('Active', 'Cancelling')"
+SENDING: Final = f"{IS_DELIVERY} AND state IN ('Active', 'Cancelling')"
 """SQL: a delivery attempt is in flight and holds one of its endpoint's slots."""
-TO_SEND: Final = "endpoint IS NOT NULL AND state = 'Pending'"
+TO_SEND: Final = f"{IS_DELIVERY} AND state = 'Pending'"
 """SQL: the run is a delivery that waits for its next attempt."""
 
 TARGET_ENDPOINT: Final = "json_extract(spec, '$.target.endpoint')"
@@ -196,7 +208,7 @@ REPLACEMENTS: Final = "op = 'replace_voter'"
 
 LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
 """SQL: the digest of a schedule's target, also after it was deleted."""
-PLANNED: Final = "enabled = 1 AND listens = 0"
+PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
 """SQL: the schedule plans work."""
 WORK_SCOPE: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
 """SQL: POOL/KIND/NAMESPACE as one string, because SQLite seeks on only one expression."""
@@ -255,8 +267,8 @@ _INDEXES: Final = (
     "CREATE INDEX runs_by_state ON runs (state, run_id)",
     "CREATE INDEX runs_open ON runs (schedule_id, beside, apart, run_id) WHERE ended_ms IS NULL",
     "CREATE INDEX runs_waiting ON runs (pool, namespace, beside, schedule_id) WHERE state = 'Pending'",
-    "CREATE INDEX runs_beside ON runs (pool, namespace, not_before_ms, run_id) WHERE state = 'Pending' AND beside = 1 AND endpoint IS NULL",
-    "CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE endpoint IS NOT NULL",
+    f"CREATE INDEX runs_beside ON runs (pool, namespace, not_before_ms, run_id) WHERE state = 'Pending' AND beside = 1 AND {NOT_DELIVERY}",
+    f"CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE {IS_DELIVERY}",
     f"CREATE INDEX runs_to_send ON runs (pool, namespace, endpoint, not_before_ms) WHERE {TO_SEND}",
     f"CREATE INDEX runs_tried ON runs (pool, namespace, endpoint, revision) WHERE {TO_SEND}",
     "CREATE INDEX runs_closing ON runs (closing_ms) WHERE state = 'Pending' AND closing_ms IS NOT NULL",
@@ -265,17 +277,17 @@ _INDEXES: Final = (
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
-    "CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE listens > 0",
+    f"CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE {IS_RULE}",
     "CREATE INDEX schedules_troubled ON schedules (namespace, name) WHERE troubled_by IS NOT NULL",
     "CREATE INDEX schedules_listed ON schedules (listens, deleted_ms, namespace, name, enabled, troubled_by)",
     f"CREATE INDEX schedules_planned ON schedules ({WORK_SCOPE}) WHERE {PLANNED}",
     f"CREATE INDEX schedules_to_endpoint ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {TARGET_ENDPOINT} IS NOT NULL",
     f"CREATE INDEX schedules_after ON schedules (namespace, {RUNS_AFTER}) WHERE {RUNS_AFTER} IS NOT NULL",
-    "CREATE INDEX schedules_defined ON schedules (schedule_id, enabled) WHERE listens >= 0",
-    f"CREATE INDEX schedules_sending ON schedules (namespace, {TARGET_ENDPOINT}) WHERE listens >= 0 AND {TARGET_ENDPOINT} IS NOT NULL",
+    f"CREATE INDEX schedules_defined ON schedules (schedule_id, enabled) WHERE {NOT_JOB}",
+    f"CREATE INDEX schedules_sending ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {NOT_JOB} AND {TARGET_ENDPOINT} IS NOT NULL",
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
     "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
-    f"CREATE INDEX jobs_planned ON schedules ({WORK_SCOPE}) WHERE listens < 0",
+    f"CREATE INDEX jobs_planned ON schedules ({WORK_SCOPE}) WHERE {IS_JOB}",
     "CREATE INDEX jobs_expiring ON schedules (job_check_ms) WHERE job_check_ms IS NOT NULL",
     "CREATE INDEX skips_by_time ON skips (last_ms, schedule_id)",
     "CREATE INDEX skips_of_schedule ON skips (schedule_id, last_ms)",
@@ -317,6 +329,13 @@ STATEMENTS: Final = (
     *_INDEXES,
     *_TRIGGERS,
 )
+
+
+def listens_of(spec: ScheduleSpec) -> int:
+    """Return the `listens` column, which tells schedules, one-off jobs and the three kinds of rule apart."""
+    if not isinstance(spec.trigger, OnNews):
+        return -1 if spec.is_job else 0
+    return 3 if spec.is_global_rule else 2 if spec.trigger.is_cluster_rule else 1
 
 
 def complete(db: sqlite3.Connection) -> None:

@@ -47,7 +47,6 @@ from fencepost.runner.schedule_spec import (
     changed_keys,
     max_lateness_ms,
 )
-from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
 
 class InvalidItem(Exception):
@@ -334,11 +333,9 @@ def _endpoint_changed(spec: EndpointSpec, stored_endpoints: Mapping[tuple[str, s
 
 def _require_endpoint(spec: ScheduleSpec, known: Collection[tuple[str, str]]) -> None:
     """Raise a 422 if a schedule's target names an unknown endpoint."""
-    if isinstance(spec.target, WebhookTarget | RemoteTarget) and (spec.namespace, spec.target.endpoint) not in known:
+    if spec.endpoint is not None and (spec.namespace, spec.endpoint) not in known:
         hint = ", ".join(sorted(name for namespace, name in known if namespace == spec.namespace)) or "none yet"
-        message = (
-            f"endpoint {spec.target.endpoint!r} is unknown; add an [[endpoint]] or use one of {spec.namespace}: {hint}"
-        )
+        message = f"endpoint {spec.endpoint!r} is unknown; add an [[endpoint]] or use one of {spec.namespace}: {hint}"
         raise _as_problem(InvalidItem(_schedule_label(spec), message))
 
 

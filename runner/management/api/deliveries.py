@@ -133,7 +133,7 @@ def check_redelivery(db: sqlite3.Connection, voter: Voter, principal: Principal,
         and queries.stored_result(db, op.operation.key) is None
     ):
         for run_id in op.run_ids:
-            if (run := queries.run(db, run_id)) is not None and run.endpoint is not None:
+            if (run := queries.run(db, run_id)) is not None and run.endpoint:
                 _require_enabled(queries.endpoint(db, run.namespace, run.endpoint))
 
 

@@ -15,10 +15,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabl
 from fencepost.runner.checkpoint.records import Attempt, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import global_rules
-from fencepost.runner.ids import is_job
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import not_found, refusal_problem
-from fencepost.worker.protocol import WebhookTarget
 
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
@@ -84,7 +82,7 @@ def live_schedule(db: sqlite3.Connection, principal: Principal, full_name: tuple
     row = visible_schedule(db, principal, full_name)
     if row.deleted_ms is not None:
         raise refusal_problem("schedule_deleted")
-    if is_job(row.spec.name):
+    if row.spec.is_job:
         raise refusal_problem("is_job")
     return row
 
@@ -110,11 +108,7 @@ def protect_global_rules(
     )
     endpoints = {(each.namespace, each.name): each.spec for each in op.endpoints} if isinstance(op, Apply) else {}
     for rule in global_rules(db):
-        used = (
-            queries.endpoint(db, rule.namespace, rule.target.endpoint)
-            if isinstance(rule.target, WebhookTarget)
-            else None
-        )
+        used = queries.endpoint(db, rule.namespace, rule.endpoint) if rule.endpoint else None
         redirects = used is not None and endpoints.get((used.namespace, used.name), used.spec) != used.spec
         if redirects or (rule.namespace, rule.name) in names:
             detail = (

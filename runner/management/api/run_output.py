@@ -19,7 +19,6 @@ from fencepost.runner.management.api.permissions import may_read_output, visible
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import json_reply, refusal_problem, unavailable
 from fencepost.runner.management.forms.explain import has_keeper
-from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.output_requests import OutputUnavailable
 from fencepost.worker.protocol import LARGEST, StreamName
 
@@ -89,7 +88,7 @@ def _attempt_with_output(db: sqlite3.Connection, request: OutputRequest, princip
     run = visible_run(db, principal, request.run_id)
     if not may_read_output(principal, run):
         raise refusal_problem(OUT_OF_SCOPE, {"violation": "target", "run_id": run.run_id})
-    if run.needs == REMOTE:
+    if run.kind == "remote":
         detail = "A remote job's output stays with its engine; `fencepost show` has its result."
         raise Problem(409, "Conflict", detail, "not_done")
     found = queries.attempts(db, request.run_id)
@@ -100,7 +99,7 @@ def _attempt_with_output(db: sqlite3.Connection, request: OutputRequest, princip
         )
         raise Problem(409, "Conflict", f"{which} launched, so it has no output.", "not_done")
     attempt = launched[-1]
-    if run.needs not in {None, POD} and attempt.execution_id is not None and not has_keeper(attempt):
+    if run.kind == "task" and attempt.execution_id is not None and not has_keeper(attempt):
         detail = (
             f"Task {run.needs} writes to its application's log, and `fencepost show` has its result."
             ' Set isolation="process" on the task to capture its output.'

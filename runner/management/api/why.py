@@ -33,7 +33,6 @@ from fencepost.runner.management.forms.why import (
     with_backfill_commands,
     with_verdict,
 )
-from fencepost.worker.protocol import WebhookTarget
 
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
@@ -224,8 +223,7 @@ def _explain_one(
     form = form or ExplainedForm(format_timestamp(at_ms), "", None, None, None)
     if found is not None:
         blocker = None if found.blocked_by is None else queries.run(db, found.blocked_by)
-        target = row.spec.target
-        return explain_skip(form, found, blocker, target.endpoint if isinstance(target, WebhookTarget) else None)
+        return explain_skip(form, found, blocker, row.spec.delivery_endpoint)
     if chain[1:] and at_ms <= row.watermark_ms:
         return explain_before_dependency(form, row, chain[1])
     for upstream in chain[1:]:

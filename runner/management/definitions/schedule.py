@@ -31,6 +31,7 @@ from fencepost.runner.management.definitions.triggers import (
 )
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
+from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
 from fencepost.worker.protocol.pod_rules import first_violation
 from fencepost.worker.protocol.targets import PodTarget
 
@@ -54,8 +55,8 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
     trigger = checked_trigger(body)
     start_ms, end_ms = checked_bounds(body)
     target = _checked_target(body)
-    is_webhook = isinstance(target, WebhookTarget)
-    overlap = body.overlap or ("allow" if is_webhook else "skip")
+    kind = TARGET_KINDS[kind_of(target)]
+    overlap = body.overlap or ("allow" if kind.is_delivery else "skip")
     return ScheduleSpec(
         namespace=body.namespace,
         name=body.name,
@@ -65,9 +66,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         overlap=overlap,
         pool=body.pool,
         on_unknown=body.on_unknown or "hold",
-        retry=checked_retry(
-            body.retry, is_webhook=is_webhook, has_exit_code=isinstance(target, CommandTarget | PodTarget)
-        ),
+        retry=checked_retry(body.retry, is_webhook=kind.is_delivery, has_exit_code=kind.has_exit_code),
         target=target,
         retention_s=checked_retention(body.retention_s),
         keep=checked_keep(body.keep),
@@ -80,7 +79,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         calendars=referenced_calendars(body, calendars),
         catch_up=checked_catch_up(body.catch_up or CatchUpBody()),
         jitter_ms=checked_jitter(body.jitter_ms),
-        max_concurrent=None if is_webhook else checked_max_concurrent(overlap, body.max_concurrent),
+        max_concurrent=None if kind.is_delivery else checked_max_concurrent(overlap, body.max_concurrent),
         queue_limit=checked_queue_limit(overlap, body.queue_limit),
         deadline_s=checked_deadline(body.deadline_s),
         expect_s=checked_expect(body.expect_s),
@@ -91,10 +90,9 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
 
 def _checked_target(body: ScheduleBody) -> Target:
     """Return the schedule's validated target; raise InvalidDefinition unless it has exactly one and settings fit it."""
-    written = [each for each in (body.command, body.webhook, body.call, body.remote, body.pod) if each is not None]
-    if len(written) != 1:
-        raise InvalidDefinition((), "write exactly one of command, webhook, call, remote and pod")
-    (target,) = written
+    if len(body.targets) != 1:
+        raise InvalidDefinition((), f"write exactly one of {', '.join(TARGET_KEYS[:-1])} and {TARGET_KEYS[-1]}")
+    (target,) = body.targets
     if not isinstance(target, WebhookTarget):
         if body.deadline_s is not None:
             raise InvalidDefinition(

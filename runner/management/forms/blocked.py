@@ -10,7 +10,6 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.schedule_spec import LATENESS_MS, Every, ScheduleSpec, max_lateness_ms
 from fencepost.runner.workers.task_fit import TargetProblem
-from fencepost.worker.protocol import WebhookTarget
 
 WAITING: Final = frozenset({"frozen", "no_task"})
 """Conditions under which occurrences wait instead of being skipped."""
@@ -77,7 +76,7 @@ def describe_catch_up_after_freeze(spec: ScheduleSpec) -> str:
     late_s = max_lateness_ms(spec) // 1_000
     late = next(f"up to {late_s // size_s} {unit} late" for size_s, unit in _UNITS if late_s % size_s == 0)
     is_dense = isinstance(spec.trigger, Every) and spec.trigger.interval_s * 1_000 < LATENESS_MS
-    if isinstance(spec.target, WebhookTarget):
+    if spec.is_delivery:
         then = f"all are sent, {late}"
     elif spec.catch_up.policy == "all":
         then = f"the latest {spec.catch_up.limit} run, {late}"

@@ -13,11 +13,16 @@ from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
-from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.task_fit import TargetProblem
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
-_CAPABILITIES: Final = {REMOTE: "reaches remote engines", POD: "has a [kubernetes] table in its configuration"}
+_REQUIREMENTS: Final = {
+    "webhook": "sends webhooks and ",
+    "task": "has the task {}, and ",
+    "remote": "reaches remote engines, and ",
+    "pod": "has a [kubernetes] table in its configuration, and ",
+}
 
 
 def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
@@ -112,10 +117,7 @@ def _describe_needed_worker(run: Run, problem: TargetProblem | None, *, shared: 
     """Describe the worker that a Pending run waits for; `shared` adds that the last free slot is reserved."""
     if problem is not None and problem.waits:
         return f"a worker that can take it: {problem.message}"
-    requirement = "has a free slot" if run.endpoint is None else "sends webhooks and has a free slot"
-    if run.needs is not None:
-        capability = _CAPABILITIES.get(run.needs, f"has the task {run.needs}")
-        requirement = f"{capability}, and has a free slot"
+    requirement = _REQUIREMENTS.get(run.kind, "").format(run.needs) + "has a free slot"
     last = " (the last free slot is reserved for a namespace that has none)" if shared else ""
     return f"a worker of pool {run.pool} that {requirement}{last}"
 
@@ -142,7 +144,7 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
         later = "Set `on_unknown` in the schedule to release future runs automatically."
         return f"{later} Verify that any external work started by the task has stopped."
     verification = "verify on the worker's host that the job has stopped."
-    if run.needs == POD:
+    if run.kind == "pod":
         verification = "delete the pod so that it cannot start later, and verify on its node that the job has stopped."
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {verification}"
@@ -156,7 +158,7 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
 
     Unlike that of a command or a remote job, its result can never be recovered.
     """
-    is_call = run.needs not in {None, REMOTE, POD} and not has_keeper(attempt)
+    is_call = run.kind == "task" and not has_keeper(attempt)
     return is_call and attempt.last_word == GONE and attempt.reason != RESTORED
 
 
@@ -165,7 +167,7 @@ def _may_be_recovered(run: Run, attempt: Attempt) -> bool:
 
     True only if the attempt was lost because its worker fell silent, and has no `last_word`.
     """
-    outlives_worker = run.needs in {REMOTE, POD} or (run.needs is None and run.endpoint is None) or has_keeper(attempt)
+    outlives_worker = TARGET_KINDS[run.kind].outlives_worker or has_keeper(attempt)
     return outlives_worker and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
 
 

@@ -132,7 +132,7 @@ def evidence_lines(attempt: Attempt) -> str:
     def convert(line: str) -> str:
         """Render a stored evidence line as a timestamp and version 1 text."""
         report = _with_poll_message(decode_report(line))
-        return f"{report.at} {legacy_text.report_line(report, is_delivery=attempt.timeout_ms is not None)}"
+        return f"{report.at} {legacy_text.report_line(report, is_delivery=attempt.is_delivery)}"
 
     return "\n".join(convert(line) if is_structured(line) else line for line in attempt.evidence.split("\n"))
 

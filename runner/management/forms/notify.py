@@ -14,7 +14,7 @@ def notify_body(spec: ScheduleSpec) -> NotifyBody:
     """Convert a stored rule back to its apply body."""
     assert isinstance(spec.trigger, OnNews), "a rule is triggered by events"
     trigger = spec.trigger
-    home, endpoint = spec.namespace, spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None
+    home, endpoint = spec.namespace, spec.delivery_endpoint
     namespace = "*" if trigger.all_namespaces else None if trigger.is_cluster_rule else home
     secret_fields = spec.target.secret_fields if isinstance(spec.target, WebhookTarget) else None
     return NotifyBody(

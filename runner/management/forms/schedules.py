@@ -27,8 +27,8 @@ from fencepost.runner.schedule_spec import (
     ScheduleSpec,
     TriggerSpec,
 )
-from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
-from fencepost.worker.protocol.targets import PodTarget
+from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.worker.protocol.kinds import TARGET_KINDS, kind_of
 
 _SHARED_FIELDS: Final = frozenset(ScheduleBody.__struct_fields__) & frozenset(ScheduleSpec.__struct_fields__)
 
@@ -47,17 +47,17 @@ _timestamp: Final = lru_cache(maxsize=1_024)(format_timestamp)  # schedules are 
 
 def body_of(spec: ScheduleSpec) -> ScheduleBody:
     """Convert a stored definition back to its apply body; the inverse of `definitions.schedule.spec_of`."""
-    is_webhook = isinstance(spec.target, WebhookTarget)
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else ()
     after = spec.trigger.schedule if isinstance(spec.trigger, After) else None
     simple = TriggerBody() if parts or isinstance(spec.trigger, After | Manual) else _trigger_body(spec.trigger)
     shared = {name: getattr(spec, name) for name in _SHARED_FIELDS} | {
+        TARGET_KINDS[kind_of(spec.target)].file_key: spec.target,
         "retry": retry_body(spec.retry),
         "catch_up": CatchUpBody(spec.catch_up.window_s, spec.catch_up.policy, spec.catch_up.limit),
         "queue_limit": spec.queue_limit if spec.overlap == "queue_all" else None,
-        "deadline_s": spec.deadline_s if is_webhook else None,
+        "deadline_s": spec.deadline_s if spec.is_delivery else None,
     }
-    if is_webhook:
+    if spec.is_delivery:
         shared |= dict.fromkeys(("catch_up", "overlap", "on_unknown"))
     return ScheduleBody(
         cron=simple.cron,
@@ -68,11 +68,6 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
         manual=isinstance(spec.trigger, Manual) or UNSET,
         start=None if spec.start_ms is None else format_timestamp(spec.start_ms),
         end=None if spec.end_ms is None else format_timestamp(spec.end_ms),
-        command=spec.target if isinstance(spec.target, CommandTarget) else None,
-        webhook=spec.target if isinstance(spec.target, WebhookTarget) else None,
-        call=spec.target if isinstance(spec.target, TaskTarget) else None,
-        remote=spec.target if isinstance(spec.target, RemoteTarget) else None,
-        pod=spec.target if isinstance(spec.target, PodTarget) else None,
         **shared,
     )
 
@@ -103,7 +98,7 @@ def schedule_form(
     last = max(latest_results, key=attrgetter("run_id")) if latest_results else None
     succeeded = [end.at_ms for end in latest_results if end.state is RunState.SUCCEEDED]
     return replace(
-        _form_template(_shared_settings(spec), is_webhook=isinstance(spec.target, WebhookTarget)),
+        _form_template(_shared_settings(spec), is_webhook=spec.is_delivery),
         namespace=spec.namespace,
         name=spec.name,
         cron=simple.cron,
@@ -115,7 +110,7 @@ def schedule_form(
         params=spec.params,
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,
-        endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget | RemoteTarget) else UNSET,
+        endpoint=spec.endpoint or UNSET,
         task=spec.target.task if isinstance(spec.target, TaskTarget) else UNSET,
         schedule_id=row.schedule_id,
         enabled=row.enabled,

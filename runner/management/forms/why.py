@@ -27,7 +27,6 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.blocked import describe_run, schedule_name
 from fencepost.runner.schedule_spec import After
-from fencepost.worker.protocol import WebhookTarget
 
 _WAS_DISABLED: Final = "the schedule was disabled then"
 _DISABLED_OR_MAX_RUNS: Final = "the schedule was disabled then, or had reached `max_runs`"
@@ -158,7 +157,7 @@ def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
     can_run = row.deleted_ms is None and backfill_unsupported_reason(row, replays=True) is None
     if verdict.launch is not Launch.NEVER or verdict.reason == BEFORE_CREATION or not can_run:
         return None
-    if record is not None and isinstance(row.spec.target, WebhookTarget) and verdict.reason == MISSED_WINDOW:
+    if record is not None and row.spec.is_delivery and verdict.reason == MISSED_WINDOW:
         return None  # `redeliver` sends it
     replays = record is not None or isinstance(row.spec.trigger, After)
     return f"fencepost backfill {schedule_name(row)} {{span}}{' --include-skipped' if replays else ''}"

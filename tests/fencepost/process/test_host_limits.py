@@ -8,7 +8,8 @@ import pytest
 
 from fencepost.cluster.errors import Unfit
 from fencepost.process import host_limits
-from fencepost.worker.protocol.slots import KINDS, Places
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS
+from fencepost.worker.protocol.slots import Places
 
 INFINITE = resource.RLIM_INFINITY
 Limits = dict[int, tuple[int, int]]
@@ -26,9 +27,9 @@ def limits(monkeypatch: pytest.MonkeyPatch) -> Limits:
 
 
 def test_the_soft_limit_is_raised_to_fit_the_slots(limits: Limits) -> None:
-    host_limits.ensure_limits(Places(4), KINDS)
+    host_limits.ensure_limits(Places(4), DEFAULT_KINDS)
     assert limits[resource.RLIMIT_NOFILE] == (1024, 4096)
-    host_limits.ensure_limits(Places(1000), KINDS)
+    host_limits.ensure_limits(Places(1000), DEFAULT_KINDS)
     soft, hard = limits[resource.RLIMIT_NOFILE]
     assert 1000 < soft < hard == 4096
 
@@ -55,9 +56,9 @@ def test_slots_beyond_the_hard_limit_are_rejected(
     raised: str,
 ) -> None:
     narrow(limits, monkeypatch)
-    host_limits.ensure_limits(Places(20), KINDS)
+    host_limits.ensure_limits(Places(20), DEFAULT_KINDS)
     with pytest.raises(Unfit, match=rf"200 slots need \d+ .* reduce slots, or raise .*{raised}"):
-        host_limits.ensure_limits(Places(200), KINDS)
+        host_limits.ensure_limits(Places(200), DEFAULT_KINDS)
 
 
 def test_a_webhook_only_worker_needs_no_process_limit(limits: Limits, monkeypatch: pytest.MonkeyPatch) -> None:

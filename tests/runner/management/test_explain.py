@@ -5,7 +5,6 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.explain import unknown_because, waiting_reason
 from fencepost.runner.management.forms.fact_text import LOSS_REASONS
-from fencepost.runner.schedule_spec import POD, REMOTE
 from tests.support.management import NOW_MS, cluster, insert_attempt, insert_run, insert_schedule, spec
 
 CERTAIN = set(AttemptState) - {AttemptState.UNKNOWN, AttemptState.CANCELLING, AttemptState.QUIESCED}
@@ -120,7 +119,7 @@ def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
 
 def test_a_pod_must_be_deleted_before_it_is_attested() -> None:
     run, attempt = unknown()
-    advice = unknown_because(replace(run, needs=POD), [attempt]) or ""
+    advice = unknown_because(replace(run, needs="@pod"), [attempt]) or ""
     assert advice.index("delete the pod") < advice.index("verify on its node") < advice.index("fencepost attest")
 
 
@@ -139,7 +138,7 @@ def test_advice_suggests_restarting_the_worker_only_where_that_can_help() -> Non
     )
     told = unknown_because(run, [lost]) or ""
     assert told.index(first) < told.index("verify on the worker's host") < told.index("fencepost attest")
-    assert first in (unknown_because(replace(run, needs=REMOTE, endpoint="jobs"), [lost]) or "")
+    assert first in (unknown_because(replace(run, needs="@remote"), [lost]) or "")
     came_back, call = replace(lost, last_word="gone"), replace(run, needs="billing.close")
     for cannot_tell in ((run, came_back), (run, attempt), (call, lost), (replace(run, endpoint="ledger"), lost)):
         assert first not in (unknown_because(cannot_tell[0], [cannot_tell[1]]) or "")

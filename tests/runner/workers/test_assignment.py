@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool
 from fencepost.runner.checkpoint.tables.claimable import Claimable, ServedScopes
-from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.assignment import WorkerCapacity, acceptance_check, assign_runs, worker_capacities
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.registry import Contact
@@ -76,7 +75,7 @@ def test_a_task_goes_only_to_a_worker_that_has_it() -> None:
     calls = [Claimable(f"r{n}", "demo", "default", 1, task) for n, task in enumerate(("new", "old", "new", "gone"))]
     assert matched(calls, [old, new, contact("c", slots=9)]) == [("r0", "b"), ("r1", "a")]
     assert matched([waits()], [contact("web", serves=frozenset({"task"}), tasks=old.tasks)]) == []
-    assert done_by(old, new) == {"", REMOTE, "old", "new"}
+    assert done_by(old, new) == {"", "@remote", "old", "new"}
     assert done_by(contact(serves=frozenset({"task"}), tasks=old.tasks)) == {"old"}
 
 
@@ -97,11 +96,11 @@ def test_a_task_goes_only_to_a_worker_that_accepts_its_arguments() -> None:
 
 
 def test_a_remote_job_goes_only_to_a_worker_that_serves_remote_jobs() -> None:
-    job = Claimable("r1", "demo", "default", 1, REMOTE)
+    job = Claimable("r1", "demo", "default", 1, "@remote")
     at_the_edge, inside = contact("a", serves=frozenset({"remote"})), contact("b", serves=frozenset({"command"}))
     assert matched([job, waits("r2")], [at_the_edge]) == [("r1", "a")]
     assert matched([job, waits("r2")], [inside]) == [("r2", "b")]
-    assert done_by(at_the_edge) == {REMOTE}
+    assert done_by(at_the_edge) == {"@remote"}
 
 
 def test_the_worker_with_most_free_slots_is_next() -> None:

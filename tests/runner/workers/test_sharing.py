@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.tables.planned import WorkScope
 from fencepost.runner.workers.assignment import assign_runs, worker_capacities
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import slot_demand
-from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.rows import attempt, by_worker, contact, held, pool
 

@@ -10,18 +10,18 @@ from hypothesis import strategies as st
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.planned import WorkScope
-from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.assignment import assign_runs, worker_capacities
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import slot_demand
-from fencepost.worker.protocol.slots import KINDS, Kind, Places, Taken
+from fencepost.worker.protocol.kinds import DEFAULT_KINDS, Kind
+from fencepost.worker.protocol.slots import Places, Taken
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.rows import attempt, by_worker, contact, held, pool
 
 POOLS = ("default", "gpu", "big")
 LIMITS = {name: pool(name, 1_000) for name in POOLS}
-NEEDS: dict[Kind, str | None] = {"command": None, "webhook": None, "task": "t", "remote": REMOTE}
+NEEDS: dict[Kind, str | None] = {"command": None, "webhook": None, "task": "t", "remote": "@remote"}
 Work = tuple[Kind, str]
 
 
@@ -106,11 +106,11 @@ def test_hung_commands_of_one_namespace_leave_a_command_slot_for_another() -> No
         assert len(assign_runs(runs([("command", "default")] * 3, namespace), room, LIMITS, {}, shared)) == count
 
 
-work = st.tuples(st.sampled_from(KINDS), st.sampled_from(POOLS))
+work = st.tuples(st.sampled_from(DEFAULT_KINDS), st.sampled_from(POOLS))
 some_places = st.builds(
     Places,
     st.integers(0, 4),
-    st.dictionaries(st.sampled_from(KINDS), st.integers(1, 4)),
+    st.dictionaries(st.sampled_from(DEFAULT_KINDS), st.integers(1, 4)),
     st.dictionaries(st.sampled_from(POOLS[1:]), st.integers(1, 3)),
 )
 
@@ -118,7 +118,7 @@ some_places = st.builds(
 def reached(places: Places, at_work: Counter[Work], wanted: Work) -> bool:
     """Return whether a limit that was stated keeps work from a worker, counted the long way."""
     kind, where = wanted
-    alike = {kind} if kind in places.kinds else set(KINDS) - places.kinds.keys()
+    alike = {kind} if kind in places.kinds else set(DEFAULT_KINDS) - places.kinds.keys()
     size = places.kinds.get(kind, places.other)
     if sum(count for (one, _), count in at_work.items() if one in alike) >= size:
         return True

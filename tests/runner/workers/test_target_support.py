@@ -8,7 +8,8 @@ import pytest
 from fencepost.runner.management.api.resources import runs
 from fencepost.runner.schedule_spec import EndpointSpec
 from fencepost.worker.protocol import targets
-from fencepost.worker.protocol.targets import CommandTarget, Endpoint, RemoteTarget, TaskTarget, WebhookTarget, kind_of
+from fencepost.worker.protocol.kinds import kind_of
+from fencepost.worker.protocol.targets import CommandTarget, Endpoint, RemoteTarget, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
 from tests.support.management import OPERATOR

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.capability import MINT, CapabilityMisuse, LaunchCapability
-from fencepost.worker.engine.base import OUTLIVES_WORKER, Engine, Refused, Work, WorkRef
+from fencepost.worker.engine.base import Engine, Refused, Work, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import kind_of
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 from tests.support import pods
 from tests.support.commands import HostClock
 from tests.support.engines import HARNESSES, EngineHarness
@@ -123,7 +124,7 @@ async def test_the_next_incarnation_gets_the_real_outcome_or_reports_unknown(
 
 async def taken_up(rig: EngineHarness, engine: Engine, trace: WorkRef) -> None:
     work = engine.reattach(trace)
-    assert (work is not None) == (trace.kind in OUTLIVES_WORKER)
+    assert (work is not None) == any(row.outlives_worker for kind, row in TARGET_KINDS.items() if kind == trace.kind)
     if work is not None:
         assert await rig.is_alive()
         rig.finish_job()

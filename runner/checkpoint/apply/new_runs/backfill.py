@@ -37,7 +37,6 @@ from fencepost.runner.checkpoint.tables import coverage, payloads, queries, slot
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.schedule_spec import After, Manual
-from fencepost.worker.protocol import WebhookTarget
 
 DELETED: Final = "schedule_deleted"
 IN_SHADOW: Final = "in_shadow"
@@ -144,7 +143,7 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
     An existing Skipped run is reopened. Queued runs that a backfill overtakes no longer expire.
     A webhook runs concurrently instead of queuing. The change is audited under `cause`.
     """
-    is_webhook = isinstance(schedule.spec.target, WebhookTarget)
+    is_webhook = schedule.spec.is_delivery
     if backlog is not None and not is_webhook and not commit.cache.queue_counts(schedule.schedule_id).backfilled:
         _exempt_queued_from_expiry(commit, schedule)
     current = commit.cache.schedule(schedule.schedule_id)

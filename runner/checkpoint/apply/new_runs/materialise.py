@@ -31,7 +31,6 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import Missed
-from fencepost.worker.protocol import WebhookTarget
 
 
 @dataclass(slots=True)
@@ -184,7 +183,7 @@ def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> st
         return "pruned"
     if commit.head.frozen and (op.due or any(missed.reason == MISSED_WINDOW for missed in op.missed)):
         return FROZEN  # edits may still record other kinds of skip
-    is_webhook = isinstance(schedule.spec.target, WebhookTarget)
+    is_webhook = schedule.spec.is_delivery
     if op.due and not is_webhook and commit.head.restored_ms is not None and op.due[0] <= commit.head.restored_ms:
         return "restored"
     return None

@@ -5,8 +5,8 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, manual_occurrence, notification_occurrence, run_id
-from fencepost.runner.schedule_spec import max_lateness_ms, required_capability
-from fencepost.worker.protocol import WebhookTarget
+from fencepost.runner.schedule_spec import max_lateness_ms
+from fencepost.worker.protocol.kinds import required_capability
 
 
 class NewRunPlacement(Struct, frozen=True, gc=False):
@@ -76,7 +76,7 @@ def _build_run(
     skipped = placement.skipped is not None
     from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms
     closes_ms = from_ms + max_lateness_ms(spec) + 1  # the first millisecond that is too late
-    if placement.backlog is not None and not isinstance(spec.target, WebhookTarget):
+    if placement.backlog is not None and not spec.is_delivery:
         closes_ms = MAX_TIMESTAMP_MS
     return Run(
         run_id=run_id(commit.head.cluster_id, schedule.schedule_id, occurrence, at_ms),
@@ -92,7 +92,7 @@ def _build_run(
         reason=placement.skipped,
         pool=spec.pool,
         digest=schedule.digest,
-        endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None,
+        endpoint=spec.delivery_endpoint,
         needs=required_capability(spec.target),
         attempts_allowed=retry.attempts,
         backoff_ms=retry.backoff_ms,

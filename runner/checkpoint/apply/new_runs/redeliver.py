@@ -18,7 +18,6 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import max_lateness_ms
-from fencepost.worker.protocol import WebhookTarget
 
 
 def redeliver(commit: Commit, op: Redeliver) -> OpResult:
@@ -56,7 +55,7 @@ def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, st
     if endpoint is not None and endpoint.off and commit.has(Feature.REDELIVERY_CHECKS_ENDPOINT):
         return {"run_id": run_id, "state": run.state.value, "why": "endpoint_disabled"}
     violations = {
-        "no_delivery": run.endpoint is None,
+        "no_delivery": not run.is_delivery,
         "not_ended": run.ended_ms is None,
         "has_succeeded": run.state is RunState.SUCCEEDED and not op.succeeded,
         NO_SUCH_ENDPOINT: endpoint is None,
@@ -110,7 +109,7 @@ def _can_redeliver(schedule: Schedule, missed: MissedInstants) -> bool:
     is_current = schedule.definition_revision == missed.schedule_revision and schedule.deleted_ms is None
     floor_ms = schedule.pruned_before_ms
     is_kept = floor_ms is None or all(at_ms > floor_ms for at_ms in missed.instants)
-    return is_current and is_kept and isinstance(schedule.spec.target, WebhookTarget)
+    return is_current and is_kept and schedule.spec.is_delivery
 
 
 def _accounts_for_range(skip: SkipRange, missed: MissedInstants) -> bool:

@@ -31,7 +31,7 @@ from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
-from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.worker.protocol import TaskTarget
 
 STATES: Final = (SCHEDULED, *(state.value for state in RunState))
 
@@ -121,7 +121,7 @@ def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm
         run_id=None if run is None else run.run_id,
         at=format_timestamp(job.at_ms),
         task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
-        endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None,
+        endpoint=spec.delivery_endpoint,
         pool=spec.pool,
         deadline_s=None if spec.deadline_s == NO_DEADLINE_S else spec.deadline_s,
         retention_s=spec.retention_s,

@@ -48,8 +48,6 @@ from fencepost.runner.management.definitions.spelling import decode_apply
 from fencepost.runner.management.forms.endpoints import endpoint_body
 from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of, schedule_form
-from fencepost.runner.schedule_spec import OnNews
-from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
 MAX_RECENT: Final = 50
 
@@ -205,13 +203,11 @@ def export_definition(db: sqlite3.Connection, principal: Principal, full_name: t
     spec = schedule.spec
     if principal.targets is not None and not allows_spec(principal.targets, spec):
         raise refusal_problem(OUT_OF_SCOPE, {"violation": "target", "schedule": "/".join(full_name)})
-    if isinstance(spec.target, WebhookTarget | RemoteTarget) and (
-        found := queries.endpoint(db, full_name[0], spec.target.endpoint)
-    ):
+    if spec.endpoint and (found := queries.endpoint(db, full_name[0], spec.endpoint)):
         endpoint_rows[found.name] = found
     calendars = tuple(CalendarBody(each.name, each.dates) for each in spec.calendars)
     endpoints = tuple(map(endpoint_body, endpoint_rows.values())) if principal.targets is None else ()
-    if isinstance(spec.trigger, OnNews):
+    if spec.is_rule:
         return ApplyBody(notify=(notify_body(spec),), endpoints=endpoints)
     return ApplyBody(schedules=(body_of(spec),), endpoints=endpoints, calendars=calendars)
 

@@ -33,7 +33,6 @@ from fencepost.runner.management.api.request_kinds import MAX_ROWS, Change, Defe
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.endpoints import endpoint_form
 from fencepost.runner.management.forms.notify import notify_form
-from fencepost.worker.protocol import WebhookTarget
 
 router: Final = Router()
 
@@ -118,6 +117,5 @@ def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> l
 
 def _rule_form(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
     """Describe a notification rule, with its endpoint's health and its waiting notifications."""
-    target = row.spec.target
-    endpoint = queries.endpoint(db, row.spec.namespace, target.endpoint) if isinstance(target, WebhookTarget) else None
+    endpoint = queries.endpoint(db, row.spec.namespace, row.spec.endpoint) if row.spec.endpoint else None
     return notify_form(row, endpoint, *queries.count_pending_notifications(db, row.schedule_id))
