@@ -7,7 +7,7 @@ Only the names in `__all__` are public.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from fencepost.public.errors import (
+from fencepost.client.application.errors import (
     ClientError,
     ConfigError,
     Conflict,
@@ -21,10 +21,10 @@ from fencepost.public.errors import (
 from fencepost.worker.task import Run, around_task, detached, process_setup, task
 
 if TYPE_CHECKING:
+    from fencepost.client.application.asynchronous import AsyncClient, AsyncJob
+    from fencepost.client.application.blocking import Client, Job
+    from fencepost.client.application.keys import new_key
     from fencepost.process.serving import serving
-    from fencepost.public.asynchronous import AsyncClient, AsyncJob
-    from fencepost.public.blocking import Client, Job
-    from fencepost.public.keys import new_key
 
 __all__ = [
     "AsyncClient",
@@ -61,7 +61,7 @@ _CLIENT_MODULES = {
 def __getattr__(name: str) -> object:
     """Import the clients and the worker on first use."""
     if name in _CLIENT_MODULES:
-        return getattr(import_module(f"fencepost.public.{_CLIENT_MODULES[name]}"), name)
+        return getattr(import_module(f"fencepost.client.application.{_CLIENT_MODULES[name]}"), name)
     if name == "serving":
         import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
         from fencepost.process.serving import serving  # noqa: PLC0415 - a program that only names its tasks loads no worker

@@ -7,6 +7,12 @@ from collections.abc import Mapping, Sequence
 
 from fencepost.cli.commands import parser
 from fencepost.cli.parser import Help
+from fencepost.cli.remote import run_api_command, tune_for_long_lists
+from fencepost.cli.stdio import (
+    warn,
+    write_stderr,
+    write_stdout,
+)
 from fencepost.cluster.errors import Unfit
 from fencepost.commands.host import (
     grow_cluster,
@@ -18,13 +24,7 @@ from fencepost.commands.host import (
     run_doctor,
 )
 from fencepost.commands.offline import import_jobs, print_calendar, print_completion, print_schema, validate_files
-from fencepost.commands.remote import run_api_command, tune_for_long_lists
 from fencepost.commands.servers import serve, serve_mcp
-from fencepost.commands.stdio import (
-    warn,
-    write_stderr,
-    write_stdout,
-)
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 
 INTERRUPTED = 130  # the shell's convention for SIGINT

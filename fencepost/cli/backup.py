@@ -32,13 +32,13 @@ def add_backup(commands: Commands) -> None:
 
 def _create(arguments: Namespace, shell: Shell) -> Exit:
     """Write a backup, print its path and delete old backups according to --keep."""
-    from fencepost.cli.backup_file import create_backup  # noqa: PLC0415 - slow import
+    from fencepost.commands.backup import create_backup  # noqa: PLC0415 - slow import
 
     return create_backup(arguments, shell)
 
 
 def _verify(arguments: Namespace, shell: Shell) -> Exit:
     """Verify the backup files and print their summaries; raise Failure if any is unusable."""
-    from fencepost.cli.backup_file import verify  # noqa: PLC0415 - the same
+    from fencepost.commands.backup import verify  # noqa: PLC0415 - the same
 
     return verify(arguments, shell)

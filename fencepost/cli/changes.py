@@ -6,7 +6,6 @@ from typing import Final
 
 from fencepost.cli import change_text, schedule_text
 from fencepost.cli.declared import add_declared, add_subject
-from fencepost.cli.logs import finished_attempts, wait_for_first_attempt, wait_for_run
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import (
@@ -21,6 +20,7 @@ from fencepost.cli.shell import (
     time_argument,
 )
 from fencepost.client import api
+from fencepost.commands.logs import finished_attempts, wait_for_first_attempt, wait_for_run
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.calls import Subject

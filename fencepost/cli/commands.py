@@ -7,21 +7,21 @@ from contextlib import suppress
 from importlib.metadata import version
 from pathlib import Path
 
-from fencepost.cli.apply import add_apply
-from fencepost.cli.attest import add_attest, add_attestation_options
 from fencepost.cli.backup import add_backup
 from fencepost.cli.changes import add_changes, add_clock, add_endpoint, add_notify
-from fencepost.cli.credentials import add_credentials, add_worker_actions
 from fencepost.cli.declared import add_declared
 from fencepost.cli.help import RootParser, add_examples
-from fencepost.cli.jobs import add_jobs
-from fencepost.cli.listen import add_listen
-from fencepost.cli.logs import add_logs
 from fencepost.cli.parser import Commands, Help, Parser, add_command, between
 from fencepost.cli.reads import add_reads
 from fencepost.cli.shell import DEFAULT_CONFIG
-from fencepost.cli.top import add_top
-from fencepost.cli.validate import add_validate
+from fencepost.commands.apply import add_apply
+from fencepost.commands.attest import add_attest, add_attestation_options
+from fencepost.commands.credentials import add_credentials, add_worker_actions
+from fencepost.commands.jobs import add_jobs
+from fencepost.commands.logs import add_logs
+from fencepost.commands.top import add_top
+from fencepost.commands.validate import add_validate
+from fencepost.commands.webhook import add_listen
 from fencepost.config.address import HIGHEST_PORT, is_host
 from fencepost.config.layout import CONSOLE_OFFSET, FOLDER, LOOPBACK, MAX_WORKERS, VOTERS
 from fencepost.models.commands import Group

@@ -7,8 +7,6 @@ from argparse import ArgumentTypeError, Namespace
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from fencepost.admin import join
-from fencepost.admin.atomic_files import require_unused_path
 from fencepost.cli.parser import Parser
 from fencepost.cli.shell import Shell
 from fencepost.client.sync import http_client
@@ -18,6 +16,8 @@ from fencepost.config.invitation import Invitation
 from fencepost.config.tls import read_pem
 from fencepost.errors import Exit, Failure, InputError, Uncertain
 from fencepost.models.credentials import ADD_CREDENTIAL, JOIN_CLUSTER, AddCredentialBody, JoinBody
+from fencepost.provisioning import join
+from fencepost.provisioning.atomic_files import require_unused_path
 
 
 def add_issue_arguments(parser: Parser) -> None:

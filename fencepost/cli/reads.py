@@ -6,13 +6,13 @@ from functools import partial
 from typing import Final, get_args
 
 from fencepost.cli import run_text, schedule_text, status_text
-from fencepost.cli.next import explain_occurrences, is_schedule, next_occurrences, parse_timing, query_time_ms
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id
 from fencepost.cli.shell import Shell, add_read, full_name, schedule_or_job_name
 from fencepost.client import api
 from fencepost.client.problems import RESTORE_WARNING
 from fencepost.client.results import UnexpectedResponse
+from fencepost.commands.next import explain_occurrences, is_schedule, next_occurrences, parse_timing, query_time_ms
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, InputError
 from fencepost.models.commands import Group

@@ -11,10 +11,10 @@ from typing import Final, TypeAlias, TypeVar
 from msgspec import Struct, to_builtins
 
 from fencepost.cli import change_text, output
-from fencepost.cli.next import parse_time_ms
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
+from fencepost.commands.next import parse_time_ms
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, InputError, OutputError

@@ -10,16 +10,16 @@ from dataclasses import asdict
 from getpass import getpass
 from pathlib import Path
 
-from fencepost.admin import init, prepare
-from fencepost.admin.requirements import kernel_warning
 from fencepost.cli.output import as_json
+from fencepost.cli.remote import ETC, is_loopback_only, is_own_file, untrusted_config_error
+from fencepost.cli.stdio import is_terminal, render_page, report_done, warn, write_stdout
 from fencepost.client.sync import RetryPolicy
-from fencepost.commands.remote import ETC, is_loopback_only, is_own_file, untrusted_config_error
-from fencepost.commands.stdio import is_terminal, render_page, report_done, warn, write_stdout
 from fencepost.config.files import load_node
 from fencepost.config.invitation import MAX_CHARS, Invitation
 from fencepost.config.layout import FOLDER, Layout, display_name
 from fencepost.errors import Exit, InputError
+from fencepost.provisioning import init, prepare
+from fencepost.provisioning.requirements import kernel_warning
 from fencepost.runner.ids import uuid7
 
 
@@ -65,7 +65,7 @@ def _next_step_hint(arguments: Namespace) -> str:
 
 def join_cluster(arguments: Namespace) -> Exit:
     """Redeem an invitation from standard input, write this host's configuration and print the next step."""
-    from fencepost.cli.join import redeem_invitation  # noqa: PLC0415 - keeps other commands fast
+    from fencepost.commands.join import redeem_invitation  # noqa: PLC0415 - keeps other commands fast
 
     if is_terminal():
         text = getpass("invitation (input is hidden): ")
@@ -100,8 +100,8 @@ def prepare_voter(arguments: Namespace) -> Exit:
 
 def restore_cluster(arguments: Namespace) -> Exit:
     """Rebuild every voter's data directory from a backup, move the old ones aside and print the next steps."""
-    from fencepost.admin import restore  # noqa: PLC0415 - keeps other commands fast
     from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
+    from fencepost.provisioning import restore  # noqa: PLC0415 - keeps other commands fast
 
     statement = f"{arguments.statement} ({arguments.evidence})"
     request = restore.RestoreRequest(
@@ -113,8 +113,8 @@ def restore_cluster(arguments: Namespace) -> Exit:
 
 def grow_cluster(arguments: Namespace) -> Exit:
     """Convert a stopped single voter into three, and print the next steps."""
-    from fencepost.admin import grow  # noqa: PLC0415 - keeps other commands fast
     from fencepost.process.one_machine import is_port_free  # noqa: PLC0415 - the same
+    from fencepost.provisioning import grow  # noqa: PLC0415 - keeps other commands fast
 
     host = grow.Host(time.time_ns() // 1_000_000, secrets.token_hex, is_port_free)
     next_steps = grow.grow(arguments.folder, arguments.host, host)
@@ -123,8 +123,8 @@ def grow_cluster(arguments: Namespace) -> Exit:
 
 def migrate_cluster(arguments: Namespace) -> Exit:
     """Convert the data directories of a stopped cluster from release 052dd86, and print a report."""
-    from fencepost.admin.migrate import migrate  # noqa: PLC0415 - keeps other commands fast
     from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
+    from fencepost.provisioning.migrate import migrate  # noqa: PLC0415 - keeps other commands fast
 
     report = migrate(arguments.folder, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
     return report_done(report, f"migrated {arguments.folder}")

@@ -10,8 +10,8 @@ from functools import cache
 from fencepost.cli.commands import parser
 from fencepost.cli.output import as_json
 from fencepost.cli.shell import schedule_name
-from fencepost.cli.validate import format_report
-from fencepost.commands.stdio import warn, write_stdout
+from fencepost.cli.stdio import warn, write_stdout
+from fencepost.commands.validate import format_report
 from fencepost.errors import Exit, InputError
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.public_holidays import holidays_file_text, parse_years
@@ -84,7 +84,7 @@ def print_calendar(arguments: Namespace) -> Exit:
 
 def print_completion(arguments: Namespace) -> Exit:
     """Print a shell completion script."""
-    from fencepost.cli.completion import script  # noqa: PLC0415 - keeps other commands fast
+    from fencepost.commands.completion import script  # noqa: PLC0415 - keeps other commands fast
 
     write_stdout(script(parser(), arguments.shell))
     return Exit.DONE

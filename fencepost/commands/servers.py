@@ -7,8 +7,8 @@ from argparse import Namespace
 from collections.abc import Mapping
 from functools import partial
 
-from fencepost.commands.remote import find_config
-from fencepost.commands.stdio import write_stdout
+from fencepost.cli.remote import find_config
+from fencepost.cli.stdio import write_stdout
 from fencepost.config.console_file import load_console
 from fencepost.config.files import load_node, load_worker
 from fencepost.errors import Exit, Failure, InputError

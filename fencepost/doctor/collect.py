@@ -7,7 +7,6 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Final
 
-from fencepost.admin.requirements import kernel_warning, sqlite_problem
 from fencepost.client import api
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage import checkpoint_db_schema
@@ -22,6 +21,7 @@ from fencepost.doctor.facts import ClientFacts, Facts, NodeFacts, Unreadable, Wo
 from fencepost.doctor.probes import probe_all
 from fencepost.errors import InputError
 from fencepost.process.host_limits import reserve_listener_connections
+from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
 """The first of these keys that a file has determines its kind."""

@@ -18,8 +18,8 @@ from fencepost.mcp.paging import REST, ResultPager, ToolResult
 from fencepost.mcp.tools import ATTEST_TOOL, PROPOSE, Tool
 from fencepost.mcp.untrusted import mark_untrusted
 from fencepost.models.runs import ShowForm
-from fencepost.process.line_commands import LineCommands
-from fencepost.process.line_splitter import Line
+from fencepost.stdin.line_commands import LineCommands
+from fencepost.stdin.line_splitter import Line
 
 VERIFICATION_NOTICE: Final = (
     "A person must verify on the worker's host that this attempt has stopped, following the recovery.md "

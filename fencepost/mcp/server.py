@@ -40,7 +40,7 @@ from fencepost.config.files import sibling_recovery_config
 from fencepost.mcp.dispatcher import Dispatcher
 from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK
-from fencepost.process.line_commands import LineCommands
+from fencepost.stdin.line_commands import LineCommands
 
 RECOVERY: Final = "fencepost://docs/recovery.md"
 MAX_CONCURRENT_CALLS: Final = 8

@@ -19,8 +19,6 @@ from threading import Event
 from typing import Final
 from urllib.parse import urlsplit
 
-from fencepost.admin import init
-from fencepost.admin.requirements import require_sqlite
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.cluster.storage.disk_identity import require_disk
 from fencepost.config.client_file import load_client
@@ -41,6 +39,8 @@ from fencepost.process.daemon_thread import DaemonThread
 from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
 from fencepost.process.sign_in_link import fetch_sign_in_link
 from fencepost.process.supervised_process import SupervisedProcess
+from fencepost.provisioning import init
+from fencepost.provisioning.requirements import require_sqlite
 
 BASE_PORTS: Final = range(20_000, 30_000, 10)
 """Below the ephemeral port range. Chosen at random, because several clusters may start at once."""

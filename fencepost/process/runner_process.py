@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import structlog
 
-from fencepost.admin.requirements import require_sqlite
 from fencepost.cluster.api.relay import RelayClient
 from fencepost.cluster.api.routes import cluster_routes
 from fencepost.cluster.errors import FailStop
@@ -27,11 +26,10 @@ from fencepost.config.files import NodeConfig
 from fencepost.process.certificates import load_voter_tls
 from fencepost.process.file_credentials import FileCredentials
 from fencepost.process.host_limits import reserve_listener_connections
-from fencepost.process.local_transport import LocalTransport
 from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
-from fencepost.process.standard_input import StandardInput
 from fencepost.process.standard_streams import Streams, open_standard_streams
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
+from fencepost.provisioning.requirements import require_sqlite
 from fencepost.runner.admission.certificates import certificate_route
 from fencepost.runner.admission.credential_scope import SCOPE_ROUTE
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
@@ -52,6 +50,8 @@ from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.refusals import RefusalAuditor
 from fencepost.runner.runner import Runner
+from fencepost.stdin.local_transport import LocalTransport
+from fencepost.stdin.standard_input import StandardInput
 
 if TYPE_CHECKING:
     from fencepost.tls.voter import VoterTls

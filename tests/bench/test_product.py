@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from bench.support import noop_worker, product
-from fencepost.admin import init
 from fencepost.config.files import WorkerConfig
 from fencepost.config.layout import Layout
 from fencepost.process import worker_process
+from fencepost.provisioning import init
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.engine.command import CommandEngine
 

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from contracts.generator.admission import OPERATIONS, document, text
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.http import listener as request_parts
 from fencepost.cluster.http.auth import Authenticator, Principal
@@ -35,7 +36,6 @@ from fencepost.worker.protocol import (
     Reports,
 )
 from fencepost.worker.protocol.slots import Places, Taken
-from tests.contracts.admission_document import OPERATIONS, document, text
 from tests.contracts.altered import altered
 from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
 from tests.support.raw_http import RawResponse, request_bytes, send_raw
@@ -48,7 +48,7 @@ POLL = Poll(version=1, incarnation="i1", ledger="l1", life=1, number=1, epoch=0,
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "print it anew: python -m tests.contracts.admission_document"
+    assert YAML.read_text() == text(), "print it anew: python -m contracts.generator.admission"
 
 
 def test_paths_methods_and_roles_are_those_of_the_routes() -> None:

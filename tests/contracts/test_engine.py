@@ -8,9 +8,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from contracts.generator.engine import HEADERS, OPTIONAL, document, text
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.remote import PollSettings
-from tests.contracts.engine_document import HEADERS, OPTIONAL, document, text
 from tests.contracts.schema_check import resolved, validation_errors
 from tests.support.receiver import receiver
 from tests.support.remote_engines import TOKEN, RemoteService, remote_claim, remote_engine
@@ -21,7 +21,7 @@ ACCEPTED = b"HTTP/1.1 202 Accepted\r\nLocation: /jobs/1\r\nContent-Length: 0\r\n
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "print it anew: python -m tests.contracts.engine_document"
+    assert YAML.read_text() == text(), "print it anew: python -m contracts.generator.engine"
 
 
 async def test_a_worker_submits_only_documented_headers(tmp_path: Path) -> None:

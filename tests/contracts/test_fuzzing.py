@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from contracts.generator.management_examples import BODIES
 from fencepost import Client
 from fencepost.runner.authorization import MANAGEMENT
-from tests.contracts.management_examples import BODIES
 from tests.support.processes import ENVIRON, ROOT, Cluster
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(900)]

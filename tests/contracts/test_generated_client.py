@@ -11,9 +11,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from contracts.generator.management_operations import OPERATIONS
 from fencepost.client.decoding import decode
 from tests.contracts import test_management_responses as scenario
-from tests.contracts.management_operations import OPERATIONS
 from tests.support.incident import build_incident
 
 DOCUMENT = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"

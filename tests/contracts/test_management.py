@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
+from contracts.generator.management import document, text
+from contracts.generator.management_examples import BODIES
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.management.api.routes import ENDPOINTS
 from tests.contracts.altered import altered
-from tests.contracts.management_document import document, text
-from tests.contracts.management_examples import BODIES
 from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
 from tests.support.management import OPERATOR
 
@@ -24,7 +24,7 @@ PARSERS = {(each.method, each.path): each.parse for each in ENDPOINTS}
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "print it anew: python -m tests.contracts.management_document"
+    assert YAML.read_text() == text(), "print it anew: python -m contracts.generator.management"
 
 
 def test_every_reference_resolves_and_every_component_is_used() -> None:

@@ -11,6 +11,9 @@ from typing import Any
 import msgspec
 import pytest
 
+from contracts.generator.management import document
+from contracts.generator.management_examples import BODIES, CDN, INVITATION, INVITED, PING, STATEMENT
+from contracts.generator.management_operations import OPERATIONS
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http import listener as request_parts
 from fencepost.cluster.http.auth import Authenticator, Principal
@@ -29,9 +32,6 @@ from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import CannotTell, OutputPiece, TaskTarget
-from tests.contracts.management_document import document
-from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED, PING, STATEMENT
-from tests.contracts.management_operations import OPERATIONS
 from tests.contracts.schema_check import resolved, validation_errors
 from tests.support import occurrences
 from tests.support.incident import NOW_MS, BusyOwner, IncidentDriver, build_incident, voters

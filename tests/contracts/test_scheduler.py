@@ -7,11 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from contracts.generator.scheduler import HEADERS, OPTIONAL, document, text
 from fencepost.runner.ids import idempotency_key
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import RESERVED_HEADERS, build_request
 from fencepost.worker.protocol import Endpoint, WebhookTarget
-from tests.contracts.scheduler_document import HEADERS, OPTIONAL, document, text
 from tests.contracts.schema_check import validation_errors
 from tests.support.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
 from tests.support.worker import claim
@@ -24,7 +24,7 @@ OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "print it anew: python -m tests.contracts.scheduler_document"
+    assert YAML.read_text() == text(), "print it anew: python -m contracts.generator.scheduler"
 
 
 def test_the_contract_has_not_changed() -> None:

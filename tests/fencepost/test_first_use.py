@@ -13,8 +13,8 @@ from secrets import token_hex
 
 import pytest
 
-from fencepost.cli.join import redeem_invitation
 from fencepost.client.sync import RetryPolicy
+from fencepost.commands.join import redeem_invitation
 from fencepost.config.invitation import Invitation
 from fencepost.config.layout import NAMES_FILE
 from fencepost.errors import Failure

@@ -300,7 +300,7 @@ def test_a_missing_config_error_suggests_an_existing_file(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path / "anna"))
-    monkeypatch.setattr("fencepost.commands.remote.ETC", (tmp_path / "etc",))
+    monkeypatch.setattr("fencepost.cli.remote.ETC", (tmp_path / "etc",))
     assert main(["status"]) == 2
     assert "pass --config DIR/operator.toml, or set" in capsys.readouterr().err
     (tmp_path / "anna" / "fencepost").mkdir(parents=True)
@@ -336,7 +336,7 @@ def test_show_schedule_mentions_the_latest_run_except_in_json(
 def test_the_packaged_configuration_is_the_default_on_its_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with ScriptedVoter(responds_json(200, [])) as voter:
-        monkeypatch.setattr("fencepost.commands.remote.ETC", (Path(write_operator_config(tmp_path, voter.url)).parent,))
+        monkeypatch.setattr("fencepost.cli.remote.ETC", (Path(write_operator_config(tmp_path, voter.url)).parent,))
         assert main(["schedules"]) == 0
 
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import fencepost
-from fencepost.public import operations
+from fencepost.client.application import operations
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster
 
 pytestmark = pytest.mark.processes

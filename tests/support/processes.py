@@ -135,7 +135,7 @@ class Cluster:
         """
         out, err = StringIO(), StringIO()
         with (
-            patch("fencepost.commands.remote.RetryPolicy", partial(RetryPolicy, total_s=retry_for_s)),
+            patch("fencepost.cli.remote.RetryPolicy", partial(RetryPolicy, total_s=retry_for_s)),
             patch.dict(os.environ, FENCEPOST_CONFIG=str(self.dir / config)),
             redirect_stdout(out),
             redirect_stderr(err),

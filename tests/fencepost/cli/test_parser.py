@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from fencepost.cli.commands import parser
 from fencepost.cli.parser import SYNONYMS, Help
 from fencepost.errors import InputError
-from fencepost.process.line_commands import MAX_PLAIN_BYTES, parse_line
+from fencepost.stdin.line_commands import MAX_PLAIN_BYTES, parse_line
 
 PARSER = parser()
 COMMANDS = ("status", "runs", "show", "cancel", "apply", "attest", "clock accept", "next", "help", "init")

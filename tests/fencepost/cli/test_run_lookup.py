@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.commands import remote
+from fencepost.cli import remote
 from fencepost.main import main
 from fencepost.models.runs import ShowForm
 from tests.support.scripted_voter import KEY, ScriptedVoter, problem, responds, responds_json, write_operator_config

@@ -16,7 +16,7 @@ from rich._export_format import CONSOLE_SVG_FORMAT
 from rich.console import Console
 from rich.text import Text
 
-from fencepost.cli import top
+from fencepost.commands import top
 from fencepost.runner.calendar import zones
 from tests.support.checkpoint import CheckpointDriver
 from tests.support.incident import NOW_MS, build_incident, cli_output, client, render_page, voters

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
 from fencepost.config.client_file import load_client
 from fencepost.config.files import load_node, load_worker
 from fencepost.errors import InputError
+from fencepost.provisioning import init
 from fencepost.worker.protocol.slots import Places
 from tests.support.configuration import layout, secret_generator
 

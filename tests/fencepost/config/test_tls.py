@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_node, load_worker
 from fencepost.errors import InputError
+from fencepost.provisioning import init
 from tests.support.configuration import layout, secret_generator
 
 

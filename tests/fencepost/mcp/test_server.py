@@ -20,11 +20,11 @@ from fencepost.mcp.paging import MAX_CHARS
 from fencepost.mcp.server import RECOVERY, create_server
 from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK
-from fencepost.process.line_commands import LineCommands
-from fencepost.process.local_transport import LocalTransport
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import StdinHandler
+from fencepost.stdin.line_commands import LineCommands
+from fencepost.stdin.local_transport import LocalTransport
 from tests.support.live_management import TICK, change, live_cluster
 from tests.support.management import (
     BEARERS,

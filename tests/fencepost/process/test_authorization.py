@@ -13,13 +13,13 @@ import aiohttp
 import msgspec
 import pytest
 
-from fencepost.admin import init
 from fencepost.cluster.http.access import Access, NamespaceScope
 from fencepost.cluster.http.auth import Authenticator
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.config.files import load_node
 from fencepost.config.layout import ADMISSION_OFFSET, MANAGEMENT_OFFSET, Layout
 from fencepost.process import runner_process
+from fencepost.provisioning import init
 from fencepost.runner import refusals
 from fencepost.runner.authorization import LISTENERS, MANAGEMENT, ROLES
 from fencepost.runner.management.api.routes import StdinHandler

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.admin import init
 from fencepost.config.files import load_node, load_worker
+from fencepost.provisioning import init
 from fencepost.tls.authority import Authority, new_key_and_csr, parse_certificates
 from fencepost.tls.contexts import TlsContexts
 from tests.support.certificates import complete_handshake, now_ms

@@ -1,0 +1,153 @@
+"""The asyncio client."""
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator, Callable, Coroutine
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import update_wrapper
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
+
+from fencepost.client.application.arguments import Duration
+from fencepost.client.application.base import BaseClient
+from fencepost.client.application.operations import Operations
+from fencepost.client.application.sessions import SessionPool
+from fencepost.client.failover import ResponseLost, Steps
+from fencepost.models.jobs import JobChanged, JobForm
+from fencepost.models.runs import RunForm
+
+# ruff: noqa: SLF001 - the wrappers and the job handle are parts of the client
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class AsyncJob:
+    """A handle to a one-off job.
+
+    Attributes:
+        created: the submission that returned this handle created the job, rather than finding it.
+        _existed: a submission returned this handle, so a missing job may have run.
+    """
+
+    _client: "AsyncClient" = field(repr=False, compare=False)
+    namespace: str
+    id: str
+    created: bool = field(default=False, compare=False)
+    _existed: bool = field(default=False, repr=False, compare=False)
+
+    async def status(self) -> JobForm:
+        """Fetch the job's current state, or raise `NotFound`."""
+        return await self._client._run(self._client._operations.job_status(self.namespace, self.id))
+
+    async def cancel(self, *, key: str | None = None) -> JobChanged:
+        """Cancel the job. The result's state is Cancelling if it has launched; a finished job raises `Conflict`."""
+        return await self._client._run(self._client._operations.cancel_job(self.namespace, self.id, key=key))
+
+    async def wait(self, timeout: Duration | None = None) -> JobForm:  # noqa: ASYNC109 - mirrors `Job.wait`
+        """Poll until the job finishes, successfully or not. Raises `WaitTimeout`, or `OutcomeUnknown` if Unknown."""
+        steps = self._client._operations.wait_for_job(self.namespace, self.id, timeout, existed=self._existed)
+        return await self._client._run(steps)
+
+
+def _method(
+    operation: Callable[Concatenate[Operations, P], Steps[T]],
+) -> "Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]":
+    """Turn an operation into a client method with the same parameters and docstring."""
+
+    async def perform(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Perform the operation's I/O and return its result."""
+        return await self._run(operation(self._operations, *args, **kwargs))
+
+    update_wrapper(perform, operation)
+    return perform
+
+
+def _job_method(
+    operation: Callable[Concatenate[Operations, P], Steps[JobChanged]],
+) -> "Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, AsyncJob]]":
+    """Turn a submission into a client method that returns a job handle."""
+
+    async def submit(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncJob:
+        """Submit the job and return its handle."""
+        job = await self._run(operation(self._operations, *args, **kwargs))
+        return AsyncJob(self, job.namespace, job.id, job.created, _existed=True)
+
+    update_wrapper(submit, operation)
+    return submit
+
+
+class AsyncClient(BaseClient[SessionPool]):
+    """An asyncio client that tasks, event loops and forked processes can share (docs/reference/python-client.md).
+
+    A change returns its result, or raises `NotDone` or `OutcomeUnknown`. Cancelling it leaves its outcome unknown.
+    """
+
+    submit = _job_method(Operations.submit)
+    submit_webhook = _job_method(Operations.submit_webhook)
+    put_schedule = _method(Operations.put_schedule)
+    apply = _method(Operations.apply)
+    pause = _method(Operations.pause)
+    resume = _method(Operations.resume)
+    delete = _method(Operations.delete)
+    trigger = _method(Operations.trigger)
+    cancel = _method(Operations.cancel)
+    get_run = _method(Operations.get_run)
+    wait = _method(Operations.wait)
+
+    def job(self, id: str, *, namespace: str) -> AsyncJob:  # noqa: A002 - as in `submit`
+        """Return a handle to a job submitted earlier, without checking that it exists."""
+        return AsyncJob(self, namespace, id)
+
+    async def runs(
+        self,
+        schedule: str | None = None,
+        *,
+        state: str | None = None,
+        since: datetime | None = None,
+        until: datetime | None = None,
+    ) -> AsyncIterator[RunForm]:
+        """Iterate over runs, newest first, fetching pages on demand."""
+        cursor: str | None = ""
+        while cursor is not None:
+            runs, cursor = await self._run(self._operations.page_of_runs(schedule, state, since, until, cursor))
+            for run in runs:
+                yield run
+
+    async def close(self) -> None:
+        """Close the running event loop's connections. A later call opens new ones."""
+        await self._pool.close()
+
+    async def __aenter__(self) -> Self:
+        """Return the client without connecting."""
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Close the running event loop's connections; the client remains usable."""
+        await self.close()
+
+    def _create_pool(self) -> SessionPool:
+        """Return an empty pool of aiohttp sessions for this client's token and TLS settings."""
+        return SessionPool(self._config)
+
+    async def _run(self, steps: Steps[T]) -> T:
+        """Perform the requests and sleeps that `steps` yields, and return its result.
+
+        Each response is sent back into the generator; a lost response or TLS error is thrown into it.
+        """
+        try:
+            step = next(steps)
+            while True:
+                if isinstance(step, float):
+                    await asyncio.sleep(step)
+                    step = next(steps)
+                    continue
+                try:
+                    response = await self._pool.send(step)
+                except (ResponseLost, ssl.SSLError) as error:
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(response)
+        except StopIteration as stop:
+            return cast("T", stop.value)

@@ -1,0 +1,82 @@
+"""Construction and configuration, shared by both clients."""
+
+import os
+import secrets
+import ssl
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, Generic, Self, TypeVar
+
+from fencepost.client.application.arguments import Duration, to_seconds
+from fencepost.client.application.errors import ConfigError
+from fencepost.client.application.operations import Operations
+from fencepost.client.application.retries import Retrier
+from fencepost.cluster.errors import Unfit
+from fencepost.config.address import BadAddress, parse_base_url
+from fencepost.config.client_file import ClientConfig, client_context, load_client
+from fencepost.errors import InputError
+
+Pool = TypeVar("Pool")
+
+DEFAULT_TIMEOUT_S: Final = 30.0
+MAX_IDLE_S: Final = 30.0
+"""Older idle connections are not reused, because a server or NAT may be about to drop them."""
+
+
+class BaseClient(ABC, Generic[Pool]):
+    """A client's addresses, credential and connection pool."""
+
+    def __init__(
+        self,
+        urls: str | Sequence[str],
+        token: str,
+        *,
+        ca: str | os.PathLike[str] | ssl.SSLContext | None = None,
+        timeout: Duration = DEFAULT_TIMEOUT_S,
+    ) -> None:
+        """Validate the settings, or raise `ConfigError`. Connections open on first use.
+
+        Args:
+            urls: base URLs of one cluster's consoles or management listeners.
+            ca: a PEM file or TLS context for https URLs; by default the system's CAs are trusted.
+            timeout: how long each call is retried.
+        """
+        try:
+            bases = tuple(map(parse_base_url, [urls] if isinstance(urls, str) else urls))
+            tls = ca if ca is None or isinstance(ca, ssl.SSLContext) else client_context(Path(ca))
+        except (BadAddress, Unfit) as error:
+            raise ConfigError(f"invalid urls or ca: {error}") from None
+        if not bases:
+            raise ConfigError("urls is empty; pass at least one")
+        if (timeout_s := to_seconds("timeout", timeout)) == 0:
+            raise ConfigError("timeout must be positive")
+        self._config = ClientConfig(management_urls=bases, token=_token_bytes(token), tls=tls)
+        self._operations = Operations(Retrier(bases, timeout_s, time.monotonic, secrets.SystemRandom().uniform))
+        self._pool = self._create_pool()
+
+    @classmethod
+    def from_config(cls, path: str | os.PathLike[str], *, timeout: Duration = DEFAULT_TIMEOUT_S) -> Self:
+        """Create a client from an app.toml or operator.toml and the files that it names, or raise `ConfigError`."""
+        try:
+            config = load_client(Path(path))
+        except (InputError, Unfit) as error:
+            raise ConfigError(str(error)) from None
+        return cls(config.management_urls, config.token.decode("ascii"), ca=config.tls, timeout=timeout)
+
+    @abstractmethod
+    def _create_pool(self) -> Pool:
+        """Return an empty connection pool."""
+
+    def __repr__(self) -> str:
+        """Show the class and the URLs, never the token."""
+        return f"{type(self).__name__}({list(self._config.management_urls)})"
+
+
+def _token_bytes(token: object) -> bytes:
+    """Encode a token without surrounding whitespace; raise `ConfigError` if it cannot be sent in a header."""
+    text = token.strip() if isinstance(token, str) else ""
+    if not (text and text.isascii() and text.isprintable()):
+        raise ConfigError("token must be a non-empty string of printable ASCII on one line")
+    return text.encode("ascii")

@@ -1,0 +1,241 @@
+"""The client's operations, written once for the blocking and the asyncio client."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final, NotRequired, TypedDict, TypeVar, Unpack
+
+import msgspec
+
+from fencepost.client import api
+from fencepost.client.application.arguments import (
+    Duration,
+    split_name,
+    to_call,
+    to_json,
+    to_seconds,
+    to_timestamp,
+    to_webhook_body,
+    to_whole_units,
+    without_none,
+)
+from fencepost.client.application.errors import NotFound, OutcomeUnknown, Unavailable, WaitTimeout
+from fencepost.client.application.retries import Retrier
+from fencepost.client.failover import Steps
+from fencepost.models.calls import Change, Read
+from fencepost.models.common import ScheduleName
+from fencepost.models.definitions import Applied
+from fencepost.models.jobs import CANCEL_JOB, SUBMIT_JOB, JobChanged, JobForm, JobName
+from fencepost.models.runs import CANCEL_RUN, CancelBody, RunForm, RunMoved, ShowForm
+from fencepost.models.schedules import (
+    DELETE_SCHEDULE,
+    DISABLE_SCHEDULE,
+    ENABLE_SCHEDULE,
+    TRIGGER_SCHEDULE,
+    DisableBody,
+    EnableBody,
+    ManualBody,
+    ScheduleDeleted,
+    ScheduleSwitched,
+    Triggered,
+)
+
+Status = TypeVar("Status", JobForm, ShowForm)
+
+FINISHED: Final = frozenset({"Succeeded", "Failed", "Cancelled", "Quiesced", "Skipped"})
+FIRST_POLL_S: Final = 0.05
+MAX_POLL_S: Final = 2.0
+PAGE_ROWS: Final = 200
+
+
+class JobOptions(TypedDict):
+    """Keyword arguments of both kinds of submission.
+
+    Attributes:
+        id: the caller's name for the job, unique in the namespace.
+        delay: time until the job is due; alternatively `at`. By default it is due now.
+        deadline: how long after its due time a task may start or a webhook is retried.
+        retention: how long the finished job is kept and its `id` deduplicated.
+        retry: the retry policy for confirmed failures, such as `{"attempts": 3}`.
+        key: the idempotency key of an earlier call to repeat.
+    """
+
+    namespace: str
+    id: str
+    delay: NotRequired[Duration | None]
+    at: NotRequired[datetime | None]
+    deadline: NotRequired[Duration | None]
+    retention: NotRequired[Duration | None]
+    retry: NotRequired[Mapping[str, object] | None]
+    pool: NotRequired[str | None]
+    key: NotRequired[str | None]
+
+
+@dataclass(frozen=True, slots=True)
+class Operations:
+    """Each method yields the requests and delays of the client method with the same name."""
+
+    retrier: Retrier
+
+    def submit(
+        self,
+        task: str,
+        *,
+        args: Mapping[str, object] | None = None,
+        run_timeout: Duration | None = None,
+        **options: Unpack[JobOptions],
+    ) -> Steps[JobChanged]:
+        """Call a task once, now or later. The same `id` returns the same job; a different call raises `Conflict`."""
+        timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
+        return self._submit({"call": to_call(task, args) | {"timeout_ms": timeout_ms}}, options)
+
+    def submit_webhook(
+        self, endpoint: str, *, body: object = "{}", method: str | None = None, **options: Unpack[JobOptions]
+    ) -> Steps[JobChanged]:
+        """Deliver one webhook, at least once. A `body` of str or UTF-8 bytes is sent verbatim, any other as JSON."""
+        webhook = {"endpoint": endpoint, "body": to_webhook_body(body), "method": method}
+        return self._submit({"webhook": without_none(webhook)}, options)
+
+    def _submit(self, target: Mapping[str, object], options: JobOptions) -> Steps[JobChanged]:
+        """Return the steps that submit a job with this target; raise TypeError for an unknown or missing option."""
+        if unknown := options.keys() - JobOptions.__annotations__.keys():
+            raise TypeError(f"unexpected keyword argument {min(unknown)!r}; a task's arguments belong in args")
+        if missing := JobOptions.__required_keys__ - options.keys():
+            raise TypeError(f"missing keyword argument {min(missing)!r}")
+        body = {
+            **target,
+            **{name: options.get(name) for name in ("namespace", "id", "retry", "pool")},
+            "at": to_timestamp("at", options.get("at")),
+            "delay_ms": to_whole_units("delay", options.get("delay"), per_second=1_000),
+            "deadline_s": to_whole_units("deadline", options.get("deadline")),
+            "retention_s": to_whole_units("retention", options.get("retention")),
+        }
+        call = Change(SUBMIT_JOB.path, JobChanged, body=to_json(without_none(body)).encode())
+        return self.retrier.change(call, options.get("key"))
+
+    def job_status(self, namespace: str, job_id: str) -> Steps[JobForm]:
+        """Fetch a job's current state."""
+        return (yield from self.retrier.read(api.job(namespace, job_id))).value
+
+    def cancel_job(self, namespace: str, job_id: str, *, key: str | None = None) -> Steps[JobChanged]:
+        """Cancel a job. The result's state is Cancelling if it has launched; a finished job raises `Conflict`."""
+        return self.retrier.change(CANCEL_JOB.call(JobName(namespace, job_id)), key)
+
+    def wait_for_job(
+        self, namespace: str, job_id: str, timeout: Duration | None = None, *, existed: bool = False
+    ) -> Steps[JobForm]:
+        """Poll a job until it finishes; see `wait`. `existed` means that its submission was acknowledged."""
+        return self._poll(api.job(namespace, job_id), f"job {job_id!r}", timeout, existed=existed)
+
+    def put_schedule(
+        self,
+        /,
+        schedule: str,
+        *,
+        task: str | None = None,
+        args: Mapping[str, object] | None = None,
+        cron: str | None = None,
+        every: Duration | None = None,
+        key: str | None = None,
+        **settings: object,
+    ) -> Steps[Applied]:
+        """Create the schedule `NAMESPACE/NAME`, or replace its whole definition.
+
+        Args:
+            settings: other schedule fields of the HTTP API, such as `timezone`, `overlap` or `webhook`.
+        """
+        if task is None and args is not None:
+            raise TypeError("args requires task")
+        namespace, name = split_name(schedule)
+        call = None if task is None else to_call(task, args)
+        every_s = to_whole_units("every", every)
+        fields = without_none({"namespace": namespace, "name": name, "cron": cron, "every_s": every_s, "call": call})
+        if repeated := fields.keys() & settings.keys():
+            raise TypeError(f"{min(repeated)} is already set by another argument; remove it")
+        return self.apply({"schedules": [fields | settings]}, key=key)
+
+    def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> Steps[Applied]:
+        """Create or update several schedules, endpoints and rules atomically, given the body of `POST /v1/apply`."""
+        return self.retrier.change(api.apply(msgspec.Raw(to_json(dict(definitions)))), key)
+
+    def pause(self, schedule: str, *, until: datetime | None = None, key: str | None = None) -> Steps[ScheduleSwitched]:
+        """Disable a schedule, indefinitely or until a given time. Unfinished runs continue."""
+        body = DisableBody(*split_name(schedule), until=to_timestamp("until", until))
+        return self.retrier.change(DISABLE_SCHEDULE.call(body), key)
+
+    def resume(self, schedule: str, *, catch_up: bool = False, key: str | None = None) -> Steps[ScheduleSwitched]:
+        """Enable a schedule. With `catch_up`, its catch-up policy applies to the occurrences missed while paused."""
+        return self.retrier.change(ENABLE_SCHEDULE.call(EnableBody(*split_name(schedule), catch_up=catch_up)), key)
+
+    def delete(self, schedule: str, *, key: str | None = None) -> Steps[ScheduleDeleted]:
+        """Delete a schedule. Unfinished runs continue."""
+        return self.retrier.change(DELETE_SCHEDULE.call(ScheduleName(*split_name(schedule))), key)
+
+    def trigger(
+        self,
+        schedule: str,
+        *,
+        params: Mapping[str, str | int | bool] | None = None,
+        allow_overlap: bool = False,
+        key: str | None = None,
+    ) -> Steps[Triggered]:
+        """Run a schedule now. The result's state is Skipped if the schedule's overlap policy prevents the run."""
+        values = dict(sorted((params or {}).items()))
+        body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values)
+        return self.retrier.change(TRIGGER_SCHEDULE.call(body), key)
+
+    def cancel(self, run_id: str, *, key: str | None = None) -> Steps[RunMoved]:
+        """Cancel a run. A launched one is Cancelling until its worker confirms the stop."""
+        return self.retrier.change(CANCEL_RUN.call(CancelBody(run_id)), key)
+
+    def get_run(self, run_id: str) -> Steps[ShowForm]:
+        """Fetch a run with its attempts and audit events."""
+        return (yield from self.retrier.read(api.run(run_id))).value
+
+    def wait(self, run_id: str, timeout: Duration | None = None) -> Steps[ShowForm]:
+        """Poll a run until it finishes, successfully or not, continuing through outages.
+
+        Raises:
+            WaitTimeout: `timeout` has passed.
+            OutcomeUnknown: the run is Unknown or has disappeared, so it may have taken effect and may still be running.
+        """
+        return self._poll(api.run(run_id), f"run {run_id}", timeout)
+
+    def _poll(
+        self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
+    ) -> Steps[Status]:
+        """Repeat a read with backoff until its state is final. Raises like `wait`, naming `subject`."""
+        mono_s, delay_s = self.retrier.mono_s, FIRST_POLL_S
+        deadline_s = math.inf if timeout is None else mono_s() + to_seconds("timeout", timeout)
+        while True:
+            try:
+                status = (yield from self.retrier.read(call, deadline_s - mono_s())).value
+            except Unavailable as error:
+                last_seen, delay_s = str(error), MAX_POLL_S
+            except NotFound as error:
+                if not existed:
+                    raise
+                message = f"{subject} was pruned or lost in a restore, and may have run; check its effects"
+                raise OutcomeUnknown(message, code=error.code, status=error.status) from error
+            else:
+                existed = True
+                if status.state in FINISHED:
+                    return status
+                if status.state == "Unknown":
+                    message = f"{subject} may have run or may still be running; see `fencepost show {status.run_id}`"
+                    raise OutcomeUnknown(message, code="run_unknown")
+                last_seen = f"it is {status.state}"
+            if (left_s := deadline_s - mono_s()) <= 0:
+                raise WaitTimeout(f"timed out waiting for {subject}: {last_seen}")
+            yield min(delay_s, left_s)
+            delay_s = min(1.5 * delay_s, MAX_POLL_S)
+
+    def page_of_runs(
+        self, schedule: str | None, state: str | None, since: datetime | None, until: datetime | None, cursor: str
+    ) -> Steps[tuple[list[RunForm], str | None]]:
+        """Fetch the runs after `cursor` (empty at first) and the next cursor (None at the end), omitting skipped ranges."""
+        first, last = to_timestamp("since", since), to_timestamp("until", until)
+        call = api.runs(schedule=schedule, state=state, since=first, until=last, before=cursor or None, limit=PAGE_ROWS)
+        page = yield from self.retrier.read(call)
+        return [row for row in page.value if isinstance(row, RunForm)], page.next_page

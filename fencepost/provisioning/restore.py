@@ -1,0 +1,335 @@
+"""`fencepost restore`: builds every voter's data folder from a backup, offline, in a new generation.
+
+All folders are staged first. The old ones are then moved aside, and only then are the new ones renamed into place. An
+interrupted restore thus leaves some voter without a folder, which prevents any election; it must be repeated in full.
+"""
+
+import os
+import shutil
+import sqlite3
+import tempfile
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from fencepost.cluster.errors import Unfit
+from fencepost.cluster.snapshot import image
+from fencepost.cluster.snapshot.copy import InvalidCopy
+from fencepost.cluster.storage.checkpoint_db_schema import FILE_NAME as CHECKPOINT
+from fencepost.cluster.storage.disk_identity import FolderLock, Tables, read_identity
+from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
+from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
+from fencepost.cluster.storage.sqlite import open_unmodified
+from fencepost.config.files import NodeConfig
+from fencepost.errors import Failure
+from fencepost.provisioning.atomic_files import rename_into_place
+from fencepost.provisioning.requirements import require_sqlite
+from fencepost.provisioning.voter_folders import aside_path, create_disks, load_voters, move_aside
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.records import Event
+from fencepost.runner.checkpoint.tables import events, queries, schema
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB
+from fencepost.runner.ids import format_timestamp
+
+MAX_SKEW_MS: Final = 3_600_000
+"""How far ahead an old voter's clock is still trusted, so that occurrences it ran do not become due again."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreRequest:
+    """The operator's arguments to `restore`.
+
+    Attributes:
+        folder: the cluster folder, with at least one voter's configuration.
+        attester: who attests that no voter of an earlier generation remains.
+        statement: the attestation, for the audit log.
+        generation: the new generation; None to derive it from the old data folders.
+        freeze: start the new generation frozen.
+    """
+
+    backup: Path
+    folder: Path
+    attester: str
+    statement: str
+    generation: int | None = None
+    freeze: bool = False
+
+
+class OldVoter(NamedTuple):
+    """A surviving data folder of the cluster being restored.
+
+    Attributes:
+        active_until_ms: the latest cluster time that it recorded.
+        proves_generation: a later restore created it, or its history continues the backup's.
+    """
+
+    folder: Path
+    generation: int
+    active_until_ms: int
+    proves_generation: bool
+
+
+class LoadedBackup(NamedTuple):
+    """The backup's header, the restore operation applied to its tables, and statistics for the report."""
+
+    origin: image.Origin
+    operation: Restore
+    changed_ms: int
+    schedules: int
+    runs: Mapping[str, int]
+    scheduled_jobs: int
+    frozen: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """The result of a restore.
+
+    Attributes:
+        taken_ms: when the backup was taken.
+        changed_ms: time of the latest change in the backup.
+        schedules: number of schedules restored.
+        restored_ms: occurrences due after this time will run.
+        runs: number of unfinished runs, by their state after the restore.
+        data_dirs: each voter's new data folder.
+        elsewhere: voters with no configuration on this host.
+        aside: where the old data folders were moved.
+        scheduled_jobs: number of one-off jobs that are not due yet.
+        frozen: the cluster starts frozen.
+    """
+
+    taken_ms: int
+    changed_ms: int
+    schedules: int
+    restored_ms: int
+    generation: int
+    runs: Mapping[str, int]
+    data_dirs: Mapping[str, Path]
+    elsewhere: tuple[str, ...]
+    aside: tuple[Path, ...]
+    scheduled_jobs: int
+    frozen: bool
+
+
+def restore_backup(
+    request: RestoreRequest, now_ms: int, token_hex: Callable[[int], str], is_reachable: Callable[[str], bool]
+) -> Restored:
+    """Create every voter's data folder from a backup, and move the old folders aside.
+
+    Args:
+        token_hex: like `secrets.token_hex`.
+        is_reachable: whether a base URL accepts connections.
+
+    Raises:
+        Failure, InputError, Unfit: the backup, configuration or a folder is unusable, or a voter is still reachable;
+            nothing was changed, unless the message says that the restore is incomplete.
+    """
+    require_sqlite()
+    nodes = load_voters(request.folder)
+    any_node = next(iter(nodes.values()))
+    data_dirs = {name: any_node.data_dir.parent / name for name in any_node.voters}
+    data_dirs |= {name: node.data_dir for name, node in nodes.items()}
+    drafts = {
+        name: data_dir.with_name(f".{data_dir.name}.restore-{token_hex(4)}") for name, data_dir in data_dirs.items()
+    }
+    with ExitStack() as cleanup:
+        for data_dir in data_dirs.values():
+            if (data_dir / RAFT).is_file():
+                cleanup.callback(FolderLock.take(data_dir).release)
+        _require_voters_unreachable(any_node.voters, is_reachable)
+        for draft in drafts.values():
+            cleanup.callback(shutil.rmtree, draft, ignore_errors=True)  # gone by then if it was renamed
+        try:
+            any_node.data_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            _require_disk_space(any_node.data_dir.parent, request.backup, len(data_dirs))
+            scratch = cleanup.enter_context(
+                tempfile.TemporaryDirectory(prefix=".restore-", dir=any_node.data_dir.parent)
+            )
+            loaded = _load_backup(request, any_node, tuple(data_dirs.values()), Path(scratch) / "tables.db", now_ms)
+            origin, operation = loaded.origin, loaded.operation
+            tables = Tables(Path(scratch) / "tables.db", origin.cluster_version)
+            create_disks(drafts, tables, origin.cluster_id, operation.generation, token_hex)
+            aside = _swap_folders(drafts, data_dirs)
+        except OSError as error:
+            raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
+    elsewhere = tuple(name for name in data_dirs if name not in nodes)
+    backup_stats = origin.taken_ms, loaded.changed_ms, loaded.schedules
+    placement = data_dirs, elsewhere, aside
+    upcoming = loaded.scheduled_jobs, loaded.frozen
+    return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, *placement, *upcoming)
+
+
+def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> tuple[Path, ...]:
+    """Move the old data folders aside, rename the drafts into place, and return the old folders' new paths.
+
+    Raises:
+        Failure: a move failed; the message gives the location of every old folder.
+    """
+    moves = {old: aside_path(old) for old in data_dirs.values() if old.is_dir() and any(old.iterdir())}
+    try:
+        moved = tuple(move_aside(old) for old in moves)
+        for name, draft in drafts.items():
+            rename_into_place(draft, data_dirs[name], "restore")
+    except (OSError, Failure) as error:
+        cause = str(error)
+        if isinstance(error, OSError):
+            cause = f"{error.filename or 'an old data folder'}: cannot be moved aside: {error.strerror}"
+        locations = ", ".join(str(aside if os.path.lexists(aside) else old) for old, aside in moves.items())
+        kept = f" The old data folders are at {locations}." if moves else ""
+        raise Failure(
+            f"{cause}.{kept} The restore is incomplete: fix the cause and repeat it before starting any voter"
+        ) from error
+    return moved
+
+
+def _require_voters_unreachable(voters: Mapping[str, str], is_reachable: Callable[[str], bool]) -> None:
+    """Probe every voter's URL, and raise Failure if any accepts a connection."""
+    if reachable := [f"{name} ({url})" for name, url in sorted(voters.items()) if is_reachable(url)]:
+        raise Failure(
+            f"voters still reachable: {', '.join(reachable)}. If a majority of the {len(voters)} voters can run, nothing is lost: start"
+            " them, and replace the disk of each other one (docs/how-to/replace-a-voter.md). If not, stop these voters and"
+            " retry. Nothing was changed"
+        )
+
+
+def _require_disk_space(parent: Path, backup: Path, voters: int) -> None:
+    """Raise Failure unless the disk can hold one copy of the tables per voter, plus a working copy."""
+    needed = 2 * backup.stat().st_size * (voters + 1) + LOW_BYTES  # indexes take as much as rows at most
+    if (free := free_space_probe(parent)()) < needed:
+        raise Failure(
+            f"{parent}: {free >> 20} MiB are free, and restoring takes {needed >> 20} MiB; free disk space and retry."
+            " Nothing was changed"
+        )
+
+
+def _load_backup(
+    request: RestoreRequest, node: NodeConfig, data_dirs: tuple[Path, ...], path: Path, now_ms: int
+) -> LoadedBackup:
+    """Load the backup into a new database at `path`, and start the new generation in it.
+
+    Raises Failure if the backup is damaged or does not fit this cluster, or no safe generation is known.
+    """
+    try:
+        with request.backup.open("rb") as file, closing(sqlite3.connect(path, isolation_level=None)) as db:
+            db.execute("PRAGMA journal_mode = OFF")  # the file is discarded on any failure
+            db.execute("PRAGMA synchronous = OFF")
+            db.execute("BEGIN")
+            origin = image.load(file, db)
+            _check_origin(request, origin, node, now_ms)
+            schema.complete(db)  # an older version may have written it
+            newest = next(iter(queries.events(db, run_id=None, limit=1)), None)
+            old = [*_old_voters(origin, {data_dir.parent for data_dir in data_dirs}, newest)]
+            plausible_times = (each.active_until_ms for each in old if each.active_until_ms < now_ms + MAX_SKEW_MS)
+            operation = Restore(
+                _next_generation(request, origin, old, data_dirs),
+                max(now_ms, *plausible_times, 0),
+                request.attester,
+                request.statement,
+                origin.cluster_version,
+                request.freeze,
+            )
+            changed_ms = queries.head(db).now_ms
+            (schedules,) = db.execute(
+                f"SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL AND {NOT_JOB}"  # noqa: S608 -- a constant
+            ).fetchone()
+            runs = restore(db, operation)
+            (jobs,) = db.execute("SELECT COUNT(*) FROM schedules WHERE job_due_ms IS NOT NULL").fetchone()
+            loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, queries.head(db).frozen)
+            db.execute("COMMIT")
+    except InvalidCopy as error:
+        raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
+    except sqlite3.Error as error:
+        raise Failure(
+            f"{request.backup}: its tables cannot be used ({error}); use the version that wrote it"
+        ) from error
+    return loaded
+
+
+def _check_origin(request: RestoreRequest, origin: image.Origin, node: NodeConfig, now_ms: int) -> None:
+    """Raise Failure if the backup is from another cluster, a newer version, or the future of this host's clock."""
+    if origin.cluster_id != node.cluster_id:
+        raise Failure(
+            f"{request.backup}: belongs to cluster {origin.cluster_id}, but {request.folder} to {node.cluster_id}; use the"
+            f" folder of the same cluster, or recreate it with `fencepost init --cluster-id {origin.cluster_id}`"
+        )
+    if origin.cluster_version > VERSION:
+        raise Failure(f"{request.backup}: a later version of fencepost wrote it; restore it with that version")
+    if now_ms < origin.taken_ms:
+        taken, now = format_timestamp(origin.taken_ms), format_timestamp(now_ms)
+        raise Failure(f"{request.backup}: taken at {taken}, and by this host's clock it is {now}; set the clock first")
+
+
+def _next_generation(
+    request: RestoreRequest, origin: image.Origin, old: Sequence[OldVoter], data_dirs: Sequence[Path]
+) -> int:
+    """Return a generation higher than any used so far; the same backup may have been restored before.
+
+    Only a current data folder with `proves_generation` can establish that. One that was moved aside predates its
+    replacement, and one without the backup's history was never a voter of this cluster.
+
+    Raises:
+        Failure: `--generation` is needed but missing, or too low.
+    """
+    latest = max([origin.generation, *(each.generation for each in old)])
+    if request.generation is None:
+        if not any(each.proves_generation and each.folder in data_dirs for each in old):
+            raise Failure(
+                f"{request.folder}: cannot determine the restore generation without a data folder of the last voters. Add"
+                f" --generation {latest + 1} if this backup was never restored before, else a number that is"
+                " higher than each generation since"
+            )
+        return latest + 1
+    if request.generation <= latest:
+        raise Failure(f"--generation {request.generation}: generation {latest} is already used; choose a higher one")
+    return request.generation
+
+
+def _old_voters(origin: image.Origin, parents: set[Path], newest: Event | None) -> Iterator[OldVoter]:
+    """Yield this cluster's data folders under `parents`, except those that `init` created and that never started."""
+    for file in sorted(found for parent in parents for found in parent.glob(f"*/{RAFT}")):
+        try:
+            identity = read_identity(file.parent)
+        except Unfit:
+            continue
+        checkpoint = file.with_name(CHECKPOINT)
+        if identity.cluster_id == origin.cluster_id and (identity.generation > 1 or checkpoint.exists()):
+            yield OldVoter(file.parent, identity.generation, *_inspect_old_checkpoint(checkpoint, origin, newest))
+
+
+def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Event | None) -> tuple[int, bool]:
+    """Return an old checkpoint's latest cluster time, and whether it is at least as new as the backup.
+
+    It is if a later restore created it, or it has the backup's `newest` audit event. Returns (0, False) if unreadable.
+    """
+    with suppress(Unfit, sqlite3.Error), open_unmodified(checkpoint) as db:
+        head = queries.head(db)
+        proves_generation = head.restored_ms is not None and head.generation > origin.generation
+        if newest is not None and not proves_generation:
+            proves_generation = events.has_event(db, newest)
+        return head.now_ms, proves_generation
+    return 0, False
+
+
+def next_steps(restored: Restored) -> str:
+    """Return the summary and instructions printed after `restore`."""
+    runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
+    jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled after the backup"
+    if not restored.frozen:
+        jobs += " (to review them first, repeat the restore with --freeze)"
+    lines = [
+        f"restored the backup of {format_timestamp(restored.taken_ms)} as generation {restored.generation}",
+        f"  schedules: {restored.schedules}; newest change: {format_timestamp(restored.changed_ms)}",
+        f"  unfinished runs: {runs}",
+        f"  commands due between the backup and {format_timestamp(restored.restored_ms)} may have run, and are skipped",
+        *([jobs] if restored.scheduled_jobs else []),
+        *(f"  moved aside: {old}" for old in restored.aside),
+        "next (do not restore on another host: voters from separate restores cannot elect a leader):",
+        *(f"  move {restored.data_dirs[name]} to the host of {name}" for name in restored.elsewhere),
+        "  start all voters: the first election needs each of them",
+        "  fencepost unknown    # lists the runs that need attention",
+        *(["  fencepost unfreeze   # after repeating the changes made since the backup"] if restored.frozen else []),
+    ]
+    return "\n".join(lines)

@@ -1,0 +1,248 @@
+"""Executes a line of a runner's standard input as a CLI command, and builds a machine-readable response."""
+
+import shlex
+from argparse import Namespace
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import cache, partial
+from http import HTTPStatus
+from pathlib import Path
+from types import MappingProxyType
+from typing import Final
+
+import msgspec
+
+from fencepost import deprecated
+from fencepost.cli import output
+from fencepost.cli.commands import parser
+from fencepost.cli.parser import Help, Parser
+from fencepost.cli.shell import Shell
+from fencepost.client.failover import NEXT_PAGE_HEADER, STALE_HEADER, Response
+from fencepost.client.sync import Client, Connect, Exchange
+from fencepost.cluster.errors import Unfit
+from fencepost.cluster.http.problem import Certainty
+from fencepost.cluster.token_file import load_token
+from fencepost.deprecated import StdinAliases
+from fencepost.errors import Failure, InputError, Uncertain
+from fencepost.runner.management.api.plain_line import is_one_plain_line
+from fencepost.stdin.line_splitter import MAX_LINE_BYTES, Line, LineDefect
+
+MAX_PLAIN_BYTES: Final = 16 << 10  # room for the longest statement; shlex reads letter by letter
+_LINE_ERRORS: Final = MappingProxyType(
+    {
+        LineDefect.TOO_LONG: f"the line is longer than {MAX_LINE_BYTES} bytes; it was not executed",
+        LineDefect.CUT_OFF: "the input ended without a newline; the last line was not executed",
+    }
+)
+_BODY: Final = ("calendars", "pools", "schedules")  # members of an `apply` in JSON that names no file
+
+
+class LineResponse(msgspec.Struct, omit_defaults=True, kw_only=True):
+    """The response to one line; see docs/reference/stdin.md.
+
+    Attributes:
+        line: the line number, from 1.
+        command: the command name, if the line could be parsed.
+        certainty: `done`, `not_done`, or `unknown` for a change that may take effect now, later or never.
+        key: the idempotency key of a change.
+        repeat: options for safely retrying a change whose outcome is unknown; absent if a retry cannot settle it.
+        stale_index: this voter's applied index, if it served a read without reaching the owner.
+        more: options that request the next page of a list.
+        answer: the result, as the management API returns it.
+        problem: the error, as HTTP problem details.
+        text: the CLI's output; only for lines in shell syntax.
+        deprecated: a warning for each deprecated alias that the line uses.
+    """
+
+    line: int
+    command: str | None = None
+    certainty: Certainty
+    key: str | None = None
+    repeat: Mapping[str, object] | None = None
+    stale_index: int | None = None
+    more: Mapping[str, object] | None = None
+    answer: object = None
+    problem: Mapping[str, object] | None = None
+    text: str | None = None
+    deprecated: list[str] | None = None
+
+
+class LineCommands:
+    """Runs input lines, in shell syntax or JSON, as CLI commands and captures their output. Keeps no state per line."""
+
+    def __init__(self, client: Callable[[Path | None], Client], now_ms: Callable[[], int]) -> None:
+        """Build the CLI parser. `client` is called with a line's `--config`, or with None if it has none."""
+        self._client = client
+        self._now_ms = now_ms
+        self._parser = parser()
+
+    def execute(self, line: Line, *, accept_aliases: bool = True) -> LineResponse:
+        """Run a line as a CLI command and return its result or error. Blocks, so call it off the event loop.
+
+        With `accept_aliases`, deprecated syntax is accepted and the reply includes the members for older clients.
+        """
+        reply, printed = LineResponse(line=line.number, certainty="done"), list[str]()
+        aliases = StdinAliases() if accept_aliases else None
+        try:
+            self._run(line, reply, printed, aliases)
+            reply.problem = None  # clear the error of a request that succeeded on retry
+        except Help as help_text:
+            reply.answer = str(help_text).splitlines()
+            printed.append(str(help_text))
+        except (InputError, Failure, Unfit) as error:
+            _record_failure(reply, printed, "not_done", str(error))
+        except Uncertain as error:
+            reply.repeat = None if error.is_final else {"key": error.key, **error.retry_options}
+            _record_failure(reply, printed, "unknown", f"{error}; {error.advice()}")
+        if aliases is not None:
+            _add_old_members(reply, aliases)
+            printed += aliases.warnings
+        reply.text = "\n".join(printed)
+        return reply
+
+    def _run(self, line: Line, reply: LineResponse, printed: list[str], aliases: StdinAliases | None) -> None:
+        """Parse and run the command, storing its result in `reply` and appending its text to `printed`.
+
+        Raises InputError for a truncated or invalid line, or a command that is only available in a shell.
+        """
+        if line.defect is not None:
+            raise InputError(_LINE_ERRORS[line.defect])
+        arguments, body = parse_line(self._parser, line.raw, aliases)
+        reply.command = arguments.command
+        if "do" not in arguments:
+            raise InputError(f"{arguments.command} is not available on a runner's standard input; run it in a shell")
+        if is_json(line.raw):
+            arguments.json = True  # pass the owner's response through unchanged
+
+        def write(text: str, content: object) -> None:
+            """Capture a command's text and structured result instead of printing them."""
+            printed.append(text)
+            reply.answer = content
+
+        shell = Shell(
+            connect=cache(partial(self._recording_client, arguments.config, reply, aliases or StdinAliases())),
+            write=write,
+            write_error=printed.append,
+            warn=lambda warning: printed.append(output.cell(warning)),
+            now_ms=self._now_ms,
+            body=body,
+            deprecated=None if aliases is None else aliases.warnings.append,
+        )
+        arguments.do(arguments, shell)
+        if aliases is not None and deprecated.reply_needs_key(arguments.command):
+            reply.key = reply.key or arguments.key or shell.key(arguments)
+
+    def _recording_client(self, config: Path | None, reply: LineResponse, aliases: StdinAliases) -> Client:
+        """Return a client that copies the idempotency key, paging headers and errors of its requests into `reply`.
+
+        Applies the deprecated paging options and token file in `aliases`; the latter with `config` raises InputError.
+        """
+        bearer = {}
+        if aliases.credential is not None:
+            if config is not None or not is_one_plain_line(aliases.credential):
+                raise InputError("credential must be the path of a token file, and cannot be combined with config")
+            bearer["Authorization"] = f"Bearer {load_token(Path(aliases.credential)).decode('ascii')}"
+        client = self._client(config)
+        voters = {name: partial(_connect_recording, connect, reply, bearer) for name, connect in client.voters.items()}
+        return replace(client, voters=voters, page=aliases.page)
+
+
+def _add_old_members(reply: LineResponse, aliases: StdinAliases) -> None:
+    """Update `reply` for older clients: command name, full retry and paging requests, error members, warnings."""
+    status = HTTPStatus.SERVICE_UNAVAILABLE if reply.certainty == "unknown" else HTTPStatus.BAD_REQUEST
+    reply.command = aliases.command or reply.command
+    reply.more = reply.more and aliases.next_page(reply.more)
+    reply.repeat = reply.repeat and aliases.merged_request(reply.repeat)
+    reply.problem = reply.problem and deprecated.with_old_problem_members(reply.problem, status)
+    reply.deprecated = aliases.warnings or None
+
+
+def is_json(raw: bytes) -> bool:
+    """Return whether a line starts like a JSON object, even an invalid one."""
+    return raw.lstrip(b" \t\r").startswith(b"{")
+
+
+def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
+    """Parse a JSON or shell-syntax line; return the CLI arguments, and the inline body of a JSON `apply` or None.
+
+    Raises:
+        InputError: the line is not a valid command.
+        Help: the line requests help.
+    """
+    if is_json(raw):
+        return _parse_json_line(root_parser, raw, aliases)
+    if len(raw) > MAX_PLAIN_BYTES:
+        raise InputError(f"the line is longer than {MAX_PLAIN_BYTES} bytes; write it as JSON")
+    try:
+        text = raw.decode()
+    except UnicodeDecodeError:
+        raise InputError("the line is not UTF-8 text") from None
+    if not is_one_plain_line(text.replace("\t", " ")):
+        raise InputError("the line contains control characters or invisible characters")
+    try:
+        words = shlex.split(text)
+    except ValueError:
+        raise InputError("unclosed quote or trailing backslash") from None
+    words = words[1:] if words[:1] == ["fencepost"] else words
+    return root_parser.parse_words(words if aliases is None else aliases.translate_words(words)), None
+
+
+def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
+    """Parse a line such as `{"command": "cancel", "run": "R"}`; see `parse_line`."""
+    try:
+        members = msgspec.json.decode(raw, type=dict[str, object])
+        members = members if aliases is None else aliases.translate_json(members)
+        body = {name: members.pop(name) for name in _BODY if name in members and members.get("command") == "apply"}
+        encoded = msgspec.json.encode(body)
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError) as error:
+        raise InputError(f"the line is not one JSON object: {error}") from None
+    name = members.pop("command", None)
+    if not isinstance(name, str):
+        raise InputError('"command" is missing or is not a string; {"command": "help"} lists the commands')
+    words, command_parser = name.split(), root_parser
+    for word in words:
+        subparser = command_parser.command(word)
+        if subparser is None:
+            root_parser.parse_words(words)  # raises the error that a shell would show
+            raise InputError('"command" must contain only the command name; pass arguments as separate members')
+        command_parser = subparser
+    if body:
+        members["file"] = "-"
+    return root_parser.parse_words([*words, *command_parser.json_to_argv(members)]), encoded if body else None
+
+
+def _connect_recording(connect: Connect, reply: LineResponse, bearer: Mapping[str, str]) -> Exchange | None:
+    """Connect, and wrap the exchange so that it sends `bearer` and records each request's metadata in `reply`."""
+    exchange = connect()
+    if exchange is None:
+        return None
+
+    def record_exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
+        """Send a request with the bearer token, and record its idempotency key and response in `reply`."""
+        reply.key, reply.problem = headers.get("Idempotency-Key"), None
+        response = exchange(method, target, body, {**headers, **bearer})
+        _record_response(reply, response)
+        return response
+
+    return record_exchange
+
+
+def _record_response(reply: LineResponse, response: Response) -> None:
+    """Copy a response's paging cursor, stale index and error into `reply`; the last response wins."""
+    cursor, stale = response.headers.get(NEXT_PAGE_HEADER), response.headers.get(STALE_HEADER)
+    reply.more = None if cursor is None else {"before": cursor}
+    reply.stale_index = reply.stale_index if stale is None else int(stale)
+    if response.status >= 400:  # noqa: PLR2004  # what HTTP calls an error
+        try:
+            reply.problem = msgspec.json.decode(response.body, type=dict[str, object])
+        except msgspec.MsgspecError:
+            reply.problem = None
+
+
+def _record_failure(reply: LineResponse, printed: list[str], certainty: Certainty, line: str) -> None:
+    """Set the answer's certainty and problem, clear its result, and append the error line to `printed`."""
+    reply.certainty = certainty
+    reply.answer = reply.more = None
+    reply.problem = reply.problem or {"detail": output.cell(line)}
+    label = "not done" if certainty == "not_done" else "outcome unknown"  # a shell has exit codes for that
+    printed.append(f"{label}: {output.cell(line.removeprefix('not done: '))}")

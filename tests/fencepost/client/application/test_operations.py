@@ -1,0 +1,218 @@
+"""The public client's retry rules and request bodies, on scripted responses and virtual time."""
+
+import json
+import pickle
+from datetime import datetime, timedelta, timezone
+from decimal import Decimal
+from uuid import UUID, uuid4
+
+import pytest
+
+from fencepost import Conflict, NotDone, NotFound, OutcomeUnknown, Refused, Unavailable, WaitTimeout, new_key
+from fencepost.client.application.operations import Operations
+from fencepost.client.application.retries import Retrier
+from fencepost.client.failover import Response, ResponseLost
+from fencepost.models.jobs import JobChanged, JobForm
+from tests.support.responses import complete
+
+LOST, DOWN = "lost", None
+
+
+def ok(model=JobChanged, headers=None, **fields):
+    return Response(200, headers or {}, json.dumps(complete(model, fields)).encode())
+
+
+def error(status, certainty="not_done", headers=None, **fields):
+    return Response(status, headers or {}, json.dumps({"certainty": certainty, **fields}).encode())
+
+
+class Script:
+    """Answers the requests to the addresses a, b and c in order, repeating the last reply."""
+
+    def __init__(self, *replies):
+        self.replies, self.sent, self.now_s = replies, [], 0.0
+        self.operations = Operations(Retrier("abc", 30.0, lambda: self.now_s, max))
+
+    def run(self, steps):
+        try:
+            step = next(steps)
+            while True:
+                if isinstance(step, float):
+                    self.now_s += step
+                    step = next(steps)
+                    continue
+                reply = self.replies[min(len(self.sent), len(self.replies) - 1)]
+                self.sent.append(step)
+                step = steps.throw(ResponseLost("reset")) if reply is LOST else steps.send(reply)
+        except StopIteration as stop:
+            return stop.value
+
+    def submit(self, **options):
+        return self.run(self.operations.submit("charge", namespace="shop", id="Order-42", **options))
+
+    def wait(self, timeout=None):
+        return self.run(self.operations.wait_for_job("shop", "Order-42", timeout))
+
+    @property
+    def addresses(self):
+        return "".join(each.voter for each in self.sent)
+
+
+def test_retries_fail_over_with_the_same_key_and_body():
+    script = Script(DOWN, LOST, error(503, "unknown"), error(401), ok(created=True))
+    assert script.submit(delay=60).created
+    ((key, _),) = {(each.headers["Idempotency-Key"], each.body) for each in script.sent}
+    assert (script.addresses, UUID(key).version) == ("abcab", 7)
+
+
+def test_retry_after_is_honored_without_asking_other_addresses():
+    script = Script(error(429, headers={"retry-after": "7"}), ok())
+    script.submit()
+    assert (script.addresses, int(script.now_s)) == ("aa", 7)
+
+
+def test_later_calls_go_to_the_owner():
+    script = Script(DOWN, ok(headers={"fencepost-relayed": "true"}), ok())
+    for _ in range(4):
+        script.submit()
+    assert script.addresses == "abccc"
+
+
+FAILURES = [
+    (DOWN, Unavailable),
+    (error(503), Unavailable),
+    (error(429, headers={"retry-after": "3600"}), Unavailable),
+    (error(401), Refused),
+    (error(403), Refused),
+    (Response(302, {}, b""), Refused),
+    (error(404), NotFound),
+    (error(409, code="key_before_restore", again=False), Conflict),
+]
+
+
+@pytest.mark.parametrize(("reply", "expected"), FAILURES)
+def test_a_failure_without_a_lost_try_is_not_done(reply, expected):
+    script = Script(DOWN, reply)
+    with pytest.raises(NotDone) as caught:
+        script.submit()
+    assert (caught.type, script.now_s < 30) == (expected, True)
+
+
+@pytest.mark.parametrize("reply", [reply for reply, _ in FAILURES])
+def test_a_failure_after_a_lost_try_is_unknown(reply):
+    for first in (LOST, error(503, "unknown"), Response(502, {}, b"<html>"), Response(200, {}, b"{}")):
+        script = Script(first, reply)
+        with pytest.raises(OutcomeUnknown) as caught:
+            script.submit()
+        assert not isinstance(caught.value, NotDone)
+        key = pickle.loads(pickle.dumps(caught.value)).key
+        assert key == script.sent[0].headers["Idempotency-Key"]
+    with pytest.raises(OutcomeUnknown):
+        Script(reply).submit(key=new_key())
+
+
+def test_the_refusal_stored_under_the_key_settles_a_lost_try():
+    with pytest.raises(Conflict):
+        Script(LOST, error(409, again=False), error(409, again=True)).submit()
+
+
+def test_a_submission_from_before_a_restore_is_not_retried():
+    script = Script(error(409, "unknown", code="job_outcome_unknown"))
+    with pytest.raises(OutcomeUnknown) as caught:
+        script.submit()
+    assert (caught.value.code, script.addresses) == ("job_outcome_unknown", "a")
+
+
+def test_wait_ignores_stale_replies_and_outlasts_an_outage():
+    stale = {"fencepost-stale": "7"}
+    outage = [error(404, headers=stale), ok(JobForm, stale, state="Failed"), LOST, *[DOWN] * 200]
+    script = Script(*outage, ok(JobForm, state="Active"), ok(JobForm, state="Succeeded"))
+    assert script.wait().state == "Succeeded"
+    assert script.now_s > 30
+
+
+@pytest.mark.parametrize("reply", [DOWN, ok(JobForm, state="Cancelling")])
+def test_wait_stops_at_its_timeout(reply):
+    script = Script(reply)
+    with pytest.raises(WaitTimeout):
+        script.wait(timedelta(seconds=5))
+    assert script.now_s == pytest.approx(5)
+
+
+def test_wait_does_not_return_an_unknown_run_as_finished():
+    with pytest.raises(OutcomeUnknown):
+        Script(ok(JobForm, state="Unknown")).wait()
+
+
+def test_wait_does_not_report_a_vanished_job_as_not_done():
+    """A restore or retention removed it, and it may have run before that."""
+    with pytest.raises(OutcomeUnknown) as raised:
+        Script(ok(JobForm, state="Active"), error(404, code="no_such_job")).wait()
+    assert (raised.value.code, raised.value.status) == ("no_such_job", 404)
+    with pytest.raises(NotFound):
+        Script(error(404, code="no_such_job")).wait()
+
+
+def test_arguments_are_converted_to_their_api_form():
+    script, at = Script(ok()), datetime(2031, 1, 2, 3, 4, 5, 678901, timezone(timedelta(hours=2)))
+    script.submit(args={"sum": Decimal("1.10"), "note": None}, at=at, deadline=timedelta(minutes=1), run_timeout=1.1)
+    assert json.loads(script.sent[0].body) == {
+        "namespace": "shop",
+        "id": "Order-42",
+        "call": {"task": "charge", "args": {"sum": "1.10", "note": None}, "timeout_ms": 1100},
+        "at": "2031-01-02T01:04:05.678+00:00",
+        "deadline_s": 60,
+    }
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"at": datetime.fromisoformat("2031-01-02")}, "no time zone"),
+        ({"delay": -1}, "not negative"),
+        ({"delay": "30m"}, "timedelta"),
+        ({"args": ["ab"]}, "parameter names"),
+        ({"dealy": 1}, "dealy"),
+        ({"args": {"x": float("nan")}}, "JSON"),
+        ({"args": {"x": object()}}, "unsupported"),
+        ({"key": str(uuid4())}, "new_key"),
+    ],
+)
+def test_an_invalid_argument_sends_nothing(options, message):
+    script = Script(ok())
+    with pytest.raises((TypeError, ValueError), match=message):
+        script.submit(**options)
+    assert script.sent == []
+
+
+def test_a_function_in_place_of_a_task_name_is_explained():
+    with pytest.raises(TypeError, match="task's name"):
+        Script().operations.submit(print, namespace="shop", id="1")
+
+
+def test_a_stored_key_may_be_a_uuid_object():
+    script, key = Script(ok()), new_key()
+    script.submit(key=UUID(key))
+    assert script.sent[0].headers["Idempotency-Key"] == key
+
+
+@pytest.mark.parametrize("body", ['{"a":"é"}', '{"a":"é"}'.encode(), {"a": "é"}])
+def test_a_webhook_body_is_encoded_only_once(body):
+    script = Script(ok())
+    script.run(script.operations.submit_webhook("crm", namespace="shop", id="1", body=body))
+    assert json.loads(script.sent[0].body)["webhook"]["body"] == '{"a":"é"}'
+
+
+def test_a_binary_webhook_body_is_rejected():
+    with pytest.raises(ValueError, match="Base64"):
+        Script().operations.submit_webhook("crm", namespace="shop", id="1", body=b"\xff")
+
+
+@pytest.mark.parametrize(("status", "code"), [(409, "key_before_restore"), (422, "key_too_old")])
+def test_an_expired_key_is_not_retried_or_recommended(status, code):
+    expired = error(status, code=code, again=False)
+    for script, key, addresses in ((Script(LOST, expired), None, "ab"), (Script(expired), new_key(), "a")):
+        with pytest.raises(OutcomeUnknown, match="check its effects") as caught:
+            script.run(script.operations.trigger("shop/export", key=key))
+        assert "repeat the call" not in str(caught.value)
+        assert (caught.value.code, script.addresses) == (code, addresses)

@@ -1,0 +1,347 @@
+"""`fencepost backup` against a voter that answers by script, and `fencepost backup verify`."""
+
+import json
+import os
+import sqlite3
+from base64 import b64encode
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+from fencepost.cluster.snapshot import image
+from fencepost.cluster.storage import checkpoint_db_schema
+from fencepost.cluster.storage.checkpoint_db import CheckpointStore
+from fencepost.cluster.storage.disk_space import LOW_BYTES
+from fencepost.cluster.storage.raft_db import LogStore
+from fencepost.commands import backup as backup_file
+from fencepost.main import main
+from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from tests.support.management import FakeNode, insert_schedule, spec
+from tests.support.node import create_data_dir
+from tests.support.raft import identity
+from tests.support.scripted_voter import (
+    Responder,
+    ScriptedVoter,
+    hangs_up,
+    problem,
+    responds_json,
+    responds_raw,
+    sends,
+    write_operator_config,
+)
+
+SECRET = "s3cret"  # in the command of `spec()`, and in its environment
+
+
+def tables(change: str = "") -> bytes:
+    """Return a voter's tables, as it would copy them."""
+    db = FakeNode("node1").db
+    checkpoint_db_schema.create(db, identity())
+    db.execute("UPDATE cluster_applied SET applied_index = 40")
+    insert_schedule(db, spec("demo", "tick"))
+    insert_schedule(db, spec("billing", "close"))
+    if change:
+        db.execute(change)
+    db.commit()
+    content = db.serialize()
+    db.close()
+    assert SECRET.encode() in content
+    return content
+
+
+def gives(content: bytes, **headers: str) -> Responder:
+    digest = f"sha-256=:{b64encode(sha256(content).digest()).decode()}:"
+    return responds_raw(200, content, **{"Repr_Digest": digest, "Fencepost_Voter": "node1", **headers})
+
+
+def told(*words: str, capsys: pytest.CaptureFixture[str]) -> tuple[int, str, str]:
+    code = main(words)
+    out, err = capsys.readouterr()
+    assert SECRET not in out + err
+    assert "Traceback" not in err
+    return code, out, err
+
+
+def taken(folder: Path) -> list[Path]:
+    return sorted(folder.iterdir())
+
+
+def test_a_backup_is_written_verified_recorded_and_listed_without_secrets(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    into = tmp_path / "new"
+    with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
+        code, out, err = told(
+            "backup", "--into", str(into), "--config", write_operator_config(tmp_path, voter.url), capsys=capsys
+        )
+    (path,) = taken(into)
+    assert (code, err) == (0, "")
+    assert out.startswith(f"{path}: verified backup of node1 as of 20")
+    assert [heard.line for heard in voter.requests] == ["GET /v1/backup HTTP/1.1", "POST /v1/backup HTTP/1.1"]
+    assert json.loads(voter.requests[1].body) == {"voter": "node1", "applied_index": 40}
+    assert (into.stat().st_mode & 0o777, path.stat().st_mode & 0o777) == (0o700, 0o600)
+    code, out, _ = told("backup", "verify", str(path), "--json", capsys=capsys)
+    (found,) = json.loads(out)
+    assert code == 0
+    assert (found["file"], found["voter"], found["applied_index"]) == (str(path), "node1", 40)
+    assert found["schedules"] == ["billing/close", "demo/tick"]
+    assert found["now"] == "2026-01-01T00:00:00Z"
+    code, out, _ = told("backup", "verify", str(path), capsys=capsys)
+    assert code == 0
+    assert "is intact." in out
+    assert "demo" in out
+
+
+def test_a_backup_contains_all_of_the_voters_data(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
+        told(
+            "backup",
+            "--into",
+            str(tmp_path / "new"),
+            "--config",
+            write_operator_config(tmp_path, voter.url),
+            capsys=capsys,
+        )
+    (path,) = taken(tmp_path / "new")
+    loaded, source = sqlite3.connect(":memory:"), sqlite3.connect(":memory:")
+    with path.open("rb") as file:
+        image.load(file, loaded)
+    source.deserialize(tables())
+    for name in ("cluster_applied", "cluster_disk"):  # of that voter alone
+        source.execute(f"DROP TABLE {name}")
+    assert sorted(source.iterdump()) == sorted(loaded.iterdump())
+    loaded.close()
+    source.close()
+
+
+@pytest.mark.parametrize(
+    ("acts", "why"),
+    [
+        ([problem(503, "not_done", "node1 gives no copy")], "node1 gives no copy"),
+        ([problem(403, "not_done", "Only operators")], "Only operators"),
+        ([hangs_up], "incomplete response"),
+        ([sends(b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\nSQLite")], "incomplete response"),
+        ([gives(tables(), Repr_Digest="sha-256=:no:")], "failed its checksum"),
+        ([gives(b"no database" + SECRET.encode())], "corrupt"),
+        ([gives(tables("UPDATE cluster_applied SET format = 99"))], "another version"),
+        ([gives(tables("UPDATE schedules SET name = CAST(x'733363726574ff' AS TEXT) WHERE name = 'tick'"))], "UTF-8"),
+        ([], "cannot connect to any voter"),
+    ],
+    ids=["no copy", "forbidden", "silence", "cut off", "altered", "no database", "version", "rotten text", "nobody"],
+)
+def test_a_failed_backup_leaves_no_file_and_keeps_existing_ones(
+    acts: list[Responder], why: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    into = tmp_path / "kept"
+    into.mkdir()
+    (into / "fencepost-11111111-20250101T000000.000Z.backup").write_bytes(b"older")
+    with ScriptedVoter(*acts) as voter:
+        url = voter.url
+        words = ("backup", "--into", str(into), "--keep", "1", "--config", write_operator_config(tmp_path, url))
+        code, out, err = told(*words, capsys=capsys)
+    assert (code, out) == (1, "")
+    assert why in err
+    assert err.count("\n") == 1
+    assert [each.read_bytes() for each in taken(into)] == [b"older"]
+
+
+def test_keep_prunes_only_older_backups_of_this_cluster(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    own = identity().cluster_id[:8]
+    stays = [
+        f"fencepost-{own}-20250103T000000.000Z.backup",
+        f"fencepost-{own}-20250102T000000.000Z.backup",
+        "fencepost-99999999-20200101T000000.000Z.backup",
+        f"fencepost-{own}-20250101T000000.000Z.backup.gz",
+        f"my fencepost-{own}-20250101T000000.000Z.backup",
+        "notes.txt",
+        ".fencepost-young.part",
+    ]
+    goes = [
+        f"fencepost-{own}-20250101T000000.000Z.backup",
+        f"fencepost-{own}-20240101T000000.000Z.backup",
+        ".fencepost-old.part",
+    ]
+    for name in (*stays, *goes):
+        (tmp_path / name).write_text(name)
+    os.utime(tmp_path / ".fencepost-old.part", (1, 1))
+    link = tmp_path / f"fencepost-{own}-20230101T000000.000Z.backup"
+    link.symlink_to("notes.txt")
+    with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
+        config = write_operator_config(tmp_path, voter.url)
+        before = {each.name for each in tmp_path.iterdir()}
+        words = ("backup", "--into", str(tmp_path), "--keep", "3", "--config", config)
+        assert told(*words, capsys=capsys)[0] == 0
+    after = {each.name for each in tmp_path.iterdir()}
+    assert before - after == set(goes)
+    (new,) = after - before
+    assert new.startswith(f"fencepost-{own}-20")
+    assert link.is_symlink()
+
+
+def test_a_disk_without_enough_space_is_left_unchanged(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backup_file, "free_space_probe", lambda _: lambda: LOW_BYTES)
+    with ScriptedVoter(gives(tables())) as voter:
+        words = ("backup", "--into", str(tmp_path / "new"), "--config", write_operator_config(tmp_path, voter.url))
+        code, _, err = told(*words, capsys=capsys)
+    assert code == 1
+    assert "MiB are free in" in err
+    assert taken(tmp_path / "new") == []
+
+
+@pytest.mark.parametrize(
+    ("second", "said"),
+    [
+        (problem(403, "not_done", "Only operators"), "may not show it"),
+        (hangs_up, "may not show it"),
+    ],
+)
+def test_a_backup_succeeds_even_if_it_cannot_be_recorded(
+    second: Responder, said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with ScriptedVoter(gives(tables()), second) as voter:
+        words = ("backup", "--into", str(tmp_path / "new"), "--config", write_operator_config(tmp_path, voter.url))
+        code, _, err = told(*words, capsys=capsys)
+    assert (code, said in err, len(taken(tmp_path / "new"))) == (0, True, 1)
+
+
+def older_one(folder: Path) -> Path:
+    """Return a backup of the same cluster that `--keep 1` would delete."""
+    folder.mkdir()
+    path = folder / f"fencepost-{identity().cluster_id[:8]}-20250101T000000.000Z.backup"
+    path.touch()
+    return path
+
+
+def test_a_stale_backup_warns_and_is_not_recorded(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    better = older_one(tmp_path / "new")
+    with ScriptedVoter(gives(tables(), Fencepost_Stale="40")) as voter:
+        words = (
+            "backup",
+            "--into",
+            str(tmp_path / "new"),
+            "--keep",
+            "1",
+            "--config",
+            write_operator_config(tmp_path, voter.url),
+        )
+        code, _, err = told(*words, capsys=capsys)
+    assert (code, len(taken(tmp_path / "new")), len(voter.requests)) == (0, 2, 1)
+    assert better.exists()
+    assert "has no leader" in err
+
+
+class Worked(Checkpoint):
+    """Begins with tables in which something has happened, long ago."""
+
+    def create(self, db: sqlite3.Connection) -> None:
+        super().create(db)
+        db.execute("UPDATE head SET now_ms = 1767225600000")
+
+
+def test_a_stopped_voters_backup_is_dated_by_its_newest_change(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    old, into, config = (
+        create_data_dir(tmp_path),
+        tmp_path / "new",
+        write_operator_config(tmp_path, "http://127.0.0.1:1"),
+    )
+    CheckpointStore(old / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
+    code, out, _ = told("backup", "--from", str(old), "--into", str(into), "--config", config, capsys=capsys)
+    (path,) = taken(into)
+    assert (code, "as of 2026-01-01T00:00:00Z" in out) == (0, True)
+    assert path.name.endswith("-20260101T000000.000Z.backup"), "so that the newest name is the newest backup"
+    (old / "checkpoint.db").unlink()
+    CheckpointStore(old / "checkpoint.db", identity(), Checkpoint(identity().cluster_id)).close()
+    code, _, err = told("backup", "--from", str(old), "--into", str(into), "--config", config, capsys=capsys)
+    assert (code, "has no data" in err) == (1, True)
+    assert taken(into) == [path]
+
+
+def test_a_stopped_voter_with_corrupt_rows_is_backed_up_with_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    data_dir, into = create_data_dir(tmp_path), tmp_path / "new"
+    CheckpointStore(data_dir / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
+    db = sqlite3.connect(data_dir / "checkpoint.db")
+    db.execute("UPDATE pools SET capacity = capacity + 1")
+    db.commit()
+    db.close()
+    better, config = older_one(into), write_operator_config(tmp_path, "http://127.0.0.1:1")
+    words = ("backup", "--from", str(data_dir), "--into", str(into), "--keep", "1", "--config", config)
+    code, _, err = told(*words, capsys=capsys)
+    assert (code, "last resort" in err) == (0, True)
+    assert better.exists()
+
+
+@pytest.mark.parametrize("doubt", [None, "a majority of the voters has other rows"])
+def test_an_offline_backup_leaves_the_folder_unchanged_and_reports_doubts(
+    doubt: str | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    data_dir, into = create_data_dir(tmp_path), tmp_path / "new"
+    log = LogStore(data_dir / "raft.db")
+    log.set_corruption(doubt)
+    log.sync()
+    CheckpointStore(data_dir / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
+    log.close()
+    before = {each: each.read_bytes() for each in data_dir.iterdir()}
+    config = write_operator_config(tmp_path, "http://127.0.0.1:1")
+    code, out, err = told(*("backup", "--from", str(data_dir), "--into", str(into), "--config", config), capsys=capsys)
+    assert (code, len(taken(into)), "backup of node1" in out) == (0, 1, True)
+    assert ("last resort" in err and str(doubt) in err) is (doubt is not None)
+    assert {each: each.read_bytes() for each in data_dir.iterdir()} == before
+    code, _, err = told("backup", "--from", str(into), "--into", str(into), "--config", config, capsys=capsys)
+    assert (code, "not a voter's data directory" in err) == (1, True)
+
+
+def test_verify_reports_invalid_backups_and_lists_the_rest(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with ScriptedVoter(gives(tables()), responds_json(200, {})) as voter:
+        told(
+            "backup",
+            "--into",
+            str(tmp_path / "new"),
+            "--config",
+            write_operator_config(tmp_path, voter.url),
+            capsys=capsys,
+        )
+    (good,) = taken(tmp_path / "new")
+    rotten, empty = tmp_path / "rotten", tmp_path / "empty"
+    rotten.write_bytes(good.read_bytes().replace(SECRET.encode(), b"S3cret", 1))
+    empty.touch()
+    code, out, err = told(
+        *("backup", "verify", str(rotten), str(good), str(tmp_path / "none"), str(empty)), capsys=capsys
+    )
+    assert (code, f"{good} is intact." in out) == (1, True)
+    for path, why in ((rotten, "corrupt"), (tmp_path / "none", "No such file"), (empty, "truncated")):
+        assert any(str(path) in line and why in line for line in err.splitlines()), err
+
+
+def test_a_backup_of_another_schema_version_is_reported_in_one_line(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    changed = tables("ALTER TABLE head RENAME COLUMN now_ms TO now_us")
+    with ScriptedVoter(gives(changed), responds_json(200, {})) as voter:
+        told(
+            "backup",
+            "--into",
+            str(tmp_path / "new"),
+            "--config",
+            write_operator_config(tmp_path, voter.url),
+            capsys=capsys,
+        )
+    (path,) = taken(tmp_path / "new")
+    code, out, err = told("backup", "verify", str(path), capsys=capsys)
+    assert (code, out, err.count("\n")) == (1, "", 1)
+    assert "use the one that wrote it" in err
+
+
+@pytest.mark.parametrize("words", [["backup"], ["backup", "--into", "x", "--keep", "0"], ["backup", "verify"]])
+def test_wrong_usage(
+    words: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("FENCEPOST_CONFIG", write_operator_config(tmp_path, "http://127.0.0.1:1"))
+    code, _, err = told(*words, capsys=capsys)
+    assert (code, err.count("\n")) == (2, 1)
