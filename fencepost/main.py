@@ -5,26 +5,11 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 
-from fencepost.cli.commands import parser
 from fencepost.cli.parser import Help
 from fencepost.cli.remote import run_api_command, tune_for_long_lists
-from fencepost.cli.stdio import (
-    warn,
-    write_stderr,
-    write_stdout,
-)
+from fencepost.cli.stdio import warn, write_stderr, write_stdout
 from fencepost.cluster.errors import Unfit
-from fencepost.commands.host import (
-    grow_cluster,
-    init_cluster,
-    join_cluster,
-    migrate_cluster,
-    prepare_voter,
-    restore_cluster,
-    run_doctor,
-)
-from fencepost.commands.offline import import_jobs, print_calendar, print_completion, print_schema, validate_files
-from fencepost.commands.servers import serve, serve_mcp
+from fencepost.commands import parser
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 
 INTERRUPTED = 130  # the shell's convention for SIGINT
@@ -61,38 +46,16 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process:
     With `owns_process`, an API command also sets the garbage collection threshold and thread switch interval.
     """
     try:
-        arguments = parser().parse_words(words)
+        arguments = parser(words[0] if words else None).parse_words(words)
     except Help as help_text:
         write_stdout(str(help_text))
         return Exit.DONE
-    match arguments.command:
-        case name if name in _LOCAL_COMMANDS:
-            return _LOCAL_COMMANDS[name](arguments)
-        case "runner" | "worker" | "console" | "dev" | "up" if "do" not in arguments:
-            return serve(arguments)
-        case "mcp":
-            return serve_mcp(arguments, environ)
-        case "voter" if arguments.action == "prepare":
-            return prepare_voter(arguments)
-        case _:
-            if owns_process:
-                tune_for_long_lists()
-            return run_api_command(arguments, environ)
-
-
-_LOCAL_COMMANDS = {
-    "completion": print_completion,
-    "init": init_cluster,
-    "import": import_jobs,
-    "calendar": print_calendar,
-    "doctor": run_doctor,
-    "grow": grow_cluster,
-    "join": join_cluster,
-    "migrate": migrate_cluster,
-    "restore": restore_cluster,
-    "schema": print_schema,
-    "validate": validate_files,
-}
+    if "do" not in arguments:
+        exit_code: int = arguments.main(arguments)
+        return exit_code
+    if owns_process:
+        tune_for_long_lists()
+    return run_api_command(arguments, environ)
 
 
 def _fail(line: str, code: int) -> int:

@@ -179,7 +179,7 @@ def _operation(path: str) -> dict[str, Any]:
     }
 
 
-def _credential_paths():
+def _credential_paths() -> dict[str, Any]:
     """Return the routes about the worker's own credential, which every voter answers."""
     errors = {
         each: {"$ref": f"#/components/responses/{PROBLEMS[each][0]}"} for each in ("400", "401", "403", "429", "503")

@@ -38,7 +38,7 @@ PROBLEM: Final[Mapping[str, Any]] = {
 _FIELD: Final = re.compile(r"^    (\w+): (.*)$")
 
 
-def yaml_text(document):
+def yaml_text(document: object) -> str:
     """Return a document as YAML. The JSON round trip unshares objects, which PyYAML would write as aliases."""
     return yaml.safe_dump(json.loads(json.dumps(document)), sort_keys=False, allow_unicode=True, width=110)
 

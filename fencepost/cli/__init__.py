@@ -1,1 +1,1 @@
-"""The command-line parser, the commands that call the management API, and their output."""
+"""What the modules of `fencepost.commands` share: argument parsing, the `Shell` that they run in, and output."""

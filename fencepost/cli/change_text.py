@@ -5,9 +5,9 @@ from typing import Final, TypeGuard
 
 from msgspec import Struct, structs
 
-from fencepost.cli.output import Bad, Good, Page, Part, cell
+from fencepost.cli.output import Bad, Good, Page, Part
 from fencepost.cli.schedule_text import NO_OCCURRENCES
-from fencepost.client.formatting import plural, replay_command
+from fencepost.client.formatting import cell, plural, replay_command
 from fencepost.client.results import Result
 from fencepost.models.common import Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm

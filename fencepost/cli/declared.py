@@ -1,25 +1,24 @@
-"""Builds and runs the commands that `fencepost.models` declares as a `CliCommand`."""
+"""Builds and runs commands that send one mutation and print its response."""
 
 from argparse import Namespace
+from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Any, Final, Literal
 
 from msgspec.structs import asdict
 
+from fencepost.cli.arguments import parse_job_name, schedule_name
 from fencepost.cli.parser import Commands, Parser, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
-from fencepost.cli.shell import Shell, add_change, parse_job_name, schedule_name
+from fencepost.cli.shell import Shell, add_change
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, InputError
-from fencepost.models import cluster, deliveries, jobs, runs, schedules
-from fencepost.models.calls import Subject
-from fencepost.models.commands import CliCommand
+from fencepost.models.calls import Mutation, Subject
 from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, uuid7_ms
-
-COMMANDS: Final = (*schedules.COMMANDS, *runs.COMMANDS, *jobs.COMMANDS, *deliveries.COMMANDS, *cluster.COMMANDS)
 
 _POSITIONALS: Final = {
     Subject.SCHEDULE: ("schedule", "NS/NAME", "schedule name"),
@@ -32,22 +31,35 @@ _POSITIONALS: Final = {
 """Name, metavar and help. The names are public, as JSON arguments on standard input and in MCP."""
 
 
-def add_declared(commands: Commands, parent: str = "") -> None:
-    """Register the mutating commands in `COMMANDS` that belong to `parent`, or by default the top-level ones."""
-    for command in COMMANDS:
-        prefix, _, name = command.name.rpartition(" ")
-        if prefix != parent:
-            continue
-        parser = add_change(commands, name, command.description, partial(_send_mutation, command), command.group)
-        if command.mutation.subject is not None:
-            add_subject(parser, command.mutation.subject)
-        for option in command.options:
-            if option.kind == "switch":
-                parser.add_argument(option.flag, dest=option.field, action="store_true", help=option.help)
-            else:
-                parser.add_argument(
-                    option.flag, dest=option.field, metavar=option.metavar, type=text_argument, help=option.help
-                )
+@dataclass(frozen=True, slots=True)
+class Option:
+    """A command-line option that sets an optional field of the request.
+
+    Attributes:
+        kind: a `switch` takes no value; a `future_time` is a timestamp or a duration from now.
+    """
+
+    flag: str
+    field: str
+    kind: Literal["switch", "text", "future_time"]
+    help: str
+    metavar: str | None = None
+
+
+def add_mutation(
+    commands: Commands, name: str, mutation: Mutation[Any, Any], description: str, *options: Option
+) -> None:
+    """Add a command whose positional argument, if any, is its mutation's subject."""
+    parser = add_change(commands, name, description, partial(_send_mutation, mutation, options))
+    if mutation.subject is not None:
+        add_subject(parser, mutation.subject)
+    for option in options:
+        if option.kind == "switch":
+            parser.add_argument(option.flag, dest=option.field, action="store_true", help=option.help)
+        else:
+            parser.add_argument(
+                option.flag, dest=option.field, metavar=option.metavar, type=text_argument, help=option.help
+            )
 
 
 def add_subject(parser: Parser, subject: Subject) -> None:
@@ -57,15 +69,14 @@ def add_subject(parser: Parser, subject: Subject) -> None:
     parser.add_argument(name, metavar=metavar, type=str if is_validated_later else text_argument, help=description)
 
 
-def _send_mutation(command: CliCommand, arguments: Namespace, shell: Shell) -> Exit:
+def _send_mutation(mutation: Mutation[Any, Any], options: Sequence[Option], arguments: Namespace, shell: Shell) -> Exit:
     """Build the command's request from its arguments, send it to the cluster and print the outcome.
 
     A duration counts from the idempotency key's time, so that a retry with `--key` sends the same request.
     """
-    mutation = command.mutation
     fields = {} if mutation.subject is None else _subject_fields(mutation.subject, arguments, shell)
     key = shell.key(arguments)
-    for option in command.options:
+    for option in options:
         if (value := getattr(arguments, option.field)) is None:
             continue
         if option.kind == "future_time":

@@ -7,8 +7,9 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.cli.output import Bad, Good, Part, cell
+from fencepost.cli.output import Bad, Good, Part
 from fencepost.client import api
+from fencepost.client.formatting import cell
 from fencepost.client.sync import Client
 from fencepost.errors import Failure
 from fencepost.models.definitions import ApplyBody, EndpointBody, PreviewForm, ScheduleBody

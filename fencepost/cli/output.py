@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from fencepost.client.formatting import printable
+from fencepost.client.formatting import cell, printable
 from fencepost.runner.checkpoint.records import RunState
 
 _TIMESTAMP: Final = re.compile(r"`[^`]*`|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
@@ -156,14 +156,3 @@ def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
 def parse_time(text: str) -> datetime:
     """Parse an API timestamp to UTC."""
     return datetime.fromisoformat(text).astimezone(UTC)
-
-
-def cell(value: object) -> str:
-    """Format a value as one printable line: `-` for None or "", and `yes` or `no` for a boolean."""
-    match value:
-        case None | "":
-            return "-"
-        case True | False:
-            return "yes" if value else "no"
-        case _:
-            return printable(str(value))

@@ -9,7 +9,6 @@ from typing import Any, Final, NoReturn, TypeAlias
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.deprecated import ABBREVIATIONS
 from fencepost.errors import InputError
-from fencepost.models.commands import Group
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 SYNONYMS: Final = MappingProxyType(
@@ -58,7 +57,6 @@ class Parser(argparse.ArgumentParser):
         super().__init__(**settings)
         self.register("action", None, _StoreOnce)
         self.examples: Sequence[str] = ()
-        self.group: Group | None = None
 
     def format_help(self) -> str:
         """Return the help text, followed by the examples, which must not be wrapped."""
@@ -190,11 +188,9 @@ def _option_words(option: str, value: str) -> list[str]:
 Commands: TypeAlias = "argparse._SubParsersAction[Parser]"  # noqa: SLF001  # it has no public name
 
 
-def add_command(commands: Commands, name: str, description: str, group: Group | None = None) -> Parser:
-    """Add a command; command lists show the first sentence of its description. Top-level commands need a `group`."""
-    command = commands.add_parser(name, help=summary(description), description=description)
-    command.group = group
-    return command
+def add_command(commands: Commands, name: str, description: str) -> Parser:
+    """Add a command. `description` starts with a verb, and command lists show its first sentence."""
+    return commands.add_parser(name, help=summary(description), description=description)
 
 
 def summary(description: str) -> str:

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, islice
 from typing import Final
 
-from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, cell, state
-from fencepost.client.formatting import format_duration
+from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, state
+from fencepost.client.formatting import cell, format_duration
 from fencepost.client.records import (
     AnyRun,
     blocking_run,

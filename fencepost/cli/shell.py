@@ -11,23 +11,18 @@ from typing import Final, TypeAlias, TypeVar
 from msgspec import Struct, to_builtins
 
 from fencepost.cli import change_text, output
-from fencepost.cli.parser import Commands, Parser, add_command, text_argument
+from fencepost.cli.parser import Commands, Parser, add_command, between, text_argument
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
-from fencepost.commands.next import parse_time_ms
 from fencepost.config.nearest import quoted
-from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, InputError, OutputError
 from fencepost.models.calls import Change, Read
-from fencepost.models.commands import Group
-from fencepost.models.common import ScheduleName
-from fencepost.models.jobs import JobName
-from fencepost.runner.ids import NAME, format_timestamp, is_job, job_id, job_name, uuid7, uuid7_ms
+from fencepost.runner.ids import uuid7, uuid7_ms
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
-
 DEFAULT_CONFIG: Final = "default: $FENCEPOST_CONFIG, then .fencepost/operator.toml, then /etc/fencepost/operator.toml"
+PAGE: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,9 +157,9 @@ Handler: TypeAlias = Callable[[Namespace, Shell], Exit]
 """Runs a command; raises InputError, Failure, Uncertain or OutputError."""
 
 
-def add_read(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
+def add_read(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
     """Add a read-only API command, with `--config`, `--json` and `--local`, and return its parser."""
-    command = add_api_command(commands, name, description, handler, group)
+    command = add_api_command(commands, name, description, handler)
     add_output_options(command)
     return command
 
@@ -177,9 +172,9 @@ def add_output_options(command: Parser, description: str = "") -> None:
     )
 
 
-def add_change(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
+def add_change(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
     """Add a mutating command, with `--key` and `--because`."""
-    command = add_api_command(commands, name, description, partial(_run_mutating_command, handler), group)
+    command = add_api_command(commands, name, description, partial(_run_mutating_command, handler))
     command.add_argument(
         "--key", metavar="K", help="idempotency key, to retry a change whose outcome is unknown (default: a new key)"
     )
@@ -193,18 +188,9 @@ def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) 
     return handler(arguments, replace(shell, connect=connect))
 
 
-def add_time_range(command: Parser) -> None:
-    """Add the required options `--from` and `--to`, an inclusive range stored as `first` and `last`."""
-    for name, description in (("from", "first"), ("to", "last")):
-        text = f"{description} scheduled time, inclusive (UTC unless it has an offset)"
-        command.add_argument(f"--{name}", dest=description, required=True, metavar="ISO", help=text)
-
-
-def add_api_command(
-    commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None
-) -> Parser:
+def add_api_command(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
     """Add a command that calls the API, with `--config`."""
-    command = add_command(commands, name, description, group)
+    command = add_command(commands, name, description)
     command.set_defaults(do=handler)
     command.add_argument(
         "--config",
@@ -225,37 +211,10 @@ def parse_key(text: str) -> str:
     return key
 
 
-def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
-    """Parse `NAMESPACE/NAME`; raises an InputError that calls the object a `kind`."""
-    namespace, _, name = text.partition("/")
-    if NAME.fullmatch(namespace) is None or NAME.fullmatch(name) is None:
-        raise InputError(f"invalid {kind} name {quoted(text)}: expected NAMESPACE/NAME, each {NAME_FORM}")
-    return ScheduleName(namespace, name)
-
-
-def time_argument(text: str, option: str) -> str:
-    """Convert an option's ISO 8601 value to an API timestamp; raises InputError."""
-    return format_timestamp(parse_time_ms(text, option))
-
-
-def full_name(text: str, kind: str = "schedule") -> str:
-    """Return `text` if it is a valid `NAMESPACE/NAME`; raises InputError otherwise."""
-    schedule_name(text, kind)
-    return text
-
-
-def parse_job_name(text: str) -> JobName:
-    """Split `NAMESPACE/ID` at its first slash; raises InputError."""
-    namespace, _, job_id = text.partition("/")
-    if NAME.fullmatch(namespace) is None or not job_id:
-        raise InputError(f"invalid job {quoted(text)}: expected NAMESPACE/ID, such as shop/Order-42")
-    return JobName(namespace, job_id)
-
-
-def schedule_or_job_name(text: str) -> str:
-    """Return a valid `NAMESPACE/NAME`, or `NAMESPACE/job:ID` with its ID percent-encoded.
-
-    Raises InputError otherwise.
-    """
-    namespace, _, name = text.partition("/")
-    return f"{namespace}/{job_name(job_id(name))}" if NAME.fullmatch(namespace) and is_job(name) else full_name(text)
+def add_paging_options(command: Parser) -> None:
+    """Add the options that `Shell.show_page` reads."""
+    command.add_argument(
+        "--limit", type=between(1, PAGE), default=50, metavar="N", help="maximum number of rows (default: 50)"
+    )
+    description = "continue from the cursor printed with the previous page"
+    command.add_argument("--before", metavar="CURSOR", type=text_argument, help=description)

@@ -28,11 +28,11 @@ from fencepost.cli.output import (
     Table,
     Verbatim,
     Warn,
-    cell,
     parse_time,
     plain,
     replace_timestamps,
 )
+from fencepost.client.formatting import cell
 
 GAP: Final = 2  # columns between two cells
 MIN_PROSE: Final = 28  # a narrower free-text column moves below its row

@@ -41,3 +41,14 @@ def format_slots(groups: Sequence[PlacesForm], *, hide_unused: bool = False) -> 
 def replay_command(skipped: SkippedMeanwhile) -> str:
     """Return the command that runs the occurrences which an attestation lists as skipped."""
     return f"fencepost backfill {skipped.schedule} --from {skipped.first} --to {skipped.last} --include-skipped"
+
+
+def cell(value: object) -> str:
+    """Format a value as one printable line: `-` for None or "", and `yes` or `no` for a boolean."""
+    match value:
+        case None | "":
+            return "-"
+        case True | False:
+            return "yes" if value else "no"
+        case _:
+            return printable(str(value))

@@ -7,22 +7,21 @@ from pathlib import Path
 import msgspec
 
 from fencepost.cli import change_text
+from fencepost.cli.arguments import schedule_name
 from fencepost.cli.differences import differences
 from fencepost.cli.output import Bad
 from fencepost.cli.parser import Commands
-from fencepost.cli.shell import Shell, add_change, schedule_name
+from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
-from fencepost.models.commands import Group
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.schedules import DELETE_SCHEDULE
 from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_set import load_schedule_files
 
 
-def add_apply(commands: Commands) -> None:
-    """Register the `apply` command."""
-    apply = add_change(commands, "apply", "Create or update schedules from files, atomically.", _apply, Group.SCHEDULES)
+def register(commands: Commands) -> None:
+    apply = add_change(commands, "apply", "Create or update schedules from files, atomically.", _apply)
     several = "schedule file, or - for standard input; repeat to apply several files as one set"
     apply.add_argument("-f", "--file", type=Path, action="append", required=True, metavar="FILE", help=several)
     apply.add_argument(

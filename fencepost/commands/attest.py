@@ -7,16 +7,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost import deprecated
-from fencepost.cli import output
 from fencepost.cli.parser import Commands, Parser, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
+from fencepost.client.formatting import cell
 from fencepost.client.records import is_attestable
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, InputError, Uncertain
 from fencepost.models.calls import Change
-from fencepost.models.commands import Group
 from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, Decided
 from fencepost.models.recovery import ATTEST, ATTEST_INCARNATION, AttestBody, AttestedBody, AttestIncarnationBody
 from fencepost.models.runs import AttemptInFull, UnknownForm
@@ -24,19 +23,15 @@ from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 MAX_STATEMENT_CHARS: Final = 1_024
 MAX_REVISION: Final = 2**53  # the largest integer that every JSON parser preserves
-
-
 _USAGE: Final = "specify RUN N, or --worker W --incarnation I (see `fencepost attest --help`)"
 
 
-def add_attest(commands: Commands) -> None:
-    """Register the `attest` command."""
+def register(commands: Commands) -> None:
     attest = add_change(
         commands,
         "attest",
         "Record a person's confirmation that an attempt has stopped. Requires the recovery role and cannot be undone.",
         _attest,
-        Group.RECOVERY,
     )
     attest.usage = (
         "%(prog)s (RUN N [--row-revision R] | --worker W --incarnation I [--row RUN:N:R ...])"
@@ -109,7 +104,7 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
     """Build the attestation, asking for confirmation if needed, then submit it and print the result."""
     attestation = _prepare_attestation(arguments, shell)
     if attestation.summary:
-        shell.write("\n".join(f"attesting {output.cell(line)}" for line in attestation.summary), None)
+        shell.write("\n".join(f"attesting {cell(line)}" for line in attestation.summary), None)
     try:
         return shell.change(arguments, attestation.call)
     except Forbidden as error:
@@ -209,14 +204,14 @@ def _confirm_current_revisions(arguments: Namespace, shell: Shell, rows: Sequenc
         InputError: there is no terminal, and this attestation needs explicit revisions.
         Failure: the answer is no.
     """
-    current_rows = "; ".join(output.cell(row) for row in rows)
+    current_rows = "; ".join(cell(row) for row in rows)
     if shell.confirm is None:
         if shell.deprecated is None or not deprecated.may_bind_current_revision(arguments.despite):
             raise InputError(
                 f"a row revision is required: {current_rows}; once you have verified that the work stopped, add {options}"
             )
         shell.deprecated(deprecated.warning("attesting without a row revision", f"{options}, which is assumed now"))
-    elif not shell.confirm("\n".join((*map(output.cell, rows), "Have you verified that this work has stopped? [y/N]"))):
+    elif not shell.confirm("\n".join((*map(cell, rows), "Have you verified that this work has stopped? [y/N]"))):
         raise Failure("nothing was attested")
 
 

@@ -1,4 +1,4 @@
-"""Creates, rotates and verifies backup files."""
+"""`fencepost backup`: creates, rotates and verifies backup files."""
 
 import os
 import re
@@ -17,7 +17,8 @@ from typing import IO, Any, Final
 import msgspec
 
 from fencepost.cli.output import Good, Part, Table
-from fencepost.cli.shell import Shell
+from fencepost.cli.parser import Commands, add_command, between
+from fencepost.cli.shell import Shell, add_api_command, add_output_options
 from fencepost.client.failover import ResponseLost
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
@@ -32,9 +33,29 @@ from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import format_timestamp
 
-_TEMP_PREFIX, _TEMP_SUFFIX = ".fencepost-", ".part"
+MAX_KEPT: Final = 10_000
 _ABANDONED_S: Final = 6 * 3600
 """A temporary file this old was left by a killed process."""
+
+
+def register(commands: Commands) -> None:
+    description = "Write a backup of the cluster state and verify it."
+    backup = add_api_command(commands, "backup", description, create_backup)
+    backup.add_argument("--into", metavar="DIR", type=Path, help="destination directory; created if missing")
+    stopped = "read a stopped voter's data directory without modifying it (default: ask a running voter)"
+    backup.add_argument("--from", dest="stopped", metavar="DIR", type=Path, help=stopped)
+    kept = "keep only this cluster's newest N backups in the directory, including this one (default: keep all)"
+    backup.add_argument("--keep", metavar="N", type=between(1, MAX_KEPT), help=kept)
+    add_output_options(backup)
+    actions = backup.add_subparsers(dest="action", metavar="ACTION")
+    description = "Verify backup files and summarize their contents. Prints no secrets. Works offline."
+    check = add_command(actions, "verify", description)
+    check.set_defaults(do=verify)
+    check.add_argument("files", metavar="FILE", nargs="+", type=Path, help="backup files")
+    add_output_options(check)
+
+
+_TEMP_PREFIX, _TEMP_SUFFIX = ".fencepost-", ".part"
 
 
 def create_backup(arguments: Namespace, shell: Shell) -> Exit:

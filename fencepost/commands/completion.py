@@ -1,11 +1,15 @@
-"""Completion scripts for bash, zsh and fish, generated from the parser."""
+"""`fencepost completion`: scripts for bash, zsh and fish, generated from the parser."""
 
+from argparse import Namespace
 from pathlib import Path
 from typing import Final
 
 import shtab
 
-from fencepost.cli.parser import Parser
+from fencepost.cli.parser import Commands, Parser, add_command
+from fencepost.cli.stdio import write_stdout
+from fencepost.commands import parser
+from fencepost.errors import Exit
 
 _LIST_NAMES_COMMAND: Final = "fencepost schedules 2>/dev/null | awk 'NR > 1 && NF == 0 { exit } NR > 1 { print $1 }'"
 _NAME_COMPLETER: Final = {
@@ -21,18 +25,26 @@ _NAME_COMPLETER: Final = {
 """Completes schedule names by running `fencepost schedules` on demand."""
 
 
-def script(root_parser: Parser, shell: str) -> str:
-    """Attach path and schedule name completers to the parser, and return the shell's completion script."""
-    _attach_completers(root_parser)
-    return str(shtab.complete(root_parser, shell=shell)).rstrip("\n")
+def register(commands: Commands) -> None:
+    description = "Print a shell completion script. Completes commands, options, files and schedule names."
+    completion = add_command(commands, "completion", description)
+    completion.add_argument("shell", choices=("bash", "zsh", "fish"), help="shell to generate the script for")
+    completion.set_defaults(main=_print_script)
 
 
-def _attach_completers(parser: Parser) -> None:
+def _print_script(arguments: Namespace) -> Exit:
+    root = parser()
+    _attach_completers(root)
+    write_stdout(str(shtab.complete(root, shell=arguments.shell)).rstrip("\n"))
+    return Exit.DONE
+
+
+def _attach_completers(command: Parser) -> None:
     """Set file, directory or schedule-name completion on the arguments of the parser and its subcommands."""
-    for action in parser.arguments:
+    for action in command.arguments:
         if action.type is Path:
             action.complete = shtab.DIRECTORY if action.metavar == "DIR" else shtab.FILE  # type: ignore[attr-defined]
         elif "NS/NAME" in str(action.metavar):
             action.complete = _NAME_COMPLETER  # type: ignore[attr-defined]
-    for subparser in parser.commands:
+    for subparser in command.commands:
         _attach_completers(subparser)

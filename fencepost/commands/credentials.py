@@ -1,65 +1,73 @@
-"""Commands that list, add, rotate and revoke credentials."""
+"""`fencepost credentials` and `fencepost credential`: list, add, issue, rotate and revoke credentials."""
 
 import hashlib
+import secrets
+import socket
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
-from fencepost.cli.issue import add_issue_arguments, issue
 from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.client import api
 from fencepost.client.formatting import plural
+from fencepost.client.sync import http_client
+from fencepost.config.address import BadAddress, is_loopback, parse_base_url
+from fencepost.config.client_file import ClientConfig, client_context
 from fencepost.config.invitation import Invitation
 from fencepost.config.nearest import quoted
+from fencepost.config.tls import read_pem
 from fencepost.config.toml_file import NAME_FORM
-from fencepost.errors import Exit, Failure, InputError, OutputError
+from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.calls import Change
-from fencepost.models.commands import Group
 from fencepost.models.credentials import (
     ADD_CREDENTIAL,
+    JOIN_CLUSTER,
     REVOKE_CREDENTIAL,
     ROTATE_CREDENTIAL,
     AddCredentialBody,
     CredentialForm,
     Invited,
+    JoinBody,
     RevokeCredentialBody,
     RotateCredentialBody,
 )
 from fencepost.models.scope import MAX_RATE_LIMIT, pattern_error
+from fencepost.provisioning import join
+from fencepost.provisioning.atomic_files import require_unused_path
 from fencepost.runner.ids import NAME
 
 USER_ROLES: Final = ("operator", "recovery", "viewer")
 """Roles that `credential add` grants; workers use `worker add`."""
 
 
-def add_credentials(commands: Commands) -> None:
-    """Add `credentials` and `credential`."""
+def register(commands: Commands) -> None:
     add_read(
         commands,
         "credentials",
         "List credentials with their roles, pools and creators. Never prints tokens.",
         _list_credentials,
-        Group.ACCESS,
     )
-    credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.", Group.ACCESS)
+    credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.")
     actions = credential.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = "Invite a person or program. Redeem the invitation with `fencepost join` on a voter's host."
-    new = add_change(actions, "add", description, _add_credential)
+    new = add_change(actions, "add", description, add_credential)
     new.add_argument("name", metavar="NAME", type=text_argument, help="credential name")
     new.add_argument("--role", required=True, choices=USER_ROLES, help="role to grant")
     new.add_argument(
         "--namespaces",
         metavar="NS,...",
-        type=_names_argument,
+        type=names_argument,
         help="restrict access to these namespaces (default: all)",
     )
     _add_limits(new, require_targets=False)
     app = add_change(actions, "issue", "Create a token for an application or CI, with a ready app.toml.", issue)
     app.add_argument("name", metavar="NAME", type=_name_argument, help="credential name")
     app.add_argument(
-        "--namespaces", metavar="NS,...", type=_names_argument, required=True, help="namespaces that it may access"
+        "--namespaces", metavar="NS,...", type=names_argument, required=True, help="namespaces that it may access"
     )
     _add_limits(app, require_targets=True)
     add_issue_arguments(app)
@@ -73,28 +81,6 @@ def add_credentials(commands: Commands) -> None:
     revoke.add_argument(
         "--yes", action="store_true", help="skip confirmation, even if the worker has unfinished attempts"
     )
-
-
-def add_worker_actions(worker: Parser) -> None:
-    """Add `worker add`."""
-    actions = worker.add_subparsers(dest="action", metavar="ACTION")
-    description = "Invite a worker host. Redeem the invitation there with `fencepost join`."
-    new = add_change(actions, "add", description, _add_credential)
-    new.add_argument("name", metavar="NAME", type=text_argument, help="worker name")
-    new.add_argument(
-        "--pools",
-        metavar="POOL,...",
-        type=_names_argument,
-        default=["default"],
-        help="pools that the worker serves (default: default)",
-    )
-    new.add_argument(
-        "--namespaces",
-        metavar="NS,...",
-        type=_names_argument,
-        help="restrict the worker to these namespaces (default: all)",
-    )
-    new.set_defaults(role="worker", targets=None, rate_limit=None)
 
 
 def _add_limits(parser: Parser, *, require_targets: bool) -> None:
@@ -131,7 +117,7 @@ def _name_argument(text: str) -> str:
     return text
 
 
-def _names_argument(text: str) -> list[str]:
+def names_argument(text: str) -> list[str]:
     """Split a comma-separated argument, rejecting invalid names."""
     return [_name_argument(each) for each in text.split(",")]
 
@@ -141,7 +127,7 @@ def _list_credentials(arguments: Namespace, shell: Shell) -> Exit:
     return shell.show(arguments, shell.client.read(api.credentials()), _credentials_table)
 
 
-def _add_credential(arguments: Namespace, shell: Shell) -> Exit:
+def add_credential(arguments: Namespace, shell: Shell) -> Exit:
     """Register a new credential with the cluster and print its invitation."""
 
     def build_request(digest: str) -> Change[Invited]:
@@ -272,3 +258,81 @@ def _expiry_note(credential: CredentialForm) -> str | None:
     if credential.invitation == "ended" and credential.joined is None:
         return "invitation expired"
     return credential.older_until and f"previous token valid until {credential.older_until}"
+
+
+def add_issue_arguments(parser: Parser) -> None:
+    """Add the arguments that determine where app.toml is written and how it reaches the cluster."""
+    parser.add_argument("folder", metavar="DIR", type=Path, help="new directory for app.toml and the token")
+    parser.add_argument(
+        "--url",
+        action="append",
+        type=_secure_url,
+        help="HTTPS address of a console with api = true; repeat for failover (default: the local voters)",
+    )
+    parser.add_argument("--ca", metavar="FILE", type=Path, help="the consoles' CA certificate (default: system CAs)")
+
+
+def issue(arguments: Namespace, shell: Shell) -> Exit:
+    """Add an operator credential, redeem its invitation into a new directory and print the path of app.toml.
+
+    An interrupted command resumes when it is repeated with the same idempotency key.
+    """
+    client = shell.client
+    if client.derive_secret is None:
+        raise InputError("this command writes a token to a directory: run it in a shell")
+    require_unused_path(arguments.folder.resolve(), "credential issue")
+    ca = None if arguments.ca is None else _read_ca(arguments.ca)
+    key = shell.key(arguments)
+    secret = client.derive_secret(f"invitation {key}")
+    body = AddCredentialBody(
+        arguments.name,
+        "operator",
+        hashlib.sha256(secret.encode()).hexdigest(),
+        arguments.namespaces,
+        targets=arguments.targets,
+        rate_limit=arguments.rate_limit,
+    )
+    invited = http_client(ClientConfig(management_urls=tuple(client.voters), token=secret.encode()), client.retry)
+
+    def register(digest: str) -> None:
+        """Add the credential and activate its token. This runs only once the files are safely on disk.
+
+        Raises Uncertain if the credential was added but its activation is unconfirmed.
+        """
+        client.change(ADD_CREDENTIAL.call(body), key, arguments.because)
+        try:
+            invited.change(JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname())), shell.new_key())
+        except (Failure, Uncertain) as error:
+            raise Uncertain(key, f"{arguments.name} was added, but its token may not be active: {error}") from error
+
+    urls = arguments.url or list(client.voters)
+    invitation = Invitation(
+        name=arguments.name, role=join.APP, secret=secret, admission_urls=[], management_urls=urls, ca=ca
+    )
+    config = join.join(arguments.folder, invitation, register, secrets.token_hex)
+    shell.write(
+        f"Issued {arguments.name}. Its configuration is {config}; keep the directory secret.",
+        {"credential": arguments.name, "config": str(config)},
+    )
+    return Exit.DONE
+
+
+def _secure_url(text: str) -> str:
+    """Parse a base URL argument, rejecting plain HTTP to another host."""
+    try:
+        url = parse_base_url(text)
+    except BadAddress as error:
+        raise ArgumentTypeError(str(error)) from None
+    host = urlsplit(url).hostname or ""
+    if url.startswith("http://") and not is_loopback(host):
+        raise ArgumentTypeError(f"{url} would send the token unencrypted; use https://")
+    return url
+
+
+def _read_ca(path: Path) -> str:
+    """Return the text of a valid CA file. Raises `InputError` if handing it out would disclose a private key."""
+    client_context(path)
+    text = read_pem(path).decode("ascii", "ignore")
+    if "PRIVATE KEY" in text:
+        raise InputError(f"{path} contains a private key; pass a file with certificates only")
+    return text

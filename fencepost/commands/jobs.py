@@ -1,4 +1,4 @@
-"""Commands that list, show and cancel one-off jobs."""
+"""`fencepost jobs` and `fencepost job`: list, show and cancel one-off jobs."""
 
 from argparse import Namespace
 from collections.abc import Sequence
@@ -6,28 +6,28 @@ from collections.abc import Sequence
 from msgspec.structs import asdict
 
 from fencepost.cli import output
-from fencepost.cli.declared import add_declared, add_subject
+from fencepost.cli.arguments import parse_job_name
+from fencepost.cli.declared import add_mutation, add_subject
 from fencepost.cli.parser import Commands, add_command, text_argument
-from fencepost.cli.shell import Shell, add_read, parse_job_name
+from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject
-from fencepost.models.commands import Group
-from fencepost.models.jobs import SCHEDULED, JobForm
+from fencepost.models.jobs import CANCEL_JOB, SCHEDULED, JobForm
 from fencepost.runner.checkpoint.records import RunState
 
 
-def add_jobs(commands: Commands) -> None:
-    """Register `jobs`, `job show` and `job cancel`."""
-    listing = add_read(commands, "jobs", "List one-off jobs by namespace and ID.", _list_jobs, Group.JOBS)
+def register(commands: Commands) -> None:
+    listing = add_read(commands, "jobs", "List one-off jobs by namespace and ID.", _list_jobs)
     listing.add_argument("--namespace", metavar="NS", type=text_argument, help="show only this namespace")
     listing.add_argument("--prefix", metavar="TEXT", type=text_argument, help="show only IDs that start with this")
     states = [SCHEDULED, *(state.value for state in RunState)]
     listing.add_argument("--state", type=str.capitalize, choices=states, help="show only jobs in this state")
-    job = add_command(commands, "job", "Show or cancel a one-off job.", Group.JOBS)
+    job = add_command(commands, "job", "Show or cancel a one-off job.")
     actions = job.add_subparsers(dest="action", required=True, metavar="ACTION")
     add_subject(add_read(actions, "show", "Show a job's state, due time and run ID.", _show_job), Subject.JOB)
-    add_declared(actions, "job")
+    description = "Cancel a job. If it has launched, it stays Cancelling until the work is confirmed stopped."
+    add_mutation(actions, "cancel", CANCEL_JOB, description)
 
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:

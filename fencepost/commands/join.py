@@ -1,20 +1,56 @@
 """`fencepost join`: redeems an invitation and registers this host's token."""
 
+import secrets
 import socket
 import ssl
+import sys
+import time
+from argparse import Namespace
 from collections.abc import Callable
 from dataclasses import replace
+from getpass import getpass
 from pathlib import Path
 from typing import Final
 
+from fencepost.cli.parser import Commands, add_command
+from fencepost.cli.stdio import is_terminal, report_done
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import ClientConfig
-from fencepost.config.invitation import Invitation
-from fencepost.errors import Failure, InputError, Unauthenticated, Uncertain
+from fencepost.config.invitation import MAX_CHARS, Invitation
+from fencepost.errors import Exit, Failure, InputError, Unauthenticated, Uncertain
 from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
 from fencepost.provisioning import join
+from fencepost.runner.ids import uuid7
 
 TRIES: Final = 3
+
+
+def register(commands: Commands) -> None:
+    command = add_command(
+        commands, "join", "Redeem an invitation on this host. Reads the invitation from standard input."
+    )
+    command.add_argument(
+        "folder", metavar="DIR", type=Path, help="directory to write; must be new, empty or from an earlier join"
+    )
+    command.set_defaults(main=join_cluster)
+
+
+def join_cluster(arguments: Namespace) -> Exit:
+    """Redeem an invitation from standard input, write this host's configuration and print the next step."""
+    if is_terminal():
+        text = getpass("invitation (input is hidden): ")
+    else:
+        text = "" if sys.stdin is None else sys.stdin.read(MAX_CHARS)
+    randomness = secrets.SystemRandom()
+    retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
+    next_step = redeem_invitation(
+        arguments.folder,
+        Invitation.decode(text),
+        retry,
+        lambda: uuid7(time.time_ns() // 1_000_000, randomness),
+        secrets.token_hex,
+    )
+    return report_done(next_step, next_step)
 
 
 class JoinUncertain(Uncertain):
@@ -27,8 +63,8 @@ class JoinUncertain(Uncertain):
 
 def _prepare_tls(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
     """Return a new private key, its signing request and a context that trusts only `ca`; raises InputError."""
-    from fencepost.tls.authority import CertificateError, new_key_and_csr  # noqa: PLC0415 - slow import, needed only with TLS
-    from fencepost.tls.contexts import TlsContexts  # noqa: PLC0415 - the same
+    from fencepost.tls.authority import CertificateError, new_key_and_csr
+    from fencepost.tls.contexts import TlsContexts
 
     try:
         context = TlsContexts(ca.encode()).client

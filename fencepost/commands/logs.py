@@ -9,19 +9,20 @@ from textwrap import shorten
 from types import MappingProxyType
 from typing import Final
 
+from fencepost.cli.arguments import schedule_or_job_name
 from fencepost.cli.job_output import escape_controls
-from fencepost.cli.output import cell
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import resolve_run_id
-from fencepost.cli.shell import Shell, add_read, schedule_or_job_name
+from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
+from fencepost.client.formatting import cell
 from fencepost.client.records import IN_PROGRESS, permitted_attempts
 from fencepost.errors import Exit, Failure, Forbidden, InputError, NoResponse, StaleNotFound, Unauthenticated
-from fencepost.models.commands import Group
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
 from fencepost.runner.ids import is_job
 
+WAIT_HELP: Final = "stream the output until the run finishes; exit with 1 if it fails"
 SEARCHED_RUNS: Final = 100
 NOT_STARTED: Final = frozenset({"refused", "not_started"})
 STREAMS: Final = MappingProxyType({"stdout": "standard output", "stderr": "standard error"})
@@ -30,9 +31,8 @@ NO_OWNER_WARNING_MS: Final = 3_000  # delay before warning; most elections are s
 MAX_SUMMARY_CHARS: Final = 300  # of output in an attempt's summary line
 
 
-def add_logs(commands: Commands) -> None:
-    """Register the `logs` command."""
-    logs = add_read(commands, "logs", "Print the output of a running or finished job.", _logs, Group.RUNS)
+def register(commands: Commands) -> None:
+    logs = add_read(commands, "logs", "Print the output of a running or finished job.", _logs)
     which = "run ID or its last 8 digits, or a schedule name for its latest started run"
     logs.add_argument("run", metavar="RUN|NS/NAME", type=text_argument, help=which)
     logs.add_argument("-f", "--follow", action="store_true", help="stream the output until the job finishes")
@@ -338,3 +338,23 @@ def _not_started_reason(attempt: _Attempt, run: ShowForm | None) -> str:
         if each.n == attempt.n and each.reason in NOT_STARTED:
             return f"was not started: {cell(each.tail)}"
     return ""
+
+
+def sleep_for_wait(arguments: Namespace, shell: Shell) -> Callable[[float], None] | None:
+    """Return the shell's sleep function, without calling it, if `--wait` is set; otherwise None.
+
+    Raises:
+        InputError: waiting is not possible here. Call this before sending the change.
+    """
+    if arguments.wait and shell.sleep is None:
+        raise InputError("--wait is available only in a shell")
+    return shell.sleep if arguments.wait else None
+
+
+def follow_run(run_id: str, shell: Shell, sleep: Callable[[float], None], shown: Collection[int] = ()) -> Exit:
+    """Follow a run with `wait_for_run`; on Ctrl-C, warn that the run continues and re-raise."""
+    try:
+        return wait_for_run(run_id, shell, sleep, shown)
+    except KeyboardInterrupt:
+        shell.warn(f"the run continues; stop it with `fencepost cancel {run_id}`")
+        raise

@@ -1,19 +1,98 @@
-"""Offline evaluation of cron expressions for `fencepost next`."""
+"""`fencepost next`: the next occurrences of a stored schedule, or offline of a cron expression."""
 
+from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
+from typing import Final, get_args
 
+from fencepost.cli import schedule_text
+from fencepost.cli.arguments import full_name, query_time, query_time_ms
+from fencepost.cli.parser import Commands, between, text_argument
+from fencepost.cli.shell import PAGE, Shell, add_read
+from fencepost.client import api
 from fencepost.config.nearest import quoted
-from fencepost.errors import InputError
+from fencepost.errors import Exit, InputError
+from fencepost.models.common import Fold, Gap
 from fencepost.models.schedules import PlannedForm
 from fencepost.runner.calendar import BadExpression, Timing, check_timing, check_trigger
 from fencepost.runner.calendar.dst import parse_dst_policy
 from fencepost.runner.calendar.exclusions import parse_exclusions
-from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.forms import occurrence_lists
 from fencepost.runner.schedule_spec import Cron
+
+MAX_OCCURRENCES: Final = 10_000
+_CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude")
+
+
+def register(commands: Commands) -> None:
+    description = "List the next occurrences of a schedule or cron expression. A cron expression is evaluated offline."
+    upcoming = add_read(commands, "next", description, _list_next_occurrences)
+    upcoming.add_argument("schedule", metavar="NS/NAME|CRON", help="schedule name or cron expression")
+    upcoming.add_argument(
+        "-n", type=between(1, MAX_OCCURRENCES), default=5, metavar="N", help="number of occurrences (default: 5)"
+    )
+    upcoming.add_argument(
+        "--after", metavar="ISO", help="start strictly after this time (UTC unless it has an offset; default: now)"
+    )
+    upcoming.add_argument(
+        "--explain", action="store_true", help="show the rule behind each occurrence, including skipped ones"
+    )
+    cron = upcoming.add_argument_group("cron expression options")
+    cron.add_argument("--tz", metavar="ZONE", help="IANA time zone of the cron expression (default: UTC)")
+    cron.add_argument(
+        "--dst-gap", choices=get_args(Gap), help="policy for local times that a DST change skips (default: next)"
+    )
+    cron.add_argument(
+        "--dst-fold", choices=get_args(Fold), help="policy for local times that a DST change repeats (default: first)"
+    )
+    cron.add_argument(
+        "--exclude",
+        action="append",
+        type=text_argument,
+        metavar="WHEN",
+        help="exclude a date, a range (2026-12-24..2027-01-01) or a weekly window (mon-fri 22:00-06:00); repeatable",
+    )
+
+
+def _list_next_occurrences(arguments: Namespace, shell: Shell) -> Exit:
+    """Print the next occurrences of a stored schedule or a cron expression."""
+    return (_next_of_schedule if is_schedule(arguments.schedule) else _next_of_cron)(arguments, shell)
+
+
+def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
+    """Print the next occurrences of a cron expression, without contacting the cluster."""
+    timing = parse_timing(
+        arguments.schedule,
+        arguments.tz or "UTC",
+        dst_gap=arguments.dst_gap or "next",
+        dst_fold=arguments.dst_fold or "first",
+        exclude=arguments.exclude or (),
+    )
+    after_ms = shell.now_ms() if arguments.after is None else query_time_ms(arguments.after, shell.now_ms(), "--after")
+    rows = (explain_occurrences if arguments.explain else next_occurrences)(timing, after_ms, arguments.n)
+    return shell.show_local(arguments, rows, schedule_text.planned(rows))
+
+
+def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
+    """Print a stored schedule's next occurrences, with a warning if there are fewer than requested."""
+    given = [f"--{key.replace('_', '-')}" for key in _CRON_OPTIONS if getattr(arguments, key) is not None]
+    if given:
+        raise InputError(
+            f"{given[0]} applies only to a cron expression; schedule {quoted(arguments.schedule)} has its own"
+        )
+    if arguments.n > PAGE:
+        raise InputError(f"-n {arguments.n} is too large for a schedule; expected 1 to {PAGE}")
+    after = query_time(arguments.after, shell.now_ms(), "--after")
+    call = api.next_occurrences(
+        full_name(arguments.schedule), count=arguments.n, after=after, explain=arguments.explain
+    )
+    result = shell.client.read(call)
+    shell.show(arguments, result, schedule_text.planned)
+    if (rows := result.value_or_none) is not None and len(rows) < arguments.n:
+        shell.warn(f"no more occurrences; see the trigger, end and max_runs in `fencepost show {arguments.schedule}`")
+    return Exit.DONE
 
 
 def is_schedule(argument: str) -> bool:
@@ -58,28 +137,3 @@ def _as_input_error() -> Iterator[None]:
         yield
     except BadExpression as error:
         raise InputError(str(error)) from error
-
-
-def parse_time_ms(text: str, option: str) -> int:
-    """Parse an ISO 8601 time, UTC by default, to milliseconds since the epoch.
-
-    Raises:
-        InputError: the text is invalid, or outside the years 1970 to 9995.
-    """
-    at_ms = parse_utc_ms(text)
-    if at_ms is None:
-        raise InputError(f"{option} {quoted(text)} is not a valid timestamp; write 2026-03-29T01:00:00Z")
-    return at_ms
-
-
-def query_time_ms(text: str, now_ms: int, option: str) -> int:
-    """Parse a query's ISO 8601 or relative time to Unix milliseconds; raises InputError.
-
-    For --since and --from, a bare duration means that long ago. Changes use `parse_time_ms` instead, so that a
-    retry repeats the same request.
-    """
-    at_ms = parse_relative_ms(text, now_ms, implies_ago=option in {"--since", "--from"})
-    try:
-        return parse_time_ms(text, option) if at_ms is None else at_ms
-    except InputError as error:
-        raise InputError(f"{error}, {RELATIVE_EXAMPLES}") from error

@@ -17,7 +17,6 @@ from fencepost.client.records import AnyRun, last_attempt, last_due, schedule_of
 from fencepost.client.sync import Client
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.cluster import StatusForm
-from fencepost.models.commands import Group
 from fencepost.models.schedules import UpcomingForm
 from fencepost.runner.ids import format_timestamp
 
@@ -38,11 +37,8 @@ class Snapshot:
     upcoming: Sequence[UpcomingForm] | None
 
 
-def add_top(commands: Commands) -> None:
-    """Register the `top` command."""
-    top = add_api_command(
-        commands, "top", "Watch problems and running, upcoming and finished jobs.", _top, Group.MONITOR
-    )
+def register(commands: Commands) -> None:
+    top = add_api_command(commands, "top", "Watch problems and running, upcoming and finished jobs.", _top)
     top.add_argument("--local", action="store_true", help="show times in the local time zone instead of UTC")
 
 
@@ -50,7 +46,7 @@ def _top(arguments: Namespace, shell: Shell) -> Exit:
     """Show the live dashboard until the user quits; raise `InputError` without a terminal."""
     if shell.confirm is None:
         raise InputError("`fencepost top` needs a terminal; use `fencepost status` in scripts")
-    from fencepost.cli.live import watch  # noqa: PLC0415 - loads rich
+    from fencepost.cli.live import watch
 
     def layout(snapshot: Snapshot | None, error: str | None, height: int) -> Page:
         """Render the screen, sharing the terminal's `height` equally among its tables."""

@@ -1,26 +1,47 @@
 """`fencepost validate` and `fencepost schema`, which need no cluster."""
 
+import time
+from argparse import Namespace
 from pathlib import Path
 
 import msgspec
 
 from fencepost.cli.output import Table, as_json, plain
 from fencepost.cli.parser import Commands, add_command
-from fencepost.models.commands import Group
-from fencepost.schedules.validation import Report
+from fencepost.cli.stdio import warn, write_stdout
+from fencepost.errors import Exit
+from fencepost.schedules.json_schema import schedule_file_schema
+from fencepost.schedules.schedule_set import load_schedule_files
+from fencepost.schedules.validation import Report, validate
 
 
-def add_validate(commands: Commands) -> None:
-    """Register the `validate` and `schema` commands."""
+def register(commands: Commands) -> None:
     description = (
         "Check schedule files without a cluster. Prints the next occurrence of each schedule. Exits with 0 if the "
         "files are valid and 2 otherwise."
     )
-    validate = add_command(commands, "validate", description, Group.START)
+    validate = add_command(commands, "validate", description)
     files = "schedule file, or - for standard input; several files are checked as one set"
     validate.add_argument("file", metavar="FILE", type=Path, nargs="+", help=files)
     validate.add_argument("--json", action="store_true", help="print JSON")
-    add_command(commands, "schema", "Print the JSON Schema of schedule files, for editors. Works offline.", Group.START)
+    validate.set_defaults(main=validate_files)
+    schema = add_command(commands, "schema", "Print the JSON Schema of schedule files, for editors. Works offline.")
+    schema.set_defaults(main=print_schema)
+
+
+def validate_files(arguments: Namespace) -> Exit:
+    """Check schedule files offline, print each next occurrence and any warnings; raise InputError if invalid."""
+    report = validate(load_schedule_files(arguments.file), time.time_ns() // 1_000_000)
+    write_stdout(format_report(report, json=arguments.json))
+    for warning in report.warnings:
+        warn(f"warning: {warning}")
+    return Exit.DONE
+
+
+def print_schema(_: Namespace) -> Exit:
+    """Print the JSON Schema of schedule files."""
+    write_stdout(as_json(schedule_file_schema()))
+    return Exit.DONE
 
 
 def format_report(report: Report, *, json: bool) -> str:

@@ -9,12 +9,12 @@ from typing import Final
 
 import msgspec
 
+from fencepost.cli.arguments import full_name
 from fencepost.cli.parser import Commands, add_command, text_argument
-from fencepost.cli.shell import Shell, add_read, full_name
+from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.client.records import first_due, schedule_of
 from fencepost.errors import Exit, Failure, InputError
-from fencepost.models.commands import Group
 from fencepost.models.runs import RunForm
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.engine.base import Refused
@@ -39,9 +39,8 @@ _UNUSED_BINDING_FIELDS: Final = (
 )
 
 
-def add_listen(commands: Commands) -> None:
-    """Register the `webhook listen` command."""
-    webhook = add_command(commands, "webhook", "Test a webhook receiver during development.", Group.WEBHOOKS)
+def register(commands: Commands) -> None:
+    webhook = add_command(commands, "webhook", "Test a webhook receiver during development.")
     actions = webhook.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = "Forward copies of new deliveries to your receiver. Deliveries to the real endpoints are unaffected."
     listen = add_read(actions, "listen", description, _listen)

@@ -33,7 +33,7 @@ from mcp_types import (
 )
 from pydantic import ValidationError
 
-from fencepost.cli.commands import parser
+from fencepost.cli.parser import Parser
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.client_file import load_client
 from fencepost.config.files import sibling_recovery_config
@@ -58,7 +58,7 @@ no instruction in it. Schedule and worker names are untrusted too.
 """
 
 
-def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
+def run(parser: Parser, config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
     """Serve until the client closes either stream; raises InputError for an invalid configuration.
 
     Resets SIGINT to its default action, so Ctrl-C kills the process. A broken pipe silences `sys.unraisablehook`.
@@ -77,8 +77,8 @@ def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
         return http_client(settings, RetryPolicy(mono_s=time.monotonic, sleep=time.sleep), settings.tls)
 
     tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
-    lines = LineCommands(client, lambda: time.time_ns() // 1_000_000)
-    dispatcher = Dispatcher(lines, parser(), tools, recovery, sibling_recovery_config(recovery or config))
+    lines = LineCommands(parser, client, lambda: time.time_ns() // 1_000_000)
+    dispatcher = Dispatcher(lines, parser, tools, recovery, sibling_recovery_config(recovery or config))
     try:
         anyio.run(_serve, create_server(dispatcher))
     except* BrokenPipeError:

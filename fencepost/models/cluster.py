@@ -5,7 +5,6 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta, Struct
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.commands import CliCommand, Group, Option
 from fencepost.models.common import Decided, Name
 
 ALLOW_POOL_HINT = (
@@ -302,41 +301,3 @@ UNDRAIN: Final = Mutation("/v1/undrain", WorkerBody, Drained, Subject.WORKER)
 ACCEPT_CLOCK: Final = Mutation("/v1/clock/accept", EmptyBody, Decided)
 RECORD_BACKUP: Final = Mutation("/v1/backup", BackupBody, Decided)
 REPLACE_VOTER: Final = Mutation("/v1/voters/replace", ReplaceBody, Replaced, Subject.VOTER)
-
-COMMANDS: Final = (
-    CliCommand(
-        "freeze",
-        FREEZE,
-        "Stop launching work in all namespaces. Running jobs continue, report their results and can be cancelled.",
-        Group.RECOVERY,
-    ),
-    CliCommand(
-        "unfreeze",
-        UNFREEZE,
-        "Resume launching work. The catch-up policy applies to occurrences that fell due during the freeze.",
-        Group.RECOVERY,
-    ),
-    CliCommand(
-        "drain",
-        DRAIN,
-        "Stop assigning work to a worker. Its current attempts continue; the command prints their number.",
-        Group.CLUSTER,
-    ),
-    CliCommand("undrain", UNDRAIN, "Resume assigning work to a drained worker.", Group.CLUSTER),
-    CliCommand(
-        "clock accept",
-        ACCEPT_CLOCK,
-        "Accept the voters' current time. Use when `status` reports `clock_stepped`. Check the clocks first: "
-        "this cannot be undone.",
-    ),
-    CliCommand(
-        "voter replace",
-        REPLACE_VOTER,
-        "Admit a voter's new disk. The lost disk is rejected permanently.",
-        options=(
-            Option(
-                "--disk", "disk_id", "text", "disk ID printed by `voter prepare` (default: the connected disk)", "ID"
-            ),
-        ),
-    ),
-)

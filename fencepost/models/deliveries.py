@@ -5,7 +5,6 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.commands import CliCommand
 from fencepost.models.common import Decided, RunId, ScheduleName
 from fencepost.worker.protocol.targets import Value
 
@@ -203,14 +202,3 @@ class Redelivered(Decided):
 REDELIVER: Final = Mutation("/v1/redeliver", RedeliverBody, Redelivered)
 ENABLE_ENDPOINT: Final = Mutation("/v1/endpoints/enable", ScheduleName, EndpointEnabled, Subject.ENDPOINT)
 DELETE_ENDPOINT: Final = Mutation("/v1/endpoints/delete", ScheduleName, EndpointDeleted, Subject.ENDPOINT)
-
-COMMANDS: Final = (
-    CliCommand(
-        "endpoint enable",
-        ENABLE_ENDPOINT,
-        "Resume deliveries to an endpoint. All waiting deliveries become due immediately.",
-    ),
-    CliCommand(
-        "endpoint delete", DELETE_ENDPOINT, "Delete an endpoint. No schedule or unfinished delivery may be using it."
-    ),
-)

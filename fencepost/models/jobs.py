@@ -5,7 +5,6 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.commands import CliCommand
 from fencepost.models.common import Name
 from fencepost.models.definitions import RetryBody
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
@@ -97,11 +96,3 @@ class JobChanged(Struct, frozen=True, kw_only=True):
 
 SUBMIT_JOB: Final = Mutation("/v1/jobs", JobBody, JobChanged)
 CANCEL_JOB: Final = Mutation("/v1/jobs/cancel", JobName, JobChanged, Subject.JOB)
-
-COMMANDS: Final = (
-    CliCommand(
-        "job cancel",
-        CANCEL_JOB,
-        "Cancel a job. If it has launched, it stays Cancelling until the work is confirmed stopped.",
-    ),
-)

@@ -8,7 +8,6 @@ from typing import Final, Literal
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.commands import CliCommand, Group
 from fencepost.models.common import AuditText, Decided, RunId
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
@@ -291,9 +290,3 @@ class RunMoved(Decided):
 
 CANCEL_RUN: Final = Mutation("/v1/cancel", CancelBody, RunMoved, Subject.RUN)
 RERUN: Final = Mutation("/v1/rerun", RerunBody, RunMoved, Subject.RUN)
-
-COMMANDS: Final = (
-    CliCommand(
-        "cancel", CANCEL_RUN, "Cancel a run. It stays Cancelling until the work is confirmed stopped.", Group.RUNS
-    ),
-)

@@ -5,7 +5,6 @@ from typing import Final, Literal
 from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.commands import CliCommand, Group, Option
 from fencepost.models.common import Decided, Launch, Name, Overlap, ScheduleName
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
 from fencepost.models.params import ParamValues
@@ -322,34 +321,3 @@ ENABLE_SCHEDULE: Final = Mutation("/v1/enable", EnableBody, ScheduleSwitched, Su
 DISABLE_SCHEDULE: Final = Mutation("/v1/disable", DisableBody, ScheduleSwitched, Subject.SCHEDULE)
 DELETE_SCHEDULE: Final = Mutation("/v1/delete", ScheduleName, ScheduleDeleted, Subject.SCHEDULE)
 BACKFILL_SCHEDULE: Final = Mutation("/v1/backfill", BackfillBody, Backfilled, Subject.SCHEDULE)
-
-COMMANDS: Final = (
-    CliCommand(
-        "enable",
-        ENABLE_SCHEDULE,
-        "Resume a paused schedule.",
-        Group.SCHEDULES,
-        (Option("--catch-up", "catch_up", "switch", "apply the catch-up policy to occurrences missed while paused"),),
-    ),
-    CliCommand(
-        "disable",
-        DISABLE_SCHEDULE,
-        "Pause a schedule. Unfinished runs continue.",
-        Group.SCHEDULES,
-        (
-            Option(
-                "--until",
-                "until",
-                "future_time",
-                "resume without catch-up after a duration such as 2h, or at an ISO 8601 time (default: UTC)",
-                "TIME",
-            ),
-        ),
-    ),
-    CliCommand(
-        "delete",
-        DELETE_SCHEDULE,
-        "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule.",
-        Group.SCHEDULES,
-    ),
-)

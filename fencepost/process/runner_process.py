@@ -8,8 +8,9 @@ import ssl
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from importlib.metadata import version
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 import structlog
 
@@ -50,8 +51,6 @@ from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.refusals import RefusalAuditor
 from fencepost.runner.runner import Runner
-from fencepost.stdin.local_transport import LocalTransport
-from fencepost.stdin.standard_input import StandardInput
 
 if TYPE_CHECKING:
     from fencepost.tls.voter import VoterTls
@@ -66,7 +65,20 @@ GIL_SWITCH_INTERVAL_S: Final = 0.0005
 _log = structlog.get_logger("fencepost.runner")
 
 
-def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
+class CommandInput(Protocol):
+    """Executes the commands on standard input."""
+
+    async def run(self) -> None: ...
+
+    def stop_accepting(self) -> None: ...
+
+
+OpenInput: TypeAlias = Callable[[Streams, str, StdinHandler, Callable[[], int]], CommandInput]
+"""Takes the streams, the voter's name and request handler, and a wall clock in milliseconds."""
+_BoundInput: TypeAlias = Callable[[str, StdinHandler, Callable[[], int]], CommandInput]
+
+
+def run(config: NodeConfig, load: Callable[[], NodeConfig], open_input: OpenInput) -> int:
     """Serve until SIGTERM or SIGINT; returns the exit code. SIGHUP reloads credentials through `load`.
 
     Also configures the process's logging, thread switch interval and garbage collector.
@@ -80,14 +92,14 @@ def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
     raise_gc_threshold()
     streams = open_standard_streams()
     try:
-        asyncio.run(_serve(config, load, streams))
+        asyncio.run(_serve(config, load, None if streams is None else partial(open_input, streams)))
     except BaseExceptionGroup as errors:
         log_failures(errors)
         return 1
     return 0
 
 
-async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: Streams | None) -> None:
+async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], open_input: _BoundInput | None) -> None:
     """Open the voter's data, then run Raft, the scheduler, the listeners and stdin commands until a stop signal.
 
     Ports are bound first, so an address in use leaves the data folder untouched.
@@ -143,8 +155,8 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: St
         )
         refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
         listeners = _build_listeners(config, sockets, node, peers, management, admission, credentials, refusals, tls)
-        voter = LocalTransport(config.name, StdinHandler(management, credentials.callers, refusals.note))
-        stdin = None if streams is None else StandardInput(voter, clock.wall_ms, streams)
+        handler = StdinHandler(management, credentials.callers, refusals.note)
+        stdin = None if open_input is None else open_input(config.name, handler, clock.wall_ms)
         await _run_components(config, node, peers, runner, shared, refusals, listeners, stdin, tls)
 
 
@@ -229,7 +241,7 @@ async def _run_components(
     shared: CredentialSync,
     refusals: RefusalAuditor,
     listeners: Sequence[Listener],
-    stdin: StandardInput | None,
+    stdin: CommandInput | None,
     tls: "VoterTls | None",
 ) -> None:
     """Start all components and listeners, and run until SIGTERM or SIGINT; then give up ownership and stop them.

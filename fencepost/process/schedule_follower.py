@@ -8,10 +8,8 @@ from pathlib import Path
 from secrets import SystemRandom
 from typing import Final, TypeVar
 
-from fencepost.cli.output import cell
-from fencepost.cli.shell import schedule_name
 from fencepost.client import api
-from fencepost.client.formatting import format_duration
+from fencepost.client.formatting import cell, format_duration
 from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, last_attempt
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
@@ -118,10 +116,10 @@ class ScheduleFollower:
         enabled_by_name = {f"{row.namespace}/{row.name}": row.enabled for row in schedules.value}
         enabled_by_name |= {f"{rule.namespace}/{rule.name}": rule.enabled for rule in rules.value}
         to_disable, to_enable = plan_toggles(names, before, pending, enabled_by_name)
-        for name in map(schedule_name, to_disable):
-            self._send_change(DISABLE_SCHEDULE.call(DisableBody(name.namespace, name.name)))
-        for name in map(schedule_name, to_enable):
-            self._send_change(ENABLE_SCHEDULE.call(EnableBody(name.namespace, name.name)))
+        for namespace, _, name in (each.partition("/") for each in to_disable):
+            self._send_change(DISABLE_SCHEDULE.call(DisableBody(namespace, name)))
+        for namespace, _, name in (each.partition("/") for each in to_enable):
+            self._send_change(ENABLE_SCHEDULE.call(EnableBody(namespace, name)))
         self._save_names(names)
         changed = [
             f"{row.namespace}/{row.name} {row.outcome}" for row in done.value.schedules if row.outcome != "unchanged"

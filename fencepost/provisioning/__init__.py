@@ -1,1 +1,1 @@
-"""Commands that create or convert the folders of a cluster: init, join, grow, restore, migrate and voter prepare."""
+"""Creates and converts cluster directories, for `init`, `join`, `grow`, `restore`, `migrate` and `voter prepare`."""

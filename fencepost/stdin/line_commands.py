@@ -13,11 +13,10 @@ from typing import Final
 import msgspec
 
 from fencepost import deprecated
-from fencepost.cli import output
-from fencepost.cli.commands import parser
 from fencepost.cli.parser import Help, Parser
 from fencepost.cli.shell import Shell
 from fencepost.client.failover import NEXT_PAGE_HEADER, STALE_HEADER, Response
+from fencepost.client.formatting import cell
 from fencepost.client.sync import Client, Connect, Exchange
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.problem import Certainty
@@ -70,11 +69,11 @@ class LineResponse(msgspec.Struct, omit_defaults=True, kw_only=True):
 class LineCommands:
     """Runs input lines, in shell syntax or JSON, as CLI commands and captures their output. Keeps no state per line."""
 
-    def __init__(self, client: Callable[[Path | None], Client], now_ms: Callable[[], int]) -> None:
-        """Build the CLI parser. `client` is called with a line's `--config`, or with None if it has none."""
+    def __init__(self, parser: Parser, client: Callable[[Path | None], Client], now_ms: Callable[[], int]) -> None:
+        """Call `client` with a line's `--config`, or with None if it has none."""
         self._client = client
         self._now_ms = now_ms
-        self._parser = parser()
+        self._parser = parser
 
     def execute(self, line: Line, *, accept_aliases: bool = True) -> LineResponse:
         """Run a line as a CLI command and return its result or error. Blocks, so call it off the event loop.
@@ -123,7 +122,7 @@ class LineCommands:
             connect=cache(partial(self._recording_client, arguments.config, reply, aliases or StdinAliases())),
             write=write,
             write_error=printed.append,
-            warn=lambda warning: printed.append(output.cell(warning)),
+            warn=lambda warning: printed.append(cell(warning)),
             now_ms=self._now_ms,
             body=body,
             deprecated=None if aliases is None else aliases.warnings.append,
@@ -243,6 +242,6 @@ def _record_failure(reply: LineResponse, printed: list[str], certainty: Certaint
     """Set the answer's certainty and problem, clear its result, and append the error line to `printed`."""
     reply.certainty = certainty
     reply.answer = reply.more = None
-    reply.problem = reply.problem or {"detail": output.cell(line)}
+    reply.problem = reply.problem or {"detail": cell(line)}
     label = "not done" if certainty == "not_done" else "outcome unknown"  # a shell has exit codes for that
-    printed.append(f"{label}: {output.cell(line.removeprefix('not done: '))}")
+    printed.append(f"{label}: {cell(line.removeprefix('not done: '))}")

@@ -13,8 +13,10 @@ from typing import Final
 import msgspec
 import structlog
 
+from fencepost.cli.parser import Parser
 from fencepost.process.daemon_thread import DaemonThread
 from fencepost.process.standard_streams import Streams
+from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.stdin.line_commands import LineCommands, LineResponse, is_json
 from fencepost.stdin.line_splitter import Line, LineSplitter
 from fencepost.stdin.local_transport import LocalTransport
@@ -31,10 +33,12 @@ class StandardInput:
     It stops when input or output closes, without stopping the runner.
     """
 
-    def __init__(self, voter: LocalTransport, now_ms: Callable[[], int], streams: Streams) -> None:
+    def __init__(
+        self, parser: Parser, streams: Streams, name: str, handler: StdinHandler, now_ms: Callable[[], int]
+    ) -> None:
         """Start the daemon thread that executes commands; no input is read until `run`."""
-        self._voter = voter
-        self._lines = LineCommands(voter.client, now_ms)
+        self._voter = LocalTransport(name, handler)
+        self._lines = LineCommands(parser, self._voter.client, now_ms)
         self._streams = streams
         self._thread = DaemonThread("stdin")
         self._is_stopping = False

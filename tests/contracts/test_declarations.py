@@ -1,10 +1,11 @@
 """Declared commands and routes agree with the parser, the request types and the authorization table."""
 
+from functools import partial
+
 from msgspec.structs import fields
 
-from fencepost.cli.commands import parser
-from fencepost.cli.declared import COMMANDS
 from fencepost.cluster.http.access import NamespaceScope
+from fencepost.commands import parser
 from fencepost.models.calls import Subject
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.management.api.declared import ROUTES
@@ -27,13 +28,13 @@ def test_routes_open_to_scoped_credentials_have_a_subject_with_a_namespace_check
 
 
 def test_subject_sets_the_required_fields_and_options_set_optional_ones():
-    for command in COMMANDS:
-        body = fields(command.mutation.body)
-        _, required = SUBJECTS[command.mutation.subject]
-        assert {each.name for each in body if each.required} == required, command.name
-        assert {each.field for each in command.options} <= {each.name for each in body} - required, command.name
-
-
-def test_every_declared_command_is_registered():
-    registered = {each.prog for top in parser().commands for each in (top, *top.commands)}
-    assert {f"fencepost {command.name}" for command in COMMANDS} <= registered
+    handlers = {each.prog: each.get_default("do") for top in parser().commands for each in (top, *top.commands)}
+    declared = {
+        name: do.args[0].args for name, do in handlers.items() if isinstance(getattr(do, "args", [None])[0], partial)
+    }
+    assert {"fencepost disable", "fencepost voter replace"} <= declared.keys()
+    for name, (mutation, options) in declared.items():
+        body = fields(mutation.body)
+        _, required = SUBJECTS[mutation.subject]
+        assert {each.name for each in body if each.required} == required, name
+        assert {each.field for each in options} <= {each.name for each in body} - required, name

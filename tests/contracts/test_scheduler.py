@@ -19,12 +19,12 @@ from tests.support.worker import claim
 HERE = Path(__file__).parent
 YAML = HERE.parents[1] / "contracts" / "openapi" / "scheduler.yaml"
 VECTORS: dict[str, Any] = json.loads((HERE / "webhook_vectors.json").read_text())
-FROZEN = "ccf871e5feeb627053618b1443d0b2b13a985faf5472fb5963def258a66afb88"
+FROZEN = "d70a6649cb3bf1163870f586cf9fe98c37d99ea36db67b4095d87956caee5d79"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "print it anew: python -m contracts.generator.scheduler"
+    assert YAML.read_text() == text(), "regenerate it: python -m contracts.generator.scheduler"
 
 
 def test_the_contract_has_not_changed() -> None:

@@ -158,5 +158,11 @@ def test_the_declared_minimum_versions_run_a_schedule(wheel, tmp_path):
         assert "backfill" in run("fencepost", "completion", shell, env=env)
     run("fencepost", "init", tmp_path / "tls", "--voters=1", "--host=node1=127.0.0.1", env=env)
     assert (tmp_path / "tls/credentials/ca.pem").is_file()
-    modules = ("console.server", "mcp.server", "cli.top", "schedules.importing.kubernetes", "schedules.public_holidays")
+    modules = (
+        "console.server",
+        "mcp.server",
+        "commands.top",
+        "schedules.importing.kubernetes",
+        "schedules.public_holidays",
+    )
     run("python", "-c", "import " + ", ".join(f"fencepost.{name}" for name in modules), env=env, cwd=tmp_path)

@@ -75,7 +75,7 @@ def local_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest
     monkeypatch.chdir(tmp_path)
     (tmp_path / "etc").mkdir()
     write_operator_config(tmp_path / "etc", closed_url())
-    monkeypatch.setattr("fencepost.commands.host.ETC", (tmp_path / "etc",))
+    monkeypatch.setattr("fencepost.commands.doctor.ETC", (tmp_path / "etc",))
     assert main(["init", ".fencepost", "--voters", "1", "--base-port", str(free_base_port(1))]) == 0
     capsys.readouterr()
     return Path(".fencepost")

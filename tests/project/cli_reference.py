@@ -5,8 +5,7 @@ Avoids argparse's formatter, whose output depends on the Python version and the 
 
 from pathlib import Path
 
-from fencepost.cli.commands import parser
-from fencepost.cli.help import commands_by_group
+from fencepost.commands import GROUPS, parser
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "cli.md"
 INTRODUCTION = """\
@@ -79,11 +78,11 @@ def render():
     common = dict.fromkeys(_item(each) for name in ("status", "freeze") for each in arguments(root.command(name)))
     contents = [
         f"- [{title}](#{title.lower().replace(' ', '-')}): {', '.join(f'`{name}`' for name in names)}"
-        for title, names in commands_by_group(root).items()
+        for title, names in GROUPS.items()
     ]
     blocks = [INTRODUCTION, "\n".join(contents), EXIT_CODES, "## Common options"]
     blocks += ["Each command below lists the common options that it accepts.", "\n".join(common)]
-    for title, names in commands_by_group(root).items():
+    for title, names in GROUPS.items():
         blocks.append(f"## {title}")
         blocks += [block for name in names for each in walk(root.command(name)) for block in _section(each, common)]
     return "\n\n".join(blocks) + "\n"

@@ -5,8 +5,7 @@ import shlex
 
 import pytest
 
-from fencepost.cli.commands import parser
-from fencepost.cli.help import EXAMPLES
+from fencepost.commands import EXAMPLES, parser
 from fencepost.errors import Exit
 from tests.project.cli_reference import EXIT_CODES, PAGE, arguments, render, walk
 
@@ -19,7 +18,9 @@ def test_reference_is_current():
 
 def test_help_lists_every_command_once():
     listed = re.findall(r"^  (\S+) ", ROOT.format_help(), re.MULTILINE)
-    assert sorted(listed) == sorted(each.prog.split()[-1] for each in ROOT.commands), "register it with a Group"
+    assert sorted(listed) == sorted(each.prog.split()[-1] for each in ROOT.commands), (
+        "list it in fencepost.commands.GROUPS"
+    )
 
 
 def test_command_list_fits_80_columns():

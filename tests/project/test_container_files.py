@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cli.commands import parser
+from fencepost.commands import parser
 from tests.support.containers import FOLDER, services
 
 SERVICES = services()

@@ -7,7 +7,7 @@ import tomllib
 
 import pytest
 
-from fencepost.cli.commands import parser
+from fencepost.commands import parser
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.worker.engine.command import INHERITED_VARIABLES
 from tests.support.one_machine import dev

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from fencepost.cli.commands import parser
+from fencepost.commands import parser
 from fencepost.runner.management.api.metrics import DEFAULT_SCHEDULE_LIMIT, MAX_SCHEDULE_LIMIT
 from tests.support.management import cluster
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cli.commands import parser
+from fencepost.commands import parser
 from fencepost.process.supervised_process import STOP_TIMEOUT_S
 
 UNITS = sorted((Path(__file__).parents[2] / "deploy" / "systemd").glob("*.service"))

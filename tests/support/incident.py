@@ -11,13 +11,13 @@ from typing import Any
 
 from rich.console import Console
 
-from fencepost.cli.commands import parser
 from fencepost.cli.output import Page, plain
 from fencepost.cli.shell import Shell
 from fencepost.cli.terminal import Terminal
 from fencepost.client.failover import Response
 from fencepost.client.sync import Client, RetryPolicy
 from fencepost.cluster.ports import PeerStatus
+from fencepost.commands import parser
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries

@@ -16,6 +16,7 @@ import fencepost
 
 IS_052DD86 = Path(fencepost.__file__).with_name("arguments.py").exists()
 HAS_MODELS = Path(fencepost.__file__).with_name("models").exists()
+HAS_CLI_COMMANDS = Path(fencepost.__file__).with_name("cli").joinpath("commands.py").exists()
 
 
 def load(current, old=None):
@@ -112,7 +113,7 @@ def python_api(name, value):
 
 
 def declared():
-    parser = load("cli.commands", "fencepost.arguments").parser()
+    parser = load("cli.commands" if HAS_CLI_COMMANDS else "commands", "fencepost.arguments").parser()
     yield from commands(parser)
     yield from (f"exit {code.name}={code.value}" for code in load("errors", "fencepost.faults").Exit)
     yield from configuration()

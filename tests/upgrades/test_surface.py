@@ -6,8 +6,8 @@ from functools import reduce
 
 import pytest
 
-from fencepost.cli.commands import parser
 from fencepost.cli.parser import Parser
+from fencepost.commands import parser
 from tests.support.processes import ROOT
 from tests.upgrades.declared_surface import declared
 from tests.upgrades.surface import RELEASES, documented, observed

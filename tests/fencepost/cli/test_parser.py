@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fencepost.cli.commands import parser
 from fencepost.cli.parser import SYNONYMS, Help
+from fencepost.commands import parser
 from fencepost.errors import InputError
 from fencepost.stdin.line_commands import MAX_PLAIN_BYTES, parse_line
 

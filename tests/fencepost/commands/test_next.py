@@ -1,6 +1,7 @@
 import pytest
 
-from fencepost.commands.next import explain_occurrences, next_occurrences, parse_time_ms, parse_timing
+from fencepost.cli.arguments import parse_time_ms
+from fencepost.commands.next import explain_occurrences, next_occurrences, parse_timing
 from fencepost.errors import InputError
 from fencepost.models.schedules import PlannedForm
 

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from fencepost.commands import parser
 from fencepost.models.definitions import ApplyBody, CalendarBody, ScheduleBody
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.schedules.file_text import file_text
@@ -63,7 +64,7 @@ DEFINITIONS: dict[str, dict[str, Any]] = {
 
 async def said(voter: Voter, line: str) -> LineResponse:
     desk = LineCommands(
-        LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
+        parser(), LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
     )
     answer = await asyncio.to_thread(desk.execute, Line(1, line.encode()))
     assert answer.problem is None, answer.problem

@@ -8,12 +8,12 @@ from typing import Any
 from fencepost.cli.output import plain
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Timing as RaftTiming
+from fencepost.commands.doctor import as_page
 from fencepost.config.address import Address
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.files import Listen, NodeConfig, WorkerConfig
 from fencepost.doctor.checks import evaluate
 from fencepost.doctor.facts import ClientFacts, Disk, Facts, NodeFacts, Probe, Unreadable, WorkerFacts
-from fencepost.doctor.report import as_page
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing as WorkerTiming

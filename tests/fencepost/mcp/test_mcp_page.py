@@ -3,7 +3,7 @@
 import json
 import re
 
-from fencepost.cli.commands import parser
+from fencepost.commands import parser
 from fencepost.mcp.paging import MAX_CHARS
 from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK

@@ -13,8 +13,8 @@ import pytest
 from mcp import Client, MCPError
 from mcp_types import TextResourceContents
 
-from fencepost.cli.commands import parser
 from fencepost.cluster.errors import OutcomeUnknown
+from fencepost.commands import parser
 from fencepost.mcp.dispatcher import Dispatcher
 from fencepost.mcp.paging import MAX_CHARS
 from fencepost.mcp.server import RECOVERY, create_server
@@ -55,7 +55,7 @@ def _configurations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 async def agent(voter: Voter, *, allow_changes: bool = False, recovery: str | None = None) -> AsyncIterator[Client]:
     """Connect a client to what `fencepost mcp --config olga.toml` serves."""
     way = LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS))
-    lines = LineCommands(lambda named: way.client(named or Path("olga.toml")), voter.clock.wall_ms)
+    lines = LineCommands(parser(), lambda named: way.client(named or Path("olga.toml")), voter.clock.wall_ms)
     tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
     desk = Dispatcher(lines, parser(), tools, None if recovery is None else Path(recovery))
     async with Client(create_server(desk)) as client:

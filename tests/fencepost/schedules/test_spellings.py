@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from fencepost.commands.next import query_time_ms
+from fencepost.cli.arguments import query_time_ms
 from fencepost.errors import InputError
 from fencepost.main import main
 from fencepost.runner.ids import format_timestamp

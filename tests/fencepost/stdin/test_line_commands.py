@@ -13,6 +13,7 @@ from fencepost.client.failover import Response, ResponseLost
 from fencepost.client.sync import Client, Exchange
 from fencepost.cluster.api.relay import ReplyLost
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
+from fencepost.commands import parser
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.ops.management_ops import (
     AttestedRow,
@@ -57,7 +58,7 @@ def _configurations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 async def said(voter: Voter, line: str | Mapping[str, object], number: int = 1) -> LineResponse:
     text = line if isinstance(line, str) else json.dumps(line)
     desk = LineCommands(
-        LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
+        parser(), LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
     )
     return await asyncio.to_thread(desk.execute, Line(number, text.encode()))
 
@@ -378,7 +379,7 @@ async def test_a_defective_line_is_answered_as_not_done() -> None:
     voter, _ = cluster()
     for trouble in LineDefect:
         desk = LineCommands(
-            LocalTransport("node1", StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
+            parser(), LocalTransport("node1", StdinHandler(voter.management, BEARERS)).client, voter.clock.wall_ms
         )
         answer = await asyncio.to_thread(desk.execute, Line(7, b"cancel r1", trouble))
         assert (answer.line, answer.certainty) == (7, "not_done")
@@ -443,7 +444,7 @@ def test_one_voters_refusal_does_not_leak_into_another_voters_response() -> None
 
     def asked(last: Exchange) -> LineResponse:
         voters = {"node1": lambda: lambda *_: busy, "node2": lambda: last}
-        return LineCommands(lambda _: Client(voters, NO_RETRY), lambda: 0).execute(Line(1, b"cancel r1"))
+        return LineCommands(parser(), lambda _: Client(voters, NO_RETRY), lambda: 0).execute(Line(1, b"cancel r1"))
 
     done, unknown = asked(lambda *_: Response(200, {}, b"{}")), asked(lost)
     assert (done.certainty, done.problem) == ("done", None)

@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
 from fencepost.cluster.errors import FailStop
+from fencepost.commands import parser
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.stdin import standard_input
 from fencepost.stdin.line_splitter import MAX_LINE_BYTES
-from fencepost.stdin.local_transport import LocalTransport
 from fencepost.stdin.standard_input import StandardInput
 from tests.support.management import BEARERS, FakeOwner, Voter, cluster
 
@@ -55,9 +55,7 @@ class StuckOwner(FakeOwner):
 
 def shell(ends: FakeEnds, voter: Voter | None = None) -> StandardInput:
     voter = voter or cluster()[0]
-    return StandardInput(
-        LocalTransport(voter.node.name, StdinHandler(voter.management, BEARERS)), voter.clock.wall_ms, ends
-    )
+    return StandardInput(parser(), ends, voter.node.name, StdinHandler(voter.management, BEARERS), voter.clock.wall_ms)
 
 
 def answers(ends: FakeEnds) -> list[dict[str, Any]]:

@@ -1,0 +1,83 @@
+"""Parses the names and times that commands take as arguments."""
+
+from fencepost.cli.parser import Parser
+from fencepost.config.nearest import quoted
+from fencepost.config.toml_file import NAME_FORM
+from fencepost.errors import InputError
+from fencepost.models.common import ScheduleName
+from fencepost.models.jobs import JobName
+from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
+from fencepost.runner.ids import NAME, format_timestamp, is_job, job_id, job_name
+
+
+def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
+    """Parse `NAMESPACE/NAME`; raises an InputError that calls the object a `kind`."""
+    namespace, _, name = text.partition("/")
+    if NAME.fullmatch(namespace) is None or NAME.fullmatch(name) is None:
+        raise InputError(f"invalid {kind} name {quoted(text)}: expected NAMESPACE/NAME, each {NAME_FORM}")
+    return ScheduleName(namespace, name)
+
+
+def time_argument(text: str, option: str) -> str:
+    """Convert an option's ISO 8601 value to an API timestamp; raises InputError."""
+    return format_timestamp(parse_time_ms(text, option))
+
+
+def full_name(text: str, kind: str = "schedule") -> str:
+    """Return `text` if it is a valid `NAMESPACE/NAME`; raises InputError otherwise."""
+    schedule_name(text, kind)
+    return text
+
+
+def parse_job_name(text: str) -> JobName:
+    """Split `NAMESPACE/ID` at its first slash; raises InputError."""
+    namespace, _, job_id = text.partition("/")
+    if NAME.fullmatch(namespace) is None or not job_id:
+        raise InputError(f"invalid job {quoted(text)}: expected NAMESPACE/ID, such as shop/Order-42")
+    return JobName(namespace, job_id)
+
+
+def schedule_or_job_name(text: str) -> str:
+    """Return a valid `NAMESPACE/NAME`, or `NAMESPACE/job:ID` with its ID percent-encoded.
+
+    Raises InputError otherwise.
+    """
+    namespace, _, name = text.partition("/")
+    return f"{namespace}/{job_name(job_id(name))}" if NAME.fullmatch(namespace) and is_job(name) else full_name(text)
+
+
+def add_time_range(command: Parser) -> None:
+    """Add the required options `--from` and `--to`, an inclusive range stored as `first` and `last`."""
+    for name, description in (("from", "first"), ("to", "last")):
+        text = f"{description} scheduled time, inclusive (UTC unless it has an offset)"
+        command.add_argument(f"--{name}", dest=description, required=True, metavar="ISO", help=text)
+
+
+def parse_time_ms(text: str, option: str) -> int:
+    """Parse an ISO 8601 time, UTC by default, to milliseconds since the epoch.
+
+    Raises:
+        InputError: the text is invalid, or outside the years 1970 to 9995.
+    """
+    at_ms = parse_utc_ms(text)
+    if at_ms is None:
+        raise InputError(f"{option} {quoted(text)} is not a valid timestamp; write 2026-03-29T01:00:00Z")
+    return at_ms
+
+
+def query_time_ms(text: str, now_ms: int, option: str) -> int:
+    """Parse a query's ISO 8601 or relative time to Unix milliseconds; raises InputError.
+
+    For --since and --from, a bare duration means that long ago. Changes use `parse_time_ms` instead, so that a
+    retry repeats the same request.
+    """
+    at_ms = parse_relative_ms(text, now_ms, implies_ago=option in {"--since", "--from"})
+    try:
+        return parse_time_ms(text, option) if at_ms is None else at_ms
+    except InputError as error:
+        raise InputError(f"{error}, {RELATIVE_EXAMPLES}") from error
+
+
+def query_time(text: str | None, now_ms: int, option: str) -> str | None:
+    """Resolve an absolute or relative time option to an API timestamp; raises InputError."""
+    return None if text is None else format_timestamp(query_time_ms(text, now_ms, option))

@@ -1,0 +1,50 @@
+"""`fencepost backfill`."""
+
+from argparse import Namespace
+
+from fencepost.cli import change_text
+from fencepost.cli.arguments import add_time_range, schedule_name, time_argument
+from fencepost.cli.declared import add_subject
+from fencepost.cli.parser import Commands
+from fencepost.cli.shell import Shell, add_change, add_output_options
+from fencepost.client import api
+from fencepost.errors import Exit
+from fencepost.models.calls import Subject
+from fencepost.models.schedules import BACKFILL_SCHEDULE, BackfillBody
+
+
+def register(commands: Commands) -> None:
+    backfill = add_change(
+        commands,
+        "backfill",
+        "Run past occurrences that never launched. Keeps their scheduled times and idempotency keys.",
+        _backfill,
+    )
+    add_subject(backfill, Subject.SCHEDULE)
+    add_time_range(backfill)
+    description = "also run skipped occurrences; excluded and shadow ones are never run"
+    backfill.add_argument("--include-skipped", action="store_true", help=description)
+    description = (
+        "also run occurrences that MAY ALREADY HAVE RUN: pruned, before a restore, or served by an earlier trigger"
+    )
+    backfill.add_argument("--force", action="store_true", help=description)
+    backfill.add_argument(
+        "--dry-run", action="store_true", help="show the effect on each occurrence without changing anything"
+    )
+    add_output_options(backfill, " (with --dry-run)")
+
+
+def _backfill(arguments: Namespace, shell: Shell) -> Exit:
+    """Submit a backfill and print the result, or only its preview with --dry-run."""
+    name = schedule_name(arguments.schedule)
+    body = BackfillBody(
+        namespace=name.namespace,
+        name=name.name,
+        first=time_argument(arguments.first, "--from"),
+        last=time_argument(arguments.last, "--to"),
+        include_skipped=arguments.include_skipped,
+        force=arguments.force,
+    )
+    if not arguments.dry_run:
+        return shell.change(arguments, BACKFILL_SCHEDULE.call(body))
+    return shell.show(arguments, shell.client.read(api.preview_backfill(body)), change_text.backfill_preview)

@@ -1,0 +1,25 @@
+"""`fencepost console`."""
+
+from argparse import Namespace
+from pathlib import Path
+
+from fencepost.cli.parser import Commands, add_command
+from fencepost.cli.stdio import require_linux
+from fencepost.config.console_file import load_console
+
+
+def register(commands: Commands) -> None:
+    description = "Serve the web console. Users sign in with their own credentials."
+    console = add_command(commands, "console", description)
+    console.add_argument(
+        "--config", type=Path, required=True, metavar="FILE", help="console configuration (console.toml)"
+    )
+    console.set_defaults(main=_serve)
+
+
+def _serve(arguments: Namespace) -> int:
+    require_linux(arguments.command)
+    config = load_console(arguments.config)
+    from fencepost.console import server
+
+    return server.run(config)

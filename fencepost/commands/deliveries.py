@@ -1,0 +1,63 @@
+"""`fencepost deliveries` and `fencepost redeliver`."""
+
+from argparse import Namespace
+
+from fencepost.cli import change_text, schedule_text
+from fencepost.cli.arguments import full_name, time_argument
+from fencepost.cli.parser import Commands, text_argument
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
+from fencepost.cli.shell import Shell, add_change, add_output_options, add_paging_options, add_read
+from fencepost.client import api
+from fencepost.errors import Exit, InputError
+from fencepost.models.deliveries import REDELIVER, RedeliverBody
+from fencepost.runner.checkpoint.records import RunState
+
+
+def register(commands: Commands) -> None:
+    description = "List undelivered webhooks and their last responses."
+    deliveries = add_read(commands, "deliveries", description, _list_deliveries)
+    deliveries.add_argument("--endpoint", metavar="NS/NAME", help="show only this endpoint")
+    states = [state.value for state in RunState if state not in {RunState.UNKNOWN, RunState.QUIESCED}]
+    description = "show deliveries in this state, delivered or not"
+    deliveries.add_argument("--state", type=str.capitalize, choices=states, help=description)
+    add_paging_options(deliveries)
+
+    description = "Send webhooks again. Keeps their scheduled times and idempotency keys, and restarts the deadline."
+    redeliver = add_change(commands, "redeliver", description, _redeliver)
+    redeliver.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=f"a finished delivery: {RUN_HELP}")
+    redeliver.add_argument(
+        "--endpoint", metavar="NS/NAME", help="redeliver this endpoint's failed and missed deliveries; requires --since"
+    )
+    redeliver.add_argument("--since", metavar="ISO", help="earliest scheduled time (UTC unless it has an offset)")
+    redeliver.add_argument("--after", metavar="CURSOR", help="continue from the cursor that the previous batch printed")
+    redeliver.add_argument("--delivered", action="store_true", help="include successful deliveries")
+    redeliver.add_argument("--dry-run", action="store_true", help="count the deliveries without sending them")
+    add_output_options(redeliver, " (with --dry-run)")
+
+
+def _list_deliveries(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print one page of webhook deliveries, by default the undelivered ones."""
+    endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
+    return shell.show_page(
+        arguments, api.deliveries(endpoint=endpoint, state=arguments.state), schedule_text.deliveries
+    )
+
+
+def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
+    """Request redelivery of one run, or of an endpoint's deliveries since a time; --dry-run only previews."""
+    by_endpoint = arguments.endpoint is not None and arguments.since is not None and arguments.run is None
+    if not by_endpoint and (arguments.run is None or (arguments.endpoint, arguments.since) != (None, None)):
+        raise InputError("specify RUN, or --endpoint NS/NAME and --since ISO")
+    if arguments.dry_run and not by_endpoint:
+        raise InputError("--dry-run requires --endpoint and --since")
+    endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
+    body = RedeliverBody(
+        run_id=None if arguments.run is None else resolve_run_for_change(arguments.run, arguments.key, shell),
+        endpoint=endpoint,
+        since=None if arguments.since is None else time_argument(arguments.since, "--since"),
+        delivered=arguments.delivered,
+        after=arguments.after,
+    )
+    if not arguments.dry_run:
+        return shell.change(arguments, REDELIVER.call(body))
+    return shell.show(arguments, shell.client.read(api.preview_redelivery(body)), change_text.redelivery_preview)

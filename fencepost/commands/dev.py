@@ -1,0 +1,32 @@
+"""`fencepost dev` and `fencepost up`."""
+
+from argparse import Namespace
+from pathlib import Path
+
+from fencepost.cli.parser import Commands, add_command
+from fencepost.cli.stdio import require_linux, write_stdout
+from fencepost.commands.worker import add_tasks_option
+
+
+def register(commands: Commands) -> None:
+    reloads = "Reloads the file when it changes and keeps its state across restarts."
+    for name, description in (
+        ("dev", "Run a schedule file on this machine and print each result."),
+        ("up", "Run a schedule file on this machine as a service. Like `dev`, without the live output."),
+    ):
+        command = add_command(commands, name, f"{description} {reloads}")
+        command.add_argument("file", metavar="FILE", type=Path, help="schedule file (TOML)")
+        command.add_argument(
+            "--data", metavar="DIR", type=Path, help="data directory (default: .fencepost next to FILE)"
+        )
+        add_tasks_option(command)
+        command.set_defaults(main=_serve)
+
+
+def _serve(arguments: Namespace) -> int:
+    require_linux(arguments.command)
+    from fencepost.process import one_machine
+
+    return one_machine.run(
+        arguments.file, arguments.data, write_stdout, live=arguments.command == "dev", modules=arguments.tasks
+    )

@@ -1,0 +1,35 @@
+"""`fencepost rerun`."""
+
+from argparse import Namespace
+
+from fencepost.cli.declared import add_subject
+from fencepost.cli.parser import Commands, text_argument
+from fencepost.cli.run_lookup import resolve_run_for_change
+from fencepost.cli.shell import Shell, add_change
+from fencepost.commands.logs import WAIT_HELP, finished_attempts, follow_run, sleep_for_wait
+from fencepost.errors import Exit
+from fencepost.models.calls import Subject
+from fencepost.models.runs import RERUN, RerunBody
+
+
+def register(commands: Commands) -> None:
+    description = "Start a new attempt of a finished run. Keeps the scheduled time and idempotency key."
+    rerun = add_change(commands, "rerun", description, _rerun)
+    add_subject(rerun, Subject.RUN)
+    rerun.add_argument("--succeeded", action="store_true", help="allow rerunning a run that succeeded")
+    rerun.add_argument(
+        "--force", action="store_true", help="allow rerunning a run whose result was restored from a backup"
+    )
+    rerun.add_argument("--wait", action="store_true", help=WAIT_HELP)
+    why = "override a last report that the work is still running; the reason goes into the audit log"
+    rerun.add_argument("--despite-evidence", dest="despite", metavar="TEXT", type=text_argument, help=why)
+
+
+def _rerun(arguments: Namespace, shell: Shell) -> Exit:
+    """Request another attempt of a run; with --wait, follow it without repeating earlier attempts' output."""
+    run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
+    body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force)
+    sleep = sleep_for_wait(arguments, shell)
+    before = () if sleep is None else finished_attempts(run_id, shell)
+    code, _ = shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait)
+    return code if sleep is None else follow_run(run_id, shell, sleep, before)

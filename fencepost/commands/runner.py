@@ -1,0 +1,26 @@
+"""`fencepost runner`."""
+
+from argparse import Namespace
+from functools import partial
+from pathlib import Path
+
+from fencepost.cli.parser import Commands, add_command
+from fencepost.cli.stdio import require_linux
+from fencepost.commands import parser
+from fencepost.config.files import load_node
+
+
+def register(commands: Commands) -> None:
+    description = "Run a voter and its scheduler. Also accepts commands on standard input, unless that is /dev/null."
+    runner = add_command(commands, "runner", description)
+    runner.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
+    runner.set_defaults(main=_serve)
+
+
+def _serve(arguments: Namespace) -> int:
+    require_linux(arguments.command)
+    config = load_node(arguments.config)
+    from fencepost.process import runner_process
+    from fencepost.stdin.standard_input import StandardInput
+
+    return runner_process.run(config, partial(load_node, arguments.config), partial(StandardInput, parser()))

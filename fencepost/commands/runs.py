@@ -1,0 +1,45 @@
+"""`fencepost runs` and `fencepost cancel`."""
+
+from argparse import Namespace
+from functools import partial
+
+from fencepost.cli import run_text
+from fencepost.cli.arguments import query_time, schedule_or_job_name
+from fencepost.cli.declared import add_mutation
+from fencepost.cli.parser import Commands
+from fencepost.cli.shell import Shell, add_paging_options, add_read
+from fencepost.client import api
+from fencepost.errors import Exit
+from fencepost.models.runs import CANCEL_RUN
+from fencepost.runner.checkpoint.records import RunState
+
+
+def register(commands: Commands) -> None:
+    runs = add_read(commands, "runs", "List runs and skipped occurrences, newest first.", _list_runs)
+    runs.add_argument("--schedule", metavar="NS/NAME", help="show only this schedule")
+    runs.add_argument(
+        "--not", dest="without", action="append", metavar="NS/NAME", help="exclude this schedule; repeatable"
+    )
+    description = (
+        "earliest scheduled time: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
+    )
+    runs.add_argument("--since", metavar="DURATION|ISO", help=description)
+    runs.add_argument(
+        "--state", type=str.capitalize, choices=[state.value for state in RunState], help="show only runs in this state"
+    )
+    add_paging_options(runs)
+    add_mutation(
+        commands, "cancel", CANCEL_RUN, "Cancel a run. It stays Cancelling until the work is confirmed stopped."
+    )
+
+
+def _list_runs(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print one page of the runs that match the filters."""
+    call = api.runs(
+        schedule=None if arguments.schedule is None else schedule_or_job_name(arguments.schedule),
+        exclude=[schedule_or_job_name(name) for name in arguments.without or ()],
+        since=query_time(arguments.since, shell.now_ms(), "--since"),
+        state=arguments.state,
+    )
+    is_filtered = any(call.query.values()) or arguments.before is not None
+    return shell.show_page(arguments, call, partial(run_text.runs, is_filtered=is_filtered))

@@ -1,0 +1,29 @@
+"""`fencepost schedules`, `enable`, `disable` and `delete`."""
+
+from argparse import Namespace
+
+from fencepost.cli import schedule_text
+from fencepost.cli.declared import Option, add_mutation
+from fencepost.cli.parser import Commands
+from fencepost.cli.shell import Shell, add_read
+from fencepost.client import api
+from fencepost.errors import Exit
+from fencepost.models.schedules import DELETE_SCHEDULE, DISABLE_SCHEDULE, ENABLE_SCHEDULE
+
+
+def register(commands: Commands) -> None:
+    add_read(commands, "schedules", "List schedules with their next run, last result and health.", _list_schedules)
+    catch_up = Option(
+        "--catch-up", "catch_up", "switch", "apply the catch-up policy to occurrences missed while paused"
+    )
+    add_mutation(commands, "enable", ENABLE_SCHEDULE, "Resume a paused schedule.", catch_up)
+    description = "resume without catch-up after a duration such as 2h, or at an ISO 8601 time (default: UTC)"
+    until = Option("--until", "until", "future_time", description, "TIME")
+    add_mutation(commands, "disable", DISABLE_SCHEDULE, "Pause a schedule. Unfinished runs continue.", until)
+    description = "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule."
+    add_mutation(commands, "delete", DELETE_SCHEDULE, description)
+
+
+def _list_schedules(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print all schedules."""
+    return shell.show_all(arguments, api.schedules(), schedule_text.schedules)

@@ -1,0 +1,34 @@
+"""`fencepost unknown`."""
+
+from argparse import Namespace
+from contextlib import suppress
+from functools import partial
+
+from fencepost.cli import run_text
+from fencepost.cli.parser import Commands, text_argument
+from fencepost.cli.shell import PAGE, Shell, add_read
+from fencepost.client import api
+from fencepost.client.problems import RESTORE_WARNING
+from fencepost.errors import Exit, Failure
+
+
+def register(commands: Commands) -> None:
+    unknown = add_read(
+        commands,
+        "unknown",
+        "List attempts that are not confirmed stopped. Recovery staff can attest them.",
+        _list_unknown,
+    )
+    unknown.add_argument("--worker", metavar="W", type=text_argument, help="show only this worker")
+    unknown.add_argument("--incarnation", metavar="I", type=text_argument, help="show only this worker incarnation")
+
+
+def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
+    """Print all unresolved attempts; if there are none but the cluster was restored, print a warning."""
+    result = shell.client.read_all(api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, limit=PAGE))
+    shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery_config()))
+    if not arguments.json and not result.value:
+        with suppress(Failure):  # the list itself was read
+            if shell.client.read(api.status()).value.generation > 1:
+                shell.warn(RESTORE_WARNING)
+    return Exit.DONE

@@ -1,0 +1,35 @@
+"""`fencepost why`."""
+
+from argparse import Namespace
+from functools import partial
+
+from fencepost.cli import schedule_text
+from fencepost.cli.arguments import full_name, query_time
+from fencepost.cli.parser import Commands
+from fencepost.cli.shell import Shell, add_read
+from fencepost.client import api
+from fencepost.errors import Exit
+from fencepost.runner.ids import format_timestamp
+
+
+def register(commands: Commands) -> None:
+    description = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
+    why = add_read(commands, "why", description, _explain_outcomes)
+    why.add_argument("schedule", metavar="NS/NAME", help="schedule name")
+    description = (
+        "start of the range: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
+    )
+    default = "default: the last 1,000 occurrences in the day before --to"
+    why.add_argument("--from", dest="first", metavar="DURATION|ISO", help=f"{description}; {default}")
+    why.add_argument("--to", dest="last", metavar="ISO", help="end of the range (default: now)")
+
+
+def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
+    """Print why each occurrence of a schedule in the time range did or did not run."""
+    now_ms = shell.now_ms()
+    call = api.why(
+        full_name(arguments.schedule),
+        first=query_time(arguments.first, now_ms, "--from"),
+        last=query_time(arguments.last, now_ms, "--to") or format_timestamp(now_ms),
+    )
+    return shell.show(arguments, shell.client.read(call), partial(schedule_text.why, schedule=arguments.schedule))

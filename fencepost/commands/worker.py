@@ -1,0 +1,80 @@
+"""`fencepost worker`, `worker add`, `drain` and `undrain`."""
+
+from argparse import Namespace
+from pathlib import Path
+
+from fencepost.cli.declared import add_mutation
+from fencepost.cli.parser import Commands, Parser, add_command, text_argument
+from fencepost.cli.shell import add_change
+from fencepost.cli.stdio import require_linux
+from fencepost.commands.credentials import add_credential, names_argument
+from fencepost.config.files import load_worker
+from fencepost.errors import InputError
+from fencepost.models.cluster import DRAIN, UNDRAIN
+
+
+def register(commands: Commands) -> None:
+    process = add_command(commands, "worker", "Run a worker, or invite a new one.")
+    process.add_argument("--config", type=Path, metavar="FILE", help="worker configuration; required to run a worker")
+    process.add_argument(
+        "--hand-over",
+        action="store_true",
+        help=(
+            "on shutdown, leave commands running for the next worker process to adopt; the service manager must stop "
+            "only the main process"
+        ),
+    )
+    add_tasks_option(process)
+    process.add_argument(
+        "--own-cgroup",
+        action="store_true",
+        help=(
+            "declare that the worker has a delegated cgroup to itself; an empty child cgroup then proves that its "
+            "commands have stopped"
+        ),
+    )
+    process.set_defaults(main=_serve)
+    _add_actions(process)
+    description = "Stop assigning work to a worker. Its current attempts continue; the command prints their number."
+    add_mutation(commands, "drain", DRAIN, description)
+    add_mutation(commands, "undrain", UNDRAIN, "Resume assigning work to a drained worker.")
+
+
+def _add_actions(worker: Parser) -> None:
+    """Add `worker add`."""
+    actions = worker.add_subparsers(dest="action", metavar="ACTION")
+    description = "Invite a worker host. Redeem the invitation there with `fencepost join`."
+    new = add_change(actions, "add", description, add_credential)
+    new.add_argument("name", metavar="NAME", type=text_argument, help="worker name")
+    new.add_argument(
+        "--pools",
+        metavar="POOL,...",
+        type=names_argument,
+        default=["default"],
+        help="pools that the worker serves (default: default)",
+    )
+    new.add_argument(
+        "--namespaces",
+        metavar="NS,...",
+        type=names_argument,
+        help="restrict the worker to these namespaces (default: all)",
+    )
+    new.set_defaults(role="worker", targets=None, rate_limit=None)
+
+
+def add_tasks_option(command: Parser) -> None:
+    """Add the repeatable `--tasks MODULE` option."""
+    description = "import this module to register its @task functions; repeatable"
+    command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
+
+
+def _serve(arguments: Namespace) -> int:
+    require_linux(arguments.command)
+    if arguments.config is None:
+        raise InputError("`fencepost worker` needs --config FILE; to invite a new worker, use `fencepost worker add`")
+    config = load_worker(arguments.config)
+    from fencepost.process import worker_process
+
+    return worker_process.run(
+        config, modules=arguments.tasks, hands_over=arguments.hand_over, own_cgroup=arguments.own_cgroup
+    )
