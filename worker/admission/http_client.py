@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from fencepost.tls.faults import describe_tls_error
 from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable, UrlOrder
 from fencepost.worker.admission.poll_replies import read_poll_reply
+from fencepost.worker.engine.address_filter import unfiltered_resolver
 from fencepost.worker.protocol import (
     COPY_HEADER,
     MAX_BODY_BYTES,
@@ -77,7 +78,7 @@ class HttpAdmission:
                 "Content-Type": "application/json",
                 **({COPY_HEADER: self._instance_id} if self._instance_id else {}),
             },
-            connector=aiohttp.TCPConnector(ssl=self._tls or True),
+            connector=aiohttp.TCPConnector(ssl=self._tls or True, resolver=unfiltered_resolver()),
             cookie_jar=aiohttp.DummyCookieJar(),
         )
         return self

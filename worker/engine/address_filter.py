@@ -40,7 +40,12 @@ def filtering_connector(allowed: Sequence[Network]) -> TCPConnector:
 
 def proxy_connector() -> TCPConnector:
     """Return a connector for the configured proxy, which may have any address. The caller checks destinations."""
-    return TCPConnector(limit=0, resolver=_Resolver((ip_network("0.0.0.0/0"), ip_network("::/0"))), force_close=True)
+    return TCPConnector(limit=0, resolver=unfiltered_resolver(), force_close=True)
+
+
+def unfiltered_resolver() -> AbstractResolver:
+    """Return a resolver that allows any address and does not use the default executor, which an application can fill."""
+    return _Resolver((ip_network("0.0.0.0/0"), ip_network("::/0")))
 
 
 async def resolve_allowed(host: str, allowed: Sequence[Network]) -> list[ResolveResult]:

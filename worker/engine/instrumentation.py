@@ -1,7 +1,8 @@
-"""Wraps the calls through which a task hands off work, and reports that work to the attempt's `Tracker`.
+"""Reports the work that a task hands off to the attempt's `Tracker`.
 
-Python has no hook for this: cancelling an `await` abandons the thread or process behind it without a trace. Outside a
-task, each wrapper only reads a context variable and calls the original.
+Cancelling an `await` abandons the thread or process behind it without a trace, so the calls that start work are wrapped.
+Other libraries wrap, replace and inspect the same things. To coexist with them in any order, a wrapper only forwards
+the call outside a task, and `Thread.run` and the loop's task factory and default executor are never replaced.
 """
 # ruff: noqa: ANN401 - the wrappers forward arbitrary arguments
 
@@ -10,8 +11,9 @@ import inspect
 import subprocess
 import sys
 import threading
+from asyncio.base_subprocess import BaseSubprocessTransport
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache, partial, wraps
 from importlib import import_module
@@ -27,10 +29,15 @@ from fencepost.worker.task import CURRENT_TRACKER
 
 Original = Callable[..., Any]
 
-_MARK: Final = "_started_by_fencepost_task"  # `multiprocessing.Pool` forks replacement workers from such a thread
+_MARK: Final = "_fencepost_tracker"
+"""Set on every thread that a task starts: the tracker if the thread is tracked, otherwise None."""
 _INSTALLED: Final = ("/site-packages/", "/dist-packages/")
-_FORWARDERS: Final = ("asyncio.", "sentry_sdk.", "opentelemetry.", "ddtrace.", __name__)
-"""Modules that start work on their caller's behalf. Tracing libraries wrap the same calls as this module."""
+_FORWARDERS: Final = (
+    *("asyncio.", "wrapt.", __name__),
+    *("sentry_sdk.integrations.", "sentry_sdk.utils", "opentelemetry.instrumentation.", "ddtrace.contrib."),
+)
+"""Modules that start work on their caller's behalf. The rest of a tracing library starts its own permanent threads."""
+_MAX_THREADS: Final = 1_000
 _WAITING_CALLS: Final = frozenset({("subprocess", "run"), ("subprocess", "call")})
 """These wait for their process, so it is never a library's long-lived helper. A timeout orphans its children."""
 
@@ -45,6 +52,7 @@ def install() -> None:
 
     Children that a task forks also get the default SIGTERM and SIGINT handling.
     """
+    # `multiprocessing.Pool` forks replacement workers from an untracked thread.
     forks.reset_signals_in_children(
         lambda: CURRENT_TRACKER.get() is not None or hasattr(threading.current_thread(), _MARK)
     )
@@ -53,14 +61,9 @@ def install() -> None:
     _patch_with_tracking(threading.Thread, "start", _start_thread)
     _patch_with_tracking(subprocess.Popen, "__init__", _start_process)
     _patch_with_tracking(BaseProcess, "start", _start_process)
-    _patch_with_tracking(subprocess.Popen, "send_signal", _signal_process)
-    _patch_with_tracking(BaseProcess, "terminate", _signal_process)
-    _patch_with_tracking(BaseProcess, "kill", _signal_process)
     _patch_with_tracking(ApplyResult, "__init__", _submit_to_pool)
     _patch_with_tracking(IMapIterator, "__init__", _submit_to_pool)
     _patch_with_tracking(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
-    for name in ("send_signal", "terminate", "kill"):  # nor does asyncio for these, from Python 3.13
-        _patch_with_tracking(asyncio.subprocess.Process, name, _signal_process)
     with suppress(ImportError):  # imported now, because a task may import anyio only when it runs
         backend = import_module("anyio._backends._asyncio")
         owner = getattr(backend, "AsyncIOBackend", backend)  # anyio 3 has module-level functions
@@ -68,10 +71,28 @@ def install() -> None:
 
 
 def install_task_factory(loop: asyncio.AbstractEventLoop) -> None:
-    """Track child asyncio tasks on a loop. The application's own task factory still creates them."""
-    previous = loop.get_task_factory()
-    if getattr(previous, "func", None) is not _create_task:
-        loop.set_task_factory(partial(_create_task, previous))
+    """Track child asyncio tasks on a loop, and give tasks their own default executor. Idempotent.
+
+    anyio recognizes an eager task factory by its code object, so the factory must stay the application's own.
+    """
+    if not hasattr(loop, _MARK):
+        setattr(loop, _MARK, None)
+        pool = ThreadPoolExecutor(_MAX_THREADS, "fencepost-task")
+        vars(loop).update(
+            create_task=partial(_create_task, _method_of(loop, "create_task")),
+            run_in_executor=partial(_run_in_executor, _method_of(loop, "run_in_executor"), pool),
+        )
+
+
+def _method_of(loop: asyncio.AbstractEventLoop, name: str) -> Original:
+    """Return a loop's method before it is overridden. Later patches of the loop's class still take effect."""
+    return vars(loop).get(name) or (lambda *args, **kwargs: getattr(type(loop), name)(loop, *args, **kwargs))
+
+
+def _current_tracker() -> Tracker | None:
+    """Return the tracker of the current context or, as a thread starts with an empty context, of the thread."""
+    tracker: Tracker | None = CURRENT_TRACKER.get(getattr(threading.current_thread(), _MARK, None))
+    return tracker
 
 
 def _patch_with_tracking(owner: object, name: str, tracked: Original) -> None:
@@ -81,7 +102,7 @@ def _patch_with_tracking(owner: object, name: str, tracked: Original) -> None:
     @wraps(original)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         """Call `tracked` if the current context has an open tracker, otherwise the original function."""
-        tracker = CURRENT_TRACKER.get()
+        tracker = _current_tracker()
         if tracker is None or tracker.is_closed:
             return original(*args, **kwargs)
         return tracked(tracker, original, *args, **kwargs)
@@ -170,59 +191,80 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
         future.cancel()  # a job that has not started by now never will
 
 
-def _start_thread(tracker: Tracker, start: Original, thread: Any) -> None:
-    """Start a thread; if application code started it, track it and the work that it starts.
-
-    The thread is always marked, so that processes forked from it reset their signal handlers.
-    """
-    setattr(thread, _MARK, True)
-    if not _called_by_application(tracker):
-        start(thread)
-        return
-    run = thread.run
-
-    def run_tracked() -> None:
-        """Remove this override from the thread, then call its original `run` under the tracker."""
-        vars(thread).pop("run", None)  # break the reference cycle
-        _run_with_tracker(tracker, run)
-
-    thread.run = run_tracked
-    start(thread)
-    tracker.add_thread(thread)
+def _start_thread(tracker: Tracker, start: Original, thread: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Start a thread; if application code started it, track it and the work that it starts."""
+    is_tracked = _called_by_application(tracker)
+    vars(thread).setdefault(_MARK, tracker if is_tracked else None)
+    result = start(thread, *args, **kwargs)
+    if is_tracked:
+        tracker.add_thread(thread)
+    return result
 
 
 def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
     """Start a process, and track it if application code started it or one of `_WAITING_CALLS` did."""
     start(process, *args, **kwargs)
     if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
+        _observe_signals()
         tracker.add_process(process.pid, background=True)
 
 
-def _signal_process(tracker: Tracker, send: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
-    """Track a process's descendants, which the signal could orphan, then send the signal with `send`."""
-    tracker.add_descendants(process.pid)
-    send(process, *args, **kwargs)
-
-
-def _start_asyncio_process(tracker: Tracker, init: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
+def _start_asyncio_process(
+    tracker: Tracker, init: Original, process: Any, transport: Any, /, *args: Any, **kwargs: Any
+) -> None:
     """Initialize an asyncio subprocess and track it, unless it belongs to anyio's process pool."""
-    init(process, *args, **kwargs)
+    init(process, transport, *args, **kwargs)
     # anyio keeps its pool workers for reuse, and itself kills and awaits one whose job is cancelled.
     if all(module != "anyio.to_process" for module, _ in _callers()):
+        _observe_signals()
+        if not isinstance(transport, BaseSubprocessTransport):
+            _wrap_native_signals()
         tracker.add_process(process.pid, background=False)
 
 
-def _create_task(previous: Original | None, loop: asyncio.AbstractEventLoop, coro: Any, **options: Any) -> Any:
+@cache
+def _observe_signals() -> None:
+    """Track the descendants of a process just before a task signals it, which could orphan them.
+
+    An audit hook cannot be removed and runs for every audited call, so it is added only once a task starts a process.
+    """
+
+    def audit(event: str, args: tuple[Any, ...]) -> None:
+        if event in {"os.kill", "os.killpg"} and args[1] != 0 and (tracker := _current_tracker()) is not None:
+            tracker.add_descendants(args[0])
+
+    sys.addaudithook(audit)
+
+
+@cache
+def _wrap_native_signals() -> None:
+    """Do what `_observe_signals` does for uvloop, which signals its subprocesses from C without an audit event."""
+
+    def signal_process(tracker: Tracker, send: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
+        tracker.add_descendants(process.pid)
+        send(process, *args, **kwargs)
+
+    for name in ("send_signal", "terminate", "kill"):
+        _patch_with_tracking(asyncio.subprocess.Process, name, signal_process)
+
+
+def _run_in_executor(run: Original, pool: Executor, /, executor: Executor | None, func: Original, *args: Any) -> Any:
+    """Use `pool` as a task's default executor, so that tasks and the application never queue behind each other."""
+    return run(pool if executor is None and _current_tracker() is not None else executor, func, *args)
+
+
+def _create_task(create: Original, /, coro: Any, **options: Any) -> Any:
     """Create an asyncio task and register it with the current attempt, if there is one.
 
     Within an attempt, SystemExit and KeyboardInterrupt in the task become ChildTaskExit.
     """
-    tracker = CURRENT_TRACKER.get()
+    tracker = _current_tracker()
     if tracker is None or not asyncio.iscoroutine(coro):
-        return asyncio.Task(coro, loop=loop, **options) if previous is None else previous(loop, coro, **options)
+        return create(coro, **options)
     guarded: Any = _await_converting_exit(coro)
+    guarded.__name__ = getattr(coro, "__name__", "coroutine")
     guarded.__qualname__ = name = getattr(coro, "__qualname__", "coroutine")
-    task = asyncio.Task(guarded, loop=loop, **options) if previous is None else previous(loop, guarded, **options)
+    task = create(guarded, **options)
     task.add_done_callback(lambda _: coro.close())  # never awaited if the task is cancelled before its first step
     tracker.add_task(task, name, tracked=_called_by_application(tracker))
     return task

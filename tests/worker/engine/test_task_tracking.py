@@ -1,5 +1,4 @@
 """An in-process attempt has no outcome while work that it handed off is still running."""
-# ruff: noqa: ASYNC220
 
 import asyncio
 import multiprocessing
@@ -8,40 +7,30 @@ import signal
 import socket
 import subprocess
 import threading
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from importlib import import_module
-from multiprocessing.pool import ThreadPool
 
 import anyio.to_process
 import pytest
 from anyio.to_thread import run_sync
-from starlette.concurrency import run_in_threadpool
 from structlog.testing import capture_logs
 
 from fencepost import detached
 from fencepost.worker.engine import loop_watchdog, tasks
+from tests.support import handoffs
+from tests.support.handoffs import (
+    Job,
+    asyncio_subprocess,
+    cancel_during,
+    nested_executor,
+    outcome_after_release,
+    wait_for_start,
+)
 from tests.support.tasks import outcome_of, start, until
 
-
-class Job:
-    """Work that runs until released, as a function, a coroutine or a shell script."""
-
-    def __init__(self, folder):
-        self.started, self.release, self.finished = (folder / name for name in ("started", "release", "finished"))
-        self.script = f": >{self.started}; until [ -e {self.release} ]; do sleep 0.01; done; : >{self.finished}"
-        self.pool = ThreadPoolExecutor(2)
-        self.cleanups = [self.release.touch, self.pool.shutdown]
-
-    def block(self):
-        self.started.touch()
-        while not self.release.exists():
-            threading.Event().wait(0.002)
-        self.finished.touch()
-
-    async def wait(self):
-        self.started.touch()
-        await until(self.release.exists)
-        self.finished.touch()
+HANDOFFS = [
+    pytest.param(handoff, id=name, marks=[pytest.mark.slow] if name in handoffs.SLOW_HANDOFFS else [])
+    for name, handoff in handoffs.HANDOFFS.items()
+]
 
 
 @pytest.fixture
@@ -50,106 +39,6 @@ def job(tmp_path):
     yield made
     for cleanup in made.cleanups:
         cleanup()
-
-
-async def nested_executor(job):
-    await asyncio.wrap_future(job.pool.submit(job.pool.submit, job.block))
-
-
-async def process_pool(job):
-    pool = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
-    job.cleanups.append(pool.shutdown)
-    await asyncio.get_running_loop().run_in_executor(pool, subprocess.call, ["sh", "-c", job.script])
-
-
-async def asyncio_subprocess(job):
-    job.process = await asyncio.create_subprocess_shell(job.script)
-
-
-async def killed_shell(job):
-    job.process = await asyncio.create_subprocess_shell(f"({job.script}); true")
-    try:
-        await job.process.wait()
-    finally:
-        job.process.kill()
-
-
-async def popen(job):
-    job.cleanups.append(subprocess.Popen(["sh", "-c", job.script]).wait)
-
-
-async def thread(job):
-    threading.Thread(target=job.block).start()
-
-
-async def shell_killed_earlier(job):
-    with subprocess.Popen(["sh", "-c", f"({job.script}); true"]) as shell:
-        wait_for_start(job)
-        shell.kill()
-
-
-async def terminated_thread_pool(job):
-    with ThreadPool(1) as pool:
-        pool.apply_async(job.block)
-        wait_for_start(job)
-
-
-async def open_multiprocessing_pool(job):
-    pool = multiprocessing.get_context("spawn").Pool(1)
-    job.cleanups.append(pool.terminate)
-    pool.imap(os.system, [job.script])
-
-
-def wait_for_start(job):
-    """Block the loop, so that the cancellation cannot come first."""
-    while not job.started.exists():
-        threading.Event().wait(0.002)
-
-
-HANDOFFS = [
-    pytest.param(lambda job: asyncio.to_thread(job.block), id="to_thread"),
-    pytest.param(lambda job: asyncio.get_running_loop().run_in_executor(job.pool, job.block), id="executor"),
-    pytest.param(lambda job: run_sync(job.block), id="anyio"),
-    pytest.param(lambda job: run_sync(job.block, abandon_on_cancel=True), id="anyio_abandoned"),
-    pytest.param(lambda job: run_in_threadpool(job.block), id="starlette"),
-    pytest.param(lambda job: asyncio.shield(job.wait()), id="shield"),
-    pytest.param(process_pool, marks=pytest.mark.slow),
-    nested_executor,
-    asyncio_subprocess,
-    killed_shell,
-    shell_killed_earlier,
-    terminated_thread_pool,
-    pytest.param(open_multiprocessing_pool, marks=pytest.mark.slow),
-    popen,
-    thread,
-]
-
-
-async def outcome_after_release(job, call, outcome):
-    """Check that the attempt is still open after its function finished, then release the job."""
-    await until(lambda: job.started.exists() and call._body.done())
-    done, _ = await asyncio.wait([outcome], timeout=0.02)
-    job.release.touch()
-    result = await asyncio.wait_for(outcome, 30)
-    assert not done, "the attempt ended while its work was running"
-    assert job.finished.exists()
-    if hasattr(job, "process"):
-        await job.process.wait()
-    return result
-
-
-async def cancel_during(folder, job, handoff):
-    async def work(_):
-        await handoff(job)
-        await asyncio.Event().wait()
-
-    call, outcome = await start(folder, work)
-    await until(lambda: job.started.exists() and (handoff not in SPAWNS or hasattr(job, "process")))
-    call.stop()
-    return await outcome_after_release(job, call, outcome)
-
-
-SPAWNS = (asyncio_subprocess, killed_shell)
 
 
 @pytest.mark.parametrize("handoff", HANDOFFS)
