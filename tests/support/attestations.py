@@ -4,8 +4,9 @@ from subprocess import CompletedProcess
 
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 
-TEMPORARY_REFUSALS = ("still_alive", "row_changed")
-"""The worker has yet to report that the job stopped, or its report arrived after the row was read."""
+TEMPORARY_REFUSALS = ("still_alive", "row_changed", "permit_unused")
+"""The worker has yet to report that the job stopped, its report arrived after the row was read, or a
+backup holds a permit that has yet to expire."""
 
 
 def is_attested(result: CompletedProcess[str]) -> bool:
