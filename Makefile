@@ -1,16 +1,23 @@
-# `make demo` and `make test` are all a newcomer needs; both set up .venv from requirements.lock first.
+# Every target creates .venv from requirements.lock first. Start with `make demo` and `make test`.
 PYTHON ?= python3
 VENV := .venv
 READY := $(VENV)/.ready
 JOBS ?= 3
-MARKS ?= not host and not slow
+PARTS := seeds mutants storms host python
+PART ?= $(PARTS)
+NEWEST_PYTHON ?= /opt/newest-python/bin/python
+# Without bytecode on disk, every process that a test starts would compile the whole program again.
+TEST_ENV := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE=
+PYTEST := $(VENV)/bin/python -m pytest -q -rfEs -n $(JOBS)
+HOST_PYTEST := $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 
-.PHONY: help demo test test-host check wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-extended test-processes check wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
-	@echo "make demo               Run three voters and a worker, and kill the owner (Ctrl-C or DEMO_SECONDS=25 stops it)"
+	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
 	@echo "make test               Run the fast tests"
-	@echo "make test-host          Run the slow tests and those that need other programs (.ci/run installs them)"
+	@echo "make test-integration   Run the rest of the CI gate: slow tests, real processes, upgrades (.ci/install installs what they need)"
+	@echo "make test-extended      Run the random and long tests (PART=one of: $(PARTS); needs .ci/install --extended)"
 	@echo "make check              Run ruff, mypy and import-linter"
 	@echo "make wheel              Build a wheel in dist/"
 	@echo "make deb                Build a Debian package in dist/"
@@ -37,9 +44,8 @@ $(READY): requirements.lock pyproject.toml
 demo: $(READY)
 	@$(VENV)/bin/python deploy/demo/demo.py
 
-# Without bytecode on disk every process that a test starts would compile the whole program again.
 test: $(READY)
-	PYTHONDONTWRITEBYTECODE= $(VENV)/bin/python -m pytest -q -n $(JOBS) --dist load --maxschedchunk 1 -m "$(MARKS)"
+	$(TEST_ENV) $(PYTEST) --dist load --maxschedchunk 1 --tier fast
 
 # Packages that only the host tests need, kept out of the main environment.
 $(VENV)/host: $(READY) tests/host.txt
@@ -47,8 +53,25 @@ $(VENV)/host: $(READY) tests/host.txt
 	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.1
 	@touch $@
 
-test-host: $(VENV)/host
-	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m pytest -q -n 3 --dist loadgroup -m "host or slow"
+test-dependencies: $(VENV)/host
+
+test-integration: $(VENV)/host
+	$(HOST_PYTEST) --tier integration
+
+test-extended: $(addprefix extended-,$(PART))
+
+extended-seeds extended-mutants extended-storms extended-host: extended-%: $(VENV)/host
+	$(HOST_PYTEST) --tier $*
+
+extended-python:
+	@test -x $(NEWEST_PYTHON) || { echo "$(NEWEST_PYTHON) is missing: run .ci/install --extended, or set NEWEST_PYTHON" >&2; exit 1; }
+	$(MAKE) test test-processes PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/newest
+
+test-processes: $(READY)
+	$(TEST_ENV) $(PYTEST) --tier integration -m "processes and not host"
+
+extended-%:
+	@echo "make test-extended has no part '$*'; choose from: $(PARTS)" >&2; exit 2
 
 check: $(READY)
 	$(VENV)/bin/ruff check .

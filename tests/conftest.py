@@ -16,6 +16,7 @@ from xdist.scheduler import LoadScopeScheduling
 
 import fencepost.main
 from tests.support.steady_loop import SteadyLoop
+from tests.support.tiers import EXTENDED, GATE, tier_of
 
 settings.register_profile("repeatable", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("repeatable")
@@ -29,6 +30,10 @@ CALLER_VARIABLES = (
     *("FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
     *("NO_COLOR", "FORCE_COLOR", "PYTHON_COLORS", "COLORTERM", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),
 )
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", choices=(*GATE, *EXTENDED), help="run only this tier of tests (tests/README.md)")
 
 
 def pytest_configure() -> None:
@@ -76,12 +81,25 @@ def pytest_xdist_make_scheduler(config, log):
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark tests with real processes as slow, and start them first so that they do not run alone at the end."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Select tests by tier, and start those with real processes first so that they do not run alone at the end.
+
+    Without `--tier` or `-m`, tests that need other programs are left out.
+    """
+    tier, has_expression = config.getoption("tier"), "-m" in config.invocation_params.args
+    selected, deselected = [], []
     for item in items:
-        if item.get_closest_marker("processes") and not item.get_closest_marker("smoke"):
+        markers = {marker.name for marker in item.iter_markers()}
+        try:
+            own_tier = tier_of(item.nodeid, markers)
+        except ValueError as error:
+            raise pytest.UsageError(str(error)) from None
+        if "processes" in markers and "smoke" not in markers:
             item.add_marker("slow")
-    items.sort(key=lambda item: item.get_closest_marker("processes") is None)
+        is_selected = own_tier == tier if tier else has_expression or "host" not in markers
+        (selected if is_selected else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = sorted(selected, key=lambda item: item.get_closest_marker("processes") is None)
 
 
 def pytest_collection() -> None:
@@ -98,10 +116,10 @@ def pytest_collection_finish() -> None:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Report the number of states searched and the simulator's fresh seeds."""
-    told = [each for report in terminalreporter.getreports("passed") for each in report.user_properties]
-    visited = [value for name, value in told if name == "states visited"]
+    properties = [each for report in terminalreporter.getreports("passed") for each in report.user_properties]
+    visited = [value for name, value in properties if name == "states visited"]
     if visited:
         terminalreporter.write_line(f"exhaustive search: {len(visited)} walks, {sum(visited):,} states visited")
-    for name, value in told:
+    for name, value in properties:
         if name == "fresh seeds":
             terminalreporter.write_line(f"simulator: {name}: {value}")

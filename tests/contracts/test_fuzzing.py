@@ -1,4 +1,4 @@
-"""Whatever a program asks by `contracts/openapi/management.yaml`, a real voter answers as it says there: `make test-host`."""
+"""Fuzzes a real voter with schemathesis, and checks its responses against `contracts/openapi/management.yaml`."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from tests.support.processes import ENVIRON, ROOT, Cluster
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(900)]
 
 HOST = os.environ.get("PYTHONPATH", "")
-"""Where `make test-host` keeps schemathesis, as seen from the repository's root."""
+"""Where schemathesis is installed, relative to the repository's root."""
 CHECKS = (
     "not_a_server_error",
     "status_code_conformance",

@@ -55,6 +55,7 @@ def test_lintian_finds_no_error(package: Path) -> None:
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.gate
 def test_jobs_run_as_a_user_that_cannot_read_voter_files(host: Host) -> None:
     assert host.run("fencepost trigger demo/who --wait").stdout.splitlines()[-2:] == ["fencepost-worker", "closed"]
 

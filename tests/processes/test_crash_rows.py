@@ -116,6 +116,7 @@ ALONE = (
 
 
 @pytest.mark.host
+@pytest.mark.gate
 def test_each_worker_crash_has_its_documented_outcome(tmp_path: Path) -> None:
     """Rows run concurrently, each with its own worker, pool and schedule."""
     rows = (*WORKERS, *DELIVERIES, *JOBS)
@@ -127,6 +128,7 @@ def test_each_worker_crash_has_its_documented_outcome(tmp_path: Path) -> None:
 
 
 @pytest.mark.host  # it keeps both cores busy for most of a minute
+@pytest.mark.gate
 def test_each_owner_change_has_its_documented_outcome(tmp_path: Path) -> None:
     one_after_the_other(tmp_path, OWNERS, ["quorum-2"], voters=3)
 

@@ -148,6 +148,7 @@ def run_tasks(cluster, names):
     assert {run["state"] for run in cluster.runs()} == {"Succeeded"}, cluster.log("project").read_text()[-3000:]
 
 
+@pytest.mark.gate
 def test_connections_stay_flat_and_recover_from_a_database_restart(cluster, database):
     with project(cluster, database, "django", "fencepost_worker", "--config", "worker.toml") as worker:
         for _ in range(5):

@@ -1,4 +1,4 @@
-"""The FastAPI program of `docs/tutorial/python-tasks.md`, served by uvicorn with several processes: `make test-host`."""
+"""The FastAPI program of `docs/tutorial/python-tasks.md`, served by uvicorn with several processes."""
 
 import sys
 from pathlib import Path

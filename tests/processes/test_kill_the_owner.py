@@ -66,6 +66,7 @@ def test_killing_the_owner_loses_and_duplicates_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.host
+@pytest.mark.gate
 def test_all_voters_killed_at_once_come_back_with_everything(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(command_schedule("long", f"{RECORD_LAUNCH}; {WAIT_FOR_RELEASE}", more="retry = { attempts = 1 }"))
@@ -116,6 +117,7 @@ def test_a_restarted_worker_reattaches_to_its_running_command(tmp_path: Path) ->
 
 
 @pytest.mark.host
+@pytest.mark.gate
 def test_a_killed_keeper_leaves_unknown_and_nothing_is_retried(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(SLOW)

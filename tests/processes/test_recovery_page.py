@@ -184,6 +184,7 @@ class Page:
 
 
 @pytest.mark.host
+@pytest.mark.gate
 def test_the_recovery_guide_works_as_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     cluster = Cluster(tmp_path)

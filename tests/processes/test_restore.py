@@ -81,6 +81,7 @@ def triggered(cluster: Cluster, name: str) -> str:
     return str(run_id)
 
 
+@pytest.mark.gate
 def test_workers_continue_after_a_restore_and_nothing_is_launched_twice(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=2) as cluster:
         cluster.apply(SCHEDULES.replace("{folder}", str(tmp_path)))
@@ -116,13 +117,14 @@ def test_workers_continue_after_a_restore_and_nothing_is_launched_twice(tmp_path
         assert cluster.json("status")["generation"] == 2
         assert not attest_in_bulk(cluster), "the long job is still running"
         release_jobs(tmp_path)
-        wait_for("the attestations", lambda: attest_in_bulk(cluster))
+        wait_for("the attestations", lambda: attest_in_bulk(cluster), within_s=150)  # a permit lasts 60 s
         twice = {which: count for which, count in launched(tmp_path).items() if count > 1}
         assert not twice
         restored = [row for row in cluster.runs("--state", "Skipped") if row["reason"] == "restored"]
         assert restored, "what the backup does not know is on record as skipped"
 
 
+@pytest.mark.gate
 def test_the_documented_restore_recovers_a_cluster_without_its_config_files(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1, workers=0) as cluster:
         cluster.apply(command_schedule("kept", "true", every="1h"))

@@ -1,6 +1,6 @@
 """10,000 instants while workers and owners are killed with SIGKILL: each reaches its endpoint, and has one effect.
 
-`make test-host`, since it takes minutes.
+It takes minutes.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Receivers that need Node.js or PostgreSQL: `make test-host`."""
+"""Receivers that need Node.js or PostgreSQL."""
 
 import asyncio
 import os
@@ -74,7 +74,7 @@ def database() -> Iterator[str]:
 
 
 async def test_fastapi_and_postgresql(tmp_path: Path, database: str) -> None:
-    import psycopg  # noqa: PLC0415 - only `make test-host` has it
+    import psycopg  # noqa: PLC0415 - installed only for host tests
 
     write_secret(tmp_path, "key", SECRET)
     argv = [sys.executable, "-m", "uvicorn", "--app-dir", str(EXAMPLES), "--fd", "{fd}", "fastapi_postgresql:app"]

@@ -16,7 +16,7 @@ SIZES = {390: 844, 1280: 800, 1920: 1080}
 @asynccontextmanager
 async def browser() -> AsyncIterator[Any]:
     """Launch Chromium, or fail with installation instructions."""
-    from playwright.async_api import async_playwright  # noqa: PLC0415 - `make test-host` installs it
+    from playwright.async_api import async_playwright  # noqa: PLC0415 - installed only for host tests
 
     os.environ.setdefault("FONTCONFIG_FILE", str(Path(__file__).parent / "fonts.conf"))
     program = shutil.which("chromium")

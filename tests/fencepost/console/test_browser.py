@@ -19,6 +19,7 @@ async def signed_in(window: object, url: str) -> None:
     await window.wait_for_selector("#verdict h1")
 
 
+@pytest.mark.gate
 async def test_sign_in_shows_what_needs_attention() -> None:
     async with console() as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)

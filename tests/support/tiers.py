@@ -1,0 +1,30 @@
+"""Assigns each test to one tier, from its markers and its path. `pytest --tier NAME` runs a tier."""
+
+from collections.abc import Set as AbstractSet
+
+GATE = ("fast", "integration")
+"""The tiers that `.ci/run` runs."""
+EXTENDED = ("seeds", "mutants", "storms", "host")
+"""The tiers that `make test-extended` runs, each as a part of the same name."""
+
+RANDOM_TESTS = {
+    "tests/explore/simulate/test_fresh_seeds.py::test_fresh_": "seeds",
+    "tests/explore/mutants/": "mutants",
+    "tests/explore/storms/test_storms.py": "storms",
+}
+"""Tests whose input is not fixed by the commit, by the prefix of their node ID."""
+
+
+def tier_of(node_id: str, markers: AbstractSet[str]) -> str:
+    """Return a test's tier, or raise ValueError if its markers ask for two."""
+    part = next((tier for prefix, tier in RANDOM_TESTS.items() if node_id.startswith(prefix)), None)
+    extended = part or ("host" if "extended" in markers else None)
+    asked = {
+        "fast": "smoke" in markers,
+        "integration": "gate" in markers or ("smoke" in markers and "slow" in markers),
+        extended or "host": extended is not None or ("host" in markers and "gate" not in markers),
+    }
+    tiers = [tier for tier, is_asked in asked.items() if is_asked]
+    if len(tiers) > 1:
+        raise ValueError(f"{node_id} is in the tiers {' and '.join(tiers)}: remove one of {sorted(markers)}")
+    return tiers[0] if tiers else "integration" if markers & {"slow", "processes"} else "fast"
