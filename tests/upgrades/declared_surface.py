@@ -5,10 +5,12 @@ Private names locate the declarations. If one moves, adapt this file; the record
 
 import argparse
 import dataclasses
-import importlib
+import importlib.util
 import inspect
 import re
+import typing
 from pathlib import Path
+from typing import Unpack
 
 import msgspec
 
@@ -100,6 +102,8 @@ def python_api(name, value):
         members = {*vars(value), *inspect.get_annotations(value)}
         yield from (f"python {name}.{member}" for member in members if not member.startswith("_"))
         if issubclass(value, BaseException):
+            yield from (f"python {name} is {base.__name__}" for base in value.__mro__[1:])
+            yield from (f"python {name}.{member}" for member in vars(value("message")) if not member.startswith("_"))
             return
     for position, each in enumerate(inspect.signature(value).parameters.values()):
         if each.name.startswith("_"):
@@ -110,6 +114,46 @@ def python_api(name, value):
             yield f"python {name}({each.name}=)"
         if each.default is not each.empty:
             yield f"python {name}({each.name} optional)"
+
+
+def client_api():
+    """Yield each public method of the clients and job handles, with its parameters and the attributes of its result."""
+    for kind in (fencepost.Client, fencepost.AsyncClient, fencepost.Job, fencepost.AsyncJob):
+        for member, method in inspect.getmembers(kind, callable):
+            if member.startswith("_") and not re.fullmatch("__a?(enter|exit)__", member):
+                continue
+            name = f"fencepost.{kind.__name__}.{member}"
+            yield from (
+                line for line in python_api(name, method) if not re.search(r"\b(self|options|settings)\b", line)
+            )
+            yield f"python {name} is {'a coroutine' if inspect.iscoroutinefunction(method) else 'a function'}"
+            hints = typing.get_type_hints(inspect.unwrap(method))
+            result = hints.pop("return")
+            for options in (typing.get_args(each)[0] for each in hints.values() if typing.get_origin(each) is Unpack):
+                yield from (f"python {name}({key}=)" for key in options.__annotations__)
+                yield from (f"python {name}({key} optional)" for key in options.__optional_keys__)
+            if not member.startswith("submit"):  # these wrap their result in a job handle
+                result = typing.get_args(result)[-1] if typing.get_args(result) else result
+                if inspect.isclass(result) and issubclass(result, msgspec.Struct):
+                    yield from attributes(msgspec.inspect.type_info(result), f"python {name}()")
+
+
+def attributes(kind, path):
+    for each in getattr(kind, "fields", ()):
+        yield f"{path}.{each.name}"
+        yield from attributes(each.type, f"{path}.{each.name}")
+    inner = [getattr(kind, name) for name in ("type", "item_type", "value_type") if hasattr(kind, name)]
+    for each in (*inner, *getattr(kind, "types", ())):
+        yield from attributes(each, path)
+
+
+def import_paths():
+    """Yield the documented import paths that exist, without importing those that need Django."""
+    for name in ("fencepost.django", "fencepost.django.management.commands.fencepost_worker", "fencepost.__main__"):
+        if importlib.util.find_spec(name):
+            yield f"import {name}"
+    errors = importlib.import_module("fencepost.errors")
+    yield from (f"import fencepost.errors.{name}" for name in ("InputError", "Mistake") if hasattr(errors, name))
 
 
 def declared():
@@ -128,6 +172,9 @@ def declared():
                 yield from (f"stdin {each.prog} {name}" for name in each.schema()["properties"])
     for name in fencepost.__all__:
         yield from python_api(f"fencepost.{name}", getattr(fencepost, name))
+    if hasattr(fencepost, "Client"):
+        yield from client_api()
+        yield from import_paths()
     sdk = importlib.import_module("fencepost_webhooks")
     for name, value in vars(sdk).items():
         if not name.startswith("_") and getattr(value, "__module__", None) == sdk.__name__:

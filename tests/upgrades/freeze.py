@@ -17,12 +17,20 @@ from tests.support.releases import export_source
 HERE = Path(__file__).parent
 RELEASES = HERE / "releases"
 MANIFEST = "SHA256SUMS"
+RECORDER = ("formats.py", "messages.py", "record.py", "replay.py", "scenarios.py")
 
 
 def checksums(folder: Path) -> str:
     """Return the checksums of a folder's files in the format of sha256sum."""
     files = sorted(path for path in folder.rglob("*") if path.is_file() and path.name != MANIFEST)
     return "".join(f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.relative_to(folder)}\n" for path in files)
+
+
+def install_recorder(source: Path) -> None:
+    """Copy the recorder into a release's source tree, where it uses that release's test support package."""
+    support = "tests.support" if (source / "tests" / "support").exists() else "tests.rigs"  # up to bd6db154
+    for name in RECORDER:
+        (source / "tests" / "upgrades" / name).write_text((HERE / name).read_text().replace("tests.support", support))
 
 
 def freeze(commit: str) -> None:
@@ -32,8 +40,7 @@ def freeze(commit: str) -> None:
     with tempfile.TemporaryDirectory() as work:
         source, recorded = Path(work, "source"), Path(work, "recorded")
         export_source(commit, source)
-        for name in ("formats.py", "messages.py", "record.py", "replay.py"):
-            shutil.copy(HERE / name, source / "tests" / "upgrades")
+        install_recorder(source)
         recorded.mkdir()
         command = [sys.executable, "-m", "tests.upgrades.record", recorded]
         subprocess.run(command, cwd=source, env={**ENVIRON, "PYTHONPATH": str(source)}, check=True)

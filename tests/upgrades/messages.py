@@ -9,6 +9,7 @@ from fencepost.cluster import messages as voters
 from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, encode_version_raise
 from fencepost.worker import protocol as workers
 from fencepost.worker.protocol.slots import Places, Taken
+from fencepost.worker.protocol.targets import PodTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.worker import claim
 
@@ -42,6 +43,12 @@ def with_workers() -> Iterator[Any]:
         (workers.WebhookTarget("shop"), workers.Endpoint("https://shop.example", 5, {"X-A": "b"}, ("key",))),
         (workers.TaskTarget("close", {"day": 1}, 5), None),
         (workers.RemoteTarget("spark", "{}", 5), workers.Endpoint("https://spark.example", 5)),
+        (PodTarget("report:4", ("report",), env={"A": "b"}, resources={"limits": {"cpu": 0.5}}, timeout_ms=5), None),
+        (PodTarget(spec={"containers": [{"name": "a", "image": "b"}]}, namespace="jobs", labels={"a": "b"}), None),
+        (
+            workers.WebhookTarget("shop", method="PUT", secret_fields={"key": workers.SecretName("key")}),
+            workers.Endpoint(workers.SecretName("address"), 5),
+        ),
     )
     of: dict[str, Any] = {"run_id": "r1", "attempt": 1, "incarnation": "i", "ledger": "l", "evidence": "seen"}
     accepted = workers.Acceptance("x1", 1)
@@ -72,7 +79,8 @@ def with_workers() -> Iterator[Any]:
     held = [workers.Held("r9", 1, "accepted", observable=True)]
     taken = [Taken("command", "gpu", 1)]
     places = Places(3, {"command": 2}, {"gpu": 1})
-    yield workers.Poll(1, "i", "l", 2, 3, 4, 5, held, 1.0, ["gpu"], "c", 1, ["command"], [form], 2, places, taken)
+    poll = workers.Poll(1, "i", "l", 2, 3, 4, 5, held, 1.0, ["gpu"], "c", 1, ["command"], [form], 2, places, taken)
+    yield msgspec.structs.replace(poll, extensions=["webhook.method"])
     stops, wanted = [workers.Stop("r8", 1)], [workers.OutputWanted("q", "r9", 1, "out", 7)]
     yield workers.PollReply(1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True)
     yield workers.Permits(1, 5, [workers.PermitRequest(claims[0].binding, "x")], "c", 1)

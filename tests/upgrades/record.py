@@ -7,34 +7,36 @@ import sys
 import tarfile
 import tempfile
 from contextlib import contextmanager
-from importlib import import_module
+from datetime import timedelta
 from pathlib import Path
 from unittest.mock import patch
 
 import msgspec
 import pytest
 
-from fencepost.runner.checkpoint import ops
+import fencepost
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import restore
-from fencepost.runner.checkpoint.ops.attempt_ops import ResumeOp
-from fencepost.runner.checkpoint.ops.management_ops import NoteBackup
-from fencepost.runner.schedule_spec import OnNews
-from fencepost.worker.protocol import Accept, CannotTell, HandOver, PollReply
+from fencepost.worker.protocol import PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
-from tests.support.checkpoint import owned_book
 from tests.support.processes import Cluster, running_cluster, wait_for
-from tests.support.side_effects import UNTIL_LET_GO, let_go
+from tests.support.side_effects import WAIT_FOR_RELEASE, release_jobs
 from tests.upgrades.formats import describe_formats
 from tests.upgrades.messages import sent, with_workers
 from tests.upgrades.replay import Log, replay
+from tests.upgrades.scenarios import SCENARIOS
 
 SUITES = (
     "tests/runner/checkpoint",
     "tests/runner/admission",
-    *(f"tests/runner/owner/test_{name}.py" for name in ("accepted_clock", "draining", "loop")),
-    *map(str, Path("tests/runner/owner").glob("test_troubles.py")),  # its name in release 3f39708
-    *map(str, Path("tests/runner/owner").glob("test_health_watch.py")),
+    *(
+        f"tests/runner/owner/test_{name}.py"
+        for name in ("accepted_clock", "cancellation", "draining", "health_watch", "loop", "restoring", "timed_pause")
+    ),
+    *(
+        f"tests/runner/management/test_{name}.py"
+        for name in ("backfilling", "job_routes", "occurrence_rules", "params", "target_scope")
+    ),
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
@@ -45,11 +47,28 @@ WITHOUT_MACHINE_ID = (
 )
 """Starts the release without writing this machine's ID and MAC addresses to the ledger."""
 
+TASKS = """
+import os, time, fencepost
+
+@fencepost.task("shop.charge")
+def charge(run, order: int):
+    return f"charged {order}"
+
+@fencepost.task("shop.render", isolation="process")
+def render(run):
+    open("rendering", "w").close()
+    while not os.path.exists("let_go"):
+        time.sleep(0.1)
+    open("rendered", "w").close()
+    return "rendered"
+"""
+KEPT = {"namespace": "demo", "retention": timedelta(days=3650)}
+
 SCRIPTS = {
     "succeeds": "echo done",
     "fails": "echo disk full >&2; exit 3",
     "loses-its-keeper": "sleep 1; kill -KILL $PPID",
-    "outlives-its-worker": f"echo started; {UNTIL_LET_GO}; exit 7",
+    "outlives-its-worker": f"echo started; {WAIT_FOR_RELEASE}; exit 7",
     "pending": "true",
 }
 DEFINITIONS = """
@@ -71,6 +90,28 @@ name = "hook"
 cron = "0 0 29 2 *"
 retention = "3650d"
 webhook = { endpoint = "shop" }
+
+[[schedule]]
+namespace = "demo"
+name = "export"
+manual = true
+retention = "3650d"
+params.customer = { type = "integer" }
+params.format = { choices = ["csv", "json"], default = "csv" }
+command.shell = 'echo "$PARAM_CUSTOMER as $PARAM_FORMAT"; exit 4'
+
+[[schedule]]
+namespace = "demo"
+name = "paused"
+every = "1h"
+command.argv = ["true"]
+
+[[schedule]]
+namespace = "demo"
+name = "pod"
+manual = true
+retention = "3650d"
+pod = { image = "registry.example.org/report:4", command = ["report"], resources.limits.memory = "1Gi" }
 """ + "".join(
     f"""
 [[schedule]]
@@ -120,8 +161,10 @@ class LogRecorder:
 
 def record_logs():
     recorder = LogRecorder()
-    with recorder.recording("remaining_operations"):
-        apply_remaining_operations()
+    for scenario, cases in SCENARIOS.items():
+        for case in cases:
+            with recorder.recording(f"scenarios::{scenario.__name__}({', '.join(map(str, case))})"):
+                scenario(*case)
     assert pytest.main(["-q", "--timeout=0", *SUITES], plugins=[recorder]) == 0
     logs, seen = {}, set()
     for test, recorded in recorder.logs.items():
@@ -135,68 +178,71 @@ def record_logs():
     return logs
 
 
-def apply_remaining_operations():
-    """Apply what those suites leave out: a backup note, and the resumption of an interrupted attempt."""
-    for interrupt in (
-        lambda book, run_id: book.lose(run_id),
-        lambda book, run_id: book.report(HandOver, run_id, by="a"),
-        lambda book, run_id: book.report(CannotTell, run_id, alive=True),
-    ):
-        book = owned_book()
-        run_id = book.admitted()
-        book.report(Accept, run_id, execution_id="x1", started_ms=1_000)
-        interrupt(book, run_id)
-        book.do(ResumeOp(run_id, 1, "w1", "b", "w1-disk"))
-        book.finish(run_id)
-        book.do(NoteBackup(book.operation(), "node1", 7))
-
-
 def record_targets():
     (reply,) = (message for message in with_workers() if isinstance(message, PollReply))
     return {target_digest(claim.target): target_bytes(claim.target).decode() for claim in reply.claims}
 
 
-def record_notifications():
-    """Return every notification template, rendered in each format."""
-    if ops.VERSION > 1:
-        return {}  # only version 1 renders notifications in the state machine
-    notice = import_module("fencepost.runner.checkpoint.states.notice")
-    details = [{}, {"is_over": True}, {"reason": "frozen", "until_ms": 9_000, "count": 9}, {"reason": "timeout"}]
-    details += [{"exit_code": 3, "http_status": 500, "output": "disk full"}]
-    news = [notice.News(kind, "demo", "tick", 2_000, "r1", 1_000, **more) for kind in notice.TYPES for more in details]
-    triggers = [OnNews(kinds=("failed",), body=body) for body in ("text", "events")]
-    return {
-        "news": news,
-        "bodies": [(trigger, notice.body_of(trigger, "demo/rule", news, 99)) for trigger in triggers],
-        "environment": notice.environment(news, 99),
-    }
+def trigger(cluster, name, state, *options):
+    assert cluster.cli("trigger", f"demo/{name}", *options).returncode == 0
+    run_id = cluster.runs("--schedule", f"demo/{name}")[0]["run_id"]
+    wait_for(f"{name} to be {state}", lambda: cluster.json("show", run_id)["state"] == state)
+    return run_id
+
+
+def wait_for_launch(cluster, run_id):
+    wait_for("the launch", lambda: "Accepted" in [each["state"] for each in cluster.json("show", run_id)["attempts"]])
+
+
+def submit_jobs(cluster, out):
+    """Submit jobs with a scoped credential, and save its token. One isolated task is left running."""
+    scope = ["--namespaces", "demo", "--targets", "task:shop.*", "--rate-limit", "50"]
+    url = f"http://127.0.0.1:{cluster.base + 201}"
+    done = cluster.cli("credential", "issue", "app", str(cluster.folder / "app"), *scope, "--url", url)
+    assert done.returncode == 0, done.stderr
+    shutil.copyfile(cluster.folder / "app" / "credentials" / "app.token", out / "app.token")
+    with fencepost.Client.from_config(cluster.folder / "app" / "app.toml") as client:
+        charged = client.submit("shop.charge", id="Charged", args={"order": 1}, **KEPT)
+        assert charged.wait(60).state == "Succeeded"
+        for name in ("Scheduled", "Cancelled"):
+            job = client.submit("shop.charge", id=name, args={"order": 2}, delay=timedelta(days=3650), **KEPT)
+        job.cancel()
+        wait_for_launch(cluster, client.submit("shop.render", id="Isolated", **KEPT).status().run_id)
+    wait_for("the isolated task", (cluster.folder / "rendering").exists)
 
 
 def record_cluster(folder, out):
-    """Save the data folders and a backup of three voters, and of a worker that was killed while a command ran."""
+    """Save the data folders and a backup of three voters, and of a worker that was killed while its jobs ran."""
     cluster = Cluster(folder)
     cluster.program = [sys.executable, "-c", WITHOUT_MACHINE_ID]
-    with running_cluster(folder, made=cluster):
+    (folder / "shop.py").write_text(TASKS)
+    with running_cluster(folder, workers=0, made=cluster):
+        cluster.start("worker", options=["--tasks", "shop"])
         cluster.apply(DEFINITIONS)
-
-        def trigger(name, state):
-            assert cluster.told("trigger", f"demo/{name}").returncode == 0
-            run_id = cluster.runs("--schedule", f"demo/{name}")[0]["run_id"]
-            wait_for(f"{name} to be {state}", lambda: cluster.json("show", run_id)["state"] == state)
-            return run_id
-
-        runs = [trigger("succeeds", "Succeeded"), trigger("fails", "Failed"), trigger("loses-its-keeper", "Unknown")]
-        runs.append(trigger("outlives-its-worker", "Active"))
-        wait_for("the launch", lambda: cluster.json("show", runs[-1])["attempts"][0]["state"] == "Accepted")
-        assert cluster.told("drain", "worker1").returncode == 0
-        runs += [trigger("pending", "Pending"), trigger("hook", "Pending")]
+        assert cluster.cli("disable", "demo/paused", "--until", "3650d").returncode == 0
+        submit_jobs(cluster, out)
+        runs = [
+            trigger(cluster, "succeeds", "Succeeded"),
+            trigger(cluster, "fails", "Failed"),
+            trigger(cluster, "export", "Failed", "--param", "customer=42"),
+            trigger(cluster, "loses-its-keeper", "Unknown"),
+            trigger(cluster, "outlives-its-worker", "Active"),
+        ]
+        wait_for_launch(cluster, runs[-1])
+        assert cluster.cli("drain", "worker1").returncode == 0
+        runs += [trigger(cluster, name, "Pending") for name in ("pending", "hook", "pod")]
         write_json(out / "runs.json", [cluster.json("show", run_id) for run_id in runs])
-        assert cluster.told("backup", "--into", str(folder / "backups")).returncode == 0
+        write_json(out / "listings.json", {name: cluster.json(name) for name in ("jobs", "schedules", "credentials")})
+        assert cluster.cli("backup", "--into", str(folder / "backups")).returncode == 0
         cluster.kill("worker")
-    let_go(folder)
+    release_jobs(folder)
     data = cluster.dir / "data"
-    files = [path for path in (data / "worker1").rglob("*") if path.is_file()]
-    wait_for("the keeper's record", lambda: any(b'"exit_code": 7' in path.read_bytes() for path in files))
+
+    def has_record(exit_code):
+        files = [path for path in (data / "worker1").rglob("*") if path.is_file()]
+        return sum(b'"exit_code": %d' % exit_code in path.read_bytes() for path in files)
+
+    wait_for("the keepers' records", lambda: has_record(7) and (folder / "rendered").exists() and has_record(0))
     shutil.copyfile(*(folder / "backups").iterdir(), out / "cluster.backup")
     with tarfile.open(out / "folders.tar.xz", "w:xz") as archive:
         for name in (*cluster.voters, "worker1"):
@@ -211,7 +257,6 @@ def record(out):
     write_json(out / "formats.json", describe_formats())
     write_json(out / "messages.json", sent())
     write_json(out / "targets.json", record_targets())
-    write_json(out / "notifications.json", record_notifications())
     with tempfile.TemporaryDirectory() as folder:
         record_cluster(Path(folder), out)
     (out / "logs.msgpack.xz").write_bytes(lzma.compress(msgspec.msgpack.encode(record_logs())))

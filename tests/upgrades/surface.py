@@ -17,6 +17,7 @@ from pathlib import Path
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from fencepost import Client
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for
 from tests.support.releases import export_source, release_build, run_python
 from tests.upgrades.freeze import MANIFEST, RELEASES, checksums
@@ -29,6 +30,41 @@ SCHEDULES = (
     + schedule("stuck", more='pool = "unserved"', when='every = "1s"')
     + '[[pool]]\nname = "unserved"\nlimit = 1\n'
     + "".join(schedule(name, HANG) for name in LOST)
+)
+VERSION_2_SCHEDULES = """
+[[schedule]]
+namespace = "ops"
+name = "export"
+manual = true
+params.customer = { type = "integer", description = "Customer number" }
+command.shell = "env > params.txt"
+
+[[schedule]]
+namespace = "ops"
+name = "pod"
+manual = true
+pod.image = "registry.example.org/report:4"
+
+[[endpoint]]
+namespace = "ops"
+name = "shop"
+url = { secret = "address" }
+sign_with = []
+"""
+VERSION_2_COMMANDS = (
+    *("trigger ops/export", "trigger ops/export --param customer=42 --wait", "show ops/export --json"),
+    *("show ops/pod --json", "disable ops/pod --until 2h", "disable ops/daily --until 2020-01-01T00:00:00Z"),
+    *("schedules --json", "endpoints --json", "jobs --json", "job show ops/Order-42 --json"),
+    *("job cancel ops/Order-42", "job cancel ops/none", "rerun $succeeded", "rerun $succeeded --succeeded"),
+    "credential issue app app --namespaces ops --targets task --rate-limit 5 --url https://jobs.example.org",
+    "credentials --json",
+)
+VERSION_2_LINES = (
+    {"command": "trigger", "schedule": "ops/export", "param": ["customer=7"]},
+    {"command": "disable", "schedule": "ops/export", "until": "2h"},
+    "jobs",
+    "job show ops/Order-42",
+    "job cancel ops/Order-42",
 )
 SPAN = {"from": "2026-01-03T00:00:00Z", "to": "2026-01-05T00:00:00Z"}
 COMMANDS = (
@@ -92,6 +128,8 @@ def _members(document, node, path):
 
 def fields(value, path):
     yield path.rstrip()
+    if path.endswith((".fact", ".reports")):  # their optional fields depend on timing; the OpenAPI files declare them
+        return
     if isinstance(value, list):
         for each in value:
             yield from fields(each, f"{path}[]")
@@ -119,19 +157,37 @@ def observed(build, folder):
             variables = re.findall(r"(?m)^FENCEPOST_\w+", (folder / "env.txt").read_text())
             yield from (f"environment {name}" for name in variables)
             yield from _metrics(cluster)
-            for line in COMMANDS:
-                done = cluster.call(*shlex.split(expand(line)), program=build)
-                if done.returncode == 0 and "--json" in line:
-                    yield from fields(json.loads(done.stdout), f"cli {line} -> ")
-                elif done.returncode != 2 and "--json" not in line:  # otherwise this build lacks the command
-                    yield f"cli {line} -> exit {done.returncode}"
-            for line in LINES:
-                text = line if isinstance(line, str) else json.dumps(line)
-                print(expand(text), file=voter.stdin, flush=True)
-                reply = json.loads(voter.stdout.readline())
-                if reply["certainty"] == "done" or re.search("nonsense|succeeded", text):
-                    yield f"stdin {text} -> {reply['certainty']}"
-                    yield from fields(reply, f"stdin {text} -> ")
+            yield from _commands(cluster, COMMANDS, expand)
+            yield from _stdin_replies(voter, LINES, expand)
+            if cluster.json("status").get("cluster_version", 1) >= 2:
+                cluster.define(VERSION_2_SCHEDULES + schedule("again"))
+                cluster.cli("trigger", "ops/again")
+                names["succeeded"] = cluster.wait_state("again", "Succeeded")
+                with Client.from_config(cluster.dir / "operator.toml") as client:
+                    client.submit("charge", namespace="ops", id="Order-42", args={"order": 42}, delay=3_600)
+                yield from _commands(cluster, VERSION_2_COMMANDS, expand)
+                yield from _stdin_replies(voter, VERSION_2_LINES, expand)
+                variables = re.findall(r"(?m)^PARAM_\w+", (folder / "params.txt").read_text())
+                yield from (f"environment {name}" for name in variables)
+
+
+def _commands(cluster, lines, expand):
+    for line in lines:
+        done = cluster.call(*shlex.split(expand(line)), program=cluster.build)
+        if done.returncode == 0 and "--json" in line:
+            yield from fields(json.loads(done.stdout), f"cli {line} -> ")
+        elif done.returncode != 2 and "--json" not in line:  # otherwise this build lacks the command
+            yield f"cli {line} -> exit {done.returncode}"
+
+
+def _stdin_replies(voter, lines, expand):
+    for line in lines:
+        text = line if isinstance(line, str) else json.dumps(line)
+        print(expand(text), file=voter.stdin, flush=True)
+        reply = json.loads(voter.stdout.readline())
+        if reply["certainty"] == "done" or re.search("nonsense|succeeded", text):
+            yield f"stdin {text} -> {reply['certainty']}"
+            yield from fields(reply, f"stdin {text} -> ")
 
 
 def _prepare(cluster):

@@ -1,7 +1,7 @@
 """The current build produces exactly the results, rows, digests and notification text that each release did.
 
 Voters hash and compare all of these, so a difference stops a voter in a mixed cluster. Gate the change on
-`commit.version` ("Versions" in cluster/DESIGN.md); the fixtures are never regenerated.
+a `Feature` ("Versions" in cluster/DESIGN.md); the fixtures are never regenerated.
 """
 
 import hashlib
@@ -25,6 +25,7 @@ PINNED = {
     "saved": "7876805c92b44fab9f80a55ba3974c3e559376b4f23a5274bd79bc6c560843d6",
     "releases/052dd86": "5d24ffb087c9079257281e4d5d4ff0ddbdddc75fa1e871dfe7c7a321de319611",
     "releases/3f39708": "06789cfc5d57c78cf4c8182f26915752bb04fb3991038dc7300a0725dffc9ab9",
+    "releases/bd6db154": "c67b2bcad49764722c4d1f0eda05130047048d52b0b211a0bb9ab0d18ffbf25b",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
@@ -51,25 +52,26 @@ def test_logs_replay_to_the_same_results_and_rows(release):
     assert_same_replay(release)
 
 
-def test_the_logs_cover_every_operation_type():
-    structs = json.loads((RELEASES / PREVIOUS / "formats.json").read_text())["structs"]
+@pytest.mark.parametrize(("release", "count"), [("3f39708", 34), ("bd6db154", 40)])
+def test_the_logs_cover_every_operation_type(release, count):
+    structs = json.loads((RELEASES / release / "formats.json").read_text())["structs"]
     released = {op.__name__ for op in get_args(ops.Op)} & structs.keys()
-    assert len(released) == 34
-    assert set().union(*(log.operations() for log in logs_of(PREVIOUS).values())) == released
+    assert len(released) == count
+    assert set().union(*(log.operations() for log in logs_of(release).values())) == released
 
 
 def test_replay_detects_a_reworded_notification(monkeypatch):
     monkeypatch.setitem(
         legacy_text._TEXTS, "failed", legacy_text._TEXTS["failed"].replace("its run of", "run scheduled for")
     )
-    with pytest.raises(AssertionError, match=r"test_noti(ces|fications)::.*: (result|rows) of"):
-        assert_same_replay(PREVIOUS, ("test_notices", "test_notifications"))  # renamed after 3f39708
+    with pytest.raises(AssertionError, match=r"test_notices::.*: (result|rows) of"):
+        assert_same_replay("3f39708", "test_notices")
 
 
 def test_replay_detects_a_reworded_audit_event(monkeypatch):
     monkeypatch.setitem(legacy_text.EVENT_EVIDENCE, "blocked", "run {run_id} is unfinished")
     with pytest.raises(AssertionError, match="rows of events"):
-        assert_same_replay(PREVIOUS, "test_stories")
+        assert_same_replay("3f39708", "test_stories")
 
 
 def test_version_1_notifications_keep_their_text():
@@ -87,7 +89,7 @@ def test_existing_targets_keep_their_bytes_and_digests(release):
     for digest, text in saved.items():
         target = msgspec.json.decode(text, type=Target)
         assert (target_bytes(target).decode(), target_digest(target)) == (text, digest)
-        assert not extensions_of(target)
+        assert extensions_of(target) == {f"webhook.{name}" for name in ("method", "secret_fields") if name in text}
 
 
 @pytest.mark.parametrize("name", sorted({*PINNED, *(f"releases/{path.name}" for path in RELEASES.iterdir())}))

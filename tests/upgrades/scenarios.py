@@ -1,0 +1,348 @@
+"""Scenarios whose logs a release records, in addition to those of its own tests.
+
+They assert nothing: the release's results, including its refusals and its mistakes, are the expected values.
+"""
+
+from functools import partial
+from itertools import product
+
+from msgspec.structs import replace
+
+from fencepost.models.definitions import RetryBody
+from fencepost.models.params import Param
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp, ResumeOp
+from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, NoteBackup, Redeliver, Rerun, SetFrozen
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, EndPause, PinZone, SetEnabled, Trigger
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import job_name
+from fencepost.runner.schedule_spec import After, Cron, Manual, PoolSpec, Retry
+from fencepost.worker.protocol import (
+    Accept,
+    CannotTell,
+    CommandTarget,
+    ConfirmStopped,
+    Forfeit,
+    HandOver,
+    RemoteTarget,
+    TaskTarget,
+    WebhookTarget,
+)
+from fencepost.worker.protocol.targets import PodTarget
+from tests.support import rows
+from tests.support.checkpoint import HOUR_MS, spec, webhook_checkpoint, webhook_spec
+from tests.support.jobs import submission, submit
+
+DAY_MS = 24 * HOUR_MS
+TARGETS = {
+    "command": CommandTarget(("true",)),
+    "task": TaskTarget("charge", {"order": 1}),
+    "remote": RemoteTarget("ledger"),
+    "pod": PodTarget("registry.example.org/report:4"),
+}
+JOBS = {"task_job": {}, "webhook_job": {"call": None, "webhook": WebhookTarget("ledger")}}
+KINDS = (*TARGETS, "webhook", *JOBS)
+RULE = rows.rule("on-call", "failed", "recovered", "unknown", "missed", "endpoint_off")
+
+
+def launch(driver, run_id):
+    """Claim and admit a run's next attempt after its backoff; return the attempt's number, or None if it is denied."""
+    driver.now_ms = max(driver.now_ms, driver.run(run_id).not_before_ms)
+    n = len(queries.attempts(driver.db, run_id)) + 1
+    if driver.claim(run_id, n).kind != "claimed":
+        return None
+    return n if driver.admit(run_id, n, reservation=f"{run_id}.{n}").kind == "granted" else None
+
+
+def pending_run(kind, *others, **changes):
+    """Return a checkpoint with a notification rule and one Pending run, which may be retried once."""
+    if kind in JOBS:
+        driver = webhook_checkpoint(RULE)
+        return driver, submit(driver, retry=RetryBody(attempts=2), **JOBS[kind]).detail["run_id"]
+    settings = {"retry": Retry(attempts=2), **changes}
+    first = webhook_spec(**settings) if kind == "webhook" else spec(target=TARGETS[kind], **settings)
+    driver = webhook_checkpoint(first, RULE, *others)
+    return driver, driver.create_run()
+
+
+def switch(driver, *, enabled=False, **options):
+    return driver.do(SetEnabled(driver.operation(), "demo", "tick", enabled, **options))
+
+
+def fail(driver, run_id, n=1, *, reason, **fields):
+    return driver.finish(run_id, n, succeeded=False, reason=reason, **{"exit_code": None, **fields})
+
+
+def confirm_stop(driver, run_id, **fields):
+    return driver.report(ConfirmStopped, run_id, ended_ms=driver.now_ms, **fields)
+
+
+def supersede(driver, _):
+    if queries.schedule_named(driver.db, "demo", "tick"):
+        driver.now_ms = 2_000
+        driver.materialise(2_000)
+    else:
+        driver.do(CancelJob(driver.operation(), "demo", job_name("Order-42")))
+
+
+INTERRUPTIONS = {
+    "none": lambda *_: None,
+    "cancel": lambda driver, run_id: driver.cancel(run_id),
+    "supersede": supersede,
+    "lose": lambda driver, run_id: driver.lose(run_id),
+}
+REPORTS = {
+    "success": lambda driver, run_id: driver.finish(run_id),
+    "exit": partial(fail, reason="exit", exit_code=3),
+    "timeout": partial(fail, reason="timeout", exit_code=0),
+    "refused": partial(fail, reason="refused"),
+    "not_started": partial(fail, reason="not_started"),
+    "newer_reason": partial(fail, reason="interrupted"),
+    "stopped_with_0": partial(confirm_stop, consumed=True, exit_code=0, evidence="its own result was success"),
+    "stopped_unconsumed": partial(confirm_stop, consumed=False),
+}
+
+
+def outcome(kind, interruption, report):
+    """Interrupt a launched run and report its result; then retry it, or rerun it without and with `succeeded`."""
+    overlap = "cancel_previous" if interruption == "supersede" else "allow"
+    driver, run_id = pending_run(kind, spec("dependant", trigger=After("tick")), overlap=overlap)
+    launch(driver, run_id)
+    INTERRUPTIONS[interruption](driver, run_id)
+    REPORTS[report](driver, run_id)
+    for succeeded in (False, True):
+        operation = driver.operation()
+        is_webhook = kind.startswith("webhook")
+        driver.do(Redeliver(operation, (run_id,), (), succeeded) if is_webhook else Rerun(operation, run_id, succeeded))
+    launch(driver, run_id)
+
+
+def cancellation(kind, stage):
+    """Leave a run that was cancelled before its claim, before its permit, or while it ran to completion."""
+    driver, run_id = pending_run(kind)
+    if stage == "claimed":
+        driver.claim(run_id)
+    elif stage != "pending":
+        launch(driver, run_id)
+        driver.report(Accept, run_id, execution_id="x1", started_ms=driver.now_ms)
+    driver.cancel(run_id)
+    if stage in REPORTS:
+        REPORTS[stage](driver, run_id)
+
+
+PAUSES = {
+    "disable": switch,
+    "disable_until": partial(switch, until_ms=HOUR_MS),
+    "delete": lambda driver: driver.do(Delete(driver.operation(), "demo", "tick")),
+    "freeze": lambda driver: driver.do(SetFrozen(driver.operation(), frozen=True)),
+}
+
+
+def pause(kind, how):
+    """Pause a schedule with a retry, a claim, a backfill and a trigger outstanding, and try to launch them all."""
+    driver, retried = pending_run(kind, overlap="allow")
+    fail(driver, retried, launch(driver, retried), reason="exit", exit_code=1)
+    claimed = driver.create_run(2_000)
+    driver.claim(claimed)
+    schedule = queries.schedule_named(driver.db, "demo", "tick")
+    driver.now_ms = 9_000
+    driver.materialise()
+    backfill = Backfill(driver.operation(), "demo", "tick", schedule.definition_revision, (3_000, 4_000))
+    waiting = [retried, *driver.do(backfill).detail["runs"]]
+    for _ in range(2):
+        PAUSES[how](driver)
+    driver.admit(claimed)
+    driver.do(replace(backfill, operation=driver.operation(), instants=(5_000,)))
+    driver.do(Trigger(driver.operation(), "demo", "tick"))
+    for run_id in waiting:
+        if n := launch(driver, run_id):
+            driver.finish(run_id, n)
+    driver.now_ms = HOUR_MS
+    driver.do(EndPause(schedule.schedule_id))
+    switch(driver, enabled=True)
+
+
+def job_after_restore(kind, state, freeze):
+    """Restore with a job in some state; then repeat requests that the backup lacks, and cancel or expire the job."""
+    driver = webhook_checkpoint(RULE)
+    first = submission(driver, delay_ms=5_000 if state == "scheduled" else 0, deadline_s=60, **JOBS[kind])
+    run_id = driver.do(first).detail.get("run_id")
+    if state in {"running", "finished"}:
+        launch(driver, run_id)
+    if state == "finished":
+        driver.finish(run_id)
+    driver.now_ms = 2_000
+    lost = [submission(driver, name, 9_000, deadline_s=60, **JOBS[kind]) for name in ("Order-42", "absent")]
+    key = lost[1].operation.key
+    lost.append(Trigger(replace(driver.operation(key), principal="bob"), "demo", "on-call"))
+    driver.now_ms = 6_000
+    driver.restore(freeze=freeze)
+    for op in (first, *lost, StartJobs((first.spec.schedule_id,))):
+        driver.do(op)
+    if freeze:
+        driver.do(CancelJob(driver.operation(), "demo", job_name("Order-42")))
+    driver.now_ms = 70_000
+    for run_id in queries.expired_pending_run_ids(driver.db, driver.now_ms, 10):
+        driver.do(CloseOp(run_id))
+
+
+def expired_keys(kind):
+    """Repeat a submission after its key was forgotten, before and after its job is pruned."""
+    driver = webhook_checkpoint(RULE)
+    op = submission(driver, **JOBS[kind])
+    run_id = driver.do(op).detail["run_id"]
+    driver.finish(run_id, launch(driver, run_id))
+    driver.now_ms = 8 * DAY_MS
+    for each in (ForgetOperations(driver.now_ms, 100), op, PruneJobs(driver.now_ms, 10), op):
+        driver.do(each)
+    driver.do(SetFrozen(op.operation, frozen=True))
+
+
+DELIVERY_FAILURES = {
+    **{f"http_{status}": {"reason": "http", "http_status": status} for status in (400, 401, 404, 410, 413, 422, 429)},
+    "http_503": {"reason": "http", "http_status": 503, "retry_after_ms": 5_000},
+    **{reason: {"reason": reason} for reason in ("no_answer", "timeout", "refused", "not_started")},
+}
+
+
+def circuit_breaker(failure, recovers):
+    """Fail six deliveries to one endpoint alike, probe it, and send the notifications that this caused."""
+    driver = webhook_checkpoint(webhook_spec(), RULE)
+    runs = [driver.create_run(n * 1_000) for n in range(1, 8)]
+    for run_id in runs[:6]:
+        if n := launch(driver, run_id):
+            fail(driver, run_id, n, **DELIVERY_FAILURES[failure])
+    if recovers:
+        driver.now_ms += 60_000
+        for run_id in (runs[6], runs[0], *notifications(driver)):
+            if n := launch(driver, run_id):
+                driver.finish(run_id, n, exit_code=None, http_status=200)
+
+
+def notifications(driver):
+    return [run.run_id for run in queries.runs(driver.db, schedule_id=RULE.schedule_id, state=None, limit=10)]
+
+
+def rejected_notification(failure):
+    driver, run_id = pending_run("command", retry=Retry())
+    fail(driver, run_id, launch(driver, run_id), reason="exit", exit_code=1)
+    (notification,) = notifications(driver)
+    for _ in range(2):
+        if n := launch(driver, notification):
+            fail(driver, notification, n, **DELIVERY_FAILURES[failure])
+
+
+def notification_in_a_full_pool(kind, by_command, frees):
+    """Fill a pool with an Unknown run and claim its notification; then claim other work beside the notification."""
+    driver, run_id = pending_run(kind)
+    rule = replace(RULE, target=TARGETS["command"], retry=Retry()) if by_command else RULE
+    driver.apply(rule, pools=(PoolSpec("default", 1),))
+    launch(driver, run_id)
+    driver.lose(run_id)
+    (notification,) = notifications(driver)
+    launch(driver, notification)
+    if frees:
+        driver.attest(run_id)
+        n = launch(driver, notification)
+        launch(driver, submit(driver, "next").detail["run_id"])
+        driver.lose(notification, n)
+
+
+def edit_to_an_equal_value(field, before, after):
+    """Apply and submit values that Python compares as equal, although their JSON differs."""
+
+    def definition(value):
+        if field == "args":
+            return spec(target=TaskTarget("charge", {"order": value, "nested": [{"a": value}]}))
+        if field == "pod":
+            return spec(target=PodTarget(spec={"containers": [{"name": "a", "image": "b"}], "priority": value}))
+        return spec(params={"size": Param(default=value)})
+
+    driver = webhook_checkpoint(definition(before))
+    driver.now_ms = 500
+    driver.apply(definition(after))
+    launch(driver, driver.create_run())
+    for value in (before, after):
+        submit(driver, call=TaskTarget("charge", {"order": value}))
+
+
+def parameters(kind):
+    target = WebhookTarget("ledger") if kind == "webhook" else TARGETS[kind]
+    declared = {"customer": Param("integer"), "format": Param(default="csv", choices=("csv", "json"))}
+    driver = webhook_checkpoint(spec(trigger=Manual(), target=target, params=declared, overlap="allow"))
+    for values in ({}, {"customer": "x"}, {"customer": True}, {"customer": 42, "format": "json"}):
+        result = driver.do(Trigger(driver.operation(), "demo", "tick", params=values))
+    run_id = result.detail["run_id"]
+    fail(driver, run_id, launch(driver, run_id), reason="exit", exit_code=1)
+    driver.do(Rerun(driver.operation(), run_id))
+
+
+def scoped_credential(pattern):
+    driver, run_id = pending_run("task")
+    driver.do(AddCredential(driver.operation(), "app", "operator", ("demo",), None, "0" * 64, (pattern,), 5))
+
+    def scoped():
+        return replace(driver.operation(principal="app"), targets=(pattern,))
+
+    for name, fields in JOBS.items():
+        driver.do(replace(submission(driver, name, bounded=True, **fields), operation=scoped()))
+    for target in TARGETS.values():
+        driver.do(Apply(scoped(), (), (spec(target=target),), bounded=True))
+        driver.do(Trigger(scoped(), "demo", "tick"))
+    driver.cancel(run_id)
+    for op in (Rerun(scoped(), run_id), SetEnabled(scoped(), "demo", "tick", False), Delete(scoped(), "demo", "tick")):
+        driver.do(op)
+
+
+def pinned_offsets(zone):
+    """Pin a zone's offsets, with a stale and a current plan, and then move the schedule to `zone`."""
+    driver = webhook_checkpoint(berlin := spec(trigger=Cron("* * * * * *"), timezone="Europe/Berlin"))
+    schedule = queries.schedule_named(driver.db, "demo", "tick")
+    offsets = '["Europe/Berlin",[[0,3600]],86400]'
+    for after_ms in (schedule.watermark_ms + 1, schedule.watermark_ms):
+        driver.do(PinZone(schedule.schedule_id, schedule.definition_revision, after_ms, offsets))
+    driver.create_run()
+    driver.apply(replace(berlin, timezone=zone, overlap="allow"))
+
+
+RECOVERIES = {
+    "lost": lambda driver, run_id: driver.lose(run_id),
+    "handed_over": lambda driver, run_id: driver.report(HandOver, run_id, by="a"),
+    "unobservable": lambda driver, run_id: driver.report(CannotTell, run_id, alive=True),
+    "forfeited": lambda driver, run_id: driver.report(Forfeit, run_id),
+    "fenced": lambda driver, run_id: driver.do(FenceOp(run_id, 1, "deadline")),
+}
+
+
+def resumption(kind, recovery):
+    driver, run_id = pending_run(kind)
+    launch(driver, run_id)
+    if recovery != "forfeited":
+        driver.report(Accept, run_id, execution_id="x1", started_ms=1_000)
+    RECOVERIES[recovery](driver, run_id)
+    driver.do(ResumeOp(run_id, 1, "w1", "b", "w1-disk"))
+    driver.finish(run_id)
+    driver.do(NoteBackup(driver.operation(), "node1", 7))
+
+
+BOTH = (False, True)
+SCENARIOS = {
+    outcome: product(KINDS, INTERRUPTIONS, REPORTS),
+    cancellation: product(KINDS, ("pending", "claimed", "success", "exit", "stopped_with_0")),
+    pause: product(("command", "task", "webhook"), PAUSES),
+    job_after_restore: product(JOBS, ("scheduled", "pending", "running", "finished"), BOTH),
+    expired_keys: product(JOBS),
+    circuit_breaker: product(DELIVERY_FAILURES, BOTH),
+    rejected_notification: product(DELIVERY_FAILURES),
+    notification_in_a_full_pool: product(("command", "task_job"), BOTH, BOTH),
+    edit_to_an_equal_value: [
+        *((field, *pair) for field in ("args", "pod") for pair in ((1, True), (1, 1.0), (False, 0))),
+        ("params", 1, True),
+    ],
+    parameters: product((*TARGETS, "webhook")),
+    scoped_credential: product(("task", "task:char*", "webhook:ledger")),
+    pinned_offsets: product(("Europe/Berlin", "UTC")),
+    resumption: product(("command", "pod", "task_job"), RECOVERIES),
+}
+"""Each scenario, with the arguments of each of its logs."""
