@@ -1,4 +1,4 @@
-"""The command line, the configuration files and the composition roots; the only package that imports all three others.
+"""A highly available job scheduler for work that must not run twice.
 
 Applications register functions with `task`, run them with `serving` and schedule them with `Client` or `AsyncClient`.
 Only the names in `__all__` are public.
@@ -23,7 +23,7 @@ from fencepost.worker.task import Run, around_task, detached, process_setup, tas
 if TYPE_CHECKING:
     from fencepost.client.application.asynchronous import AsyncClient, AsyncJob
     from fencepost.client.application.blocking import Client, Job
-    from fencepost.client.application.keys import new_key
+    from fencepost.client.application.retries import new_key
     from fencepost.process.serving import serving
 
 __all__ = [
@@ -54,7 +54,7 @@ _CLIENT_MODULES = {
     "AsyncJob": "asynchronous",
     "Client": "blocking",
     "Job": "blocking",
-    "new_key": "keys",
+    "new_key": "retries",
 }
 
 

@@ -1,21 +1,31 @@
 """The asyncio client."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from functools import partial
+from typing import Final, TypeVar, cast
 
 import aiohttp
 
-from fencepost.client.failover import READ_TIMEOUT_S, Request, Response, ResponseLost, Steps, change_steps, read_steps
+from fencepost.client.failover import (
+    CONNECT_TIMEOUT_S,
+    MAX_RESPONSE_BYTES,
+    READ_TIMEOUT_S,
+    Request,
+    Response,
+    ResponseLost,
+    Steps,
+    change_steps,
+    read_steps,
+)
 from fencepost.client.results import Result
 from fencepost.models.calls import Change, Read
 
 T = TypeVar("T")
 
-CONNECT_TIMEOUT_S: Final = 3.0
-MAX_RESPONSE_BYTES: Final = 16 << 20
 _TIMED_OUT: Final = "timed out waiting for a response; the voter may be hung"
 
 
@@ -35,46 +45,47 @@ class AsyncClient:
 
     async def read(self, call: Read[T], token: bytes, timeout_s: float | None = None) -> Result[T]:
         """Send a query or dry run, allowing each voter `timeout_s`."""
-        return await self._run(read_steps(self._voter_order, call), token, timeout_s)
+        return await run_steps(read_steps(self._voter_order, call), partial(self._send, token, timeout_s))
 
     async def change(self, call: Change[T], token: bytes, key: str, because: str | None = None) -> Result[T]:
         """Send a change under an idempotency key; `because` goes into the audit log."""
-        return await self._run(
-            change_steps(self._voter_order, call.with_query(because=because), key, self.mono_s), token
-        )
+        steps = change_steps(self._voter_order, call.with_query(because=because), key, self.mono_s)
+        return await run_steps(steps, partial(self._send, token, None))
 
     @property
     def _voter_order(self) -> Sequence[str]:
         """The voter URLs in the order to try them, unresponsive ones last."""
         return sorted(self.urls, key=self.unresponsive.__contains__)
 
-    async def _run(self, steps: Steps[T], token: bytes, timeout_s: float | None = None) -> T:
-        """Perform the requests and sleeps that `steps` yields and return its result, updating `unresponsive`."""
+    async def _send(self, token: bytes, timeout_s: float | None, request: Request) -> Response | None:
+        """Send one request and update `unresponsive`; return None if the voter is unreachable or TLS fails."""
         try:
-            step = next(steps)
-            while True:
-                if isinstance(step, float):
-                    await asyncio.sleep(step)
-                    step = steps.send(None)
-                    continue
-                try:
-                    reply = await asyncio.wait_for(self._exchange(step, token), timeout_s)
-                except (ResponseLost, TimeoutError) as lost:
-                    self.unresponsive.add(step.voter)
-                    step = steps.throw(lost if isinstance(lost, ResponseLost) else ResponseLost(_TIMED_OUT))
-                else:
-                    self.unresponsive.discard(step.voter)
-                    step = steps.send(reply)
-        except StopIteration as end:
-            response: T = end.value
-            return response
-
-    async def _exchange(self, request: Request, token: bytes) -> Response | None:
-        """Send one request; return None if the voter is unreachable or TLS fails. May raise ResponseLost."""
-        try:
-            return await send_request(self.http, token, request, self.http.timeout)
+            response = await asyncio.wait_for(send_request(self.http, token, request, self.http.timeout), timeout_s)
         except aiohttp.ClientSSLError:
-            return None
+            response = None
+        except ResponseLost:
+            self.unresponsive.add(request.voter)
+            raise
+        except TimeoutError as error:
+            self.unresponsive.add(request.voter)
+            raise ResponseLost(_TIMED_OUT) from error
+        self.unresponsive.discard(request.voter)
+        return response
+
+
+async def run_steps(steps: Steps[T], send: Callable[[Request], Awaitable[Response | None]]) -> T:
+    """Perform the requests and delays that `steps` yields, pass it each response or failure, and return its result."""
+    try:
+        step = next(steps)
+        while True:
+            try:
+                response = await (asyncio.sleep(step) if isinstance(step, float) else send(step))
+            except (ResponseLost, ssl.SSLError) as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(response)
+    except StopIteration as stop:
+        return cast("T", stop.value)
 
 
 async def send_request(

@@ -24,6 +24,8 @@ T = TypeVar("T")
 STALE_HEADER: Final = "fencepost-stale"
 NEXT_PAGE_HEADER: Final = "fencepost-next"
 RELAYED_HEADER: Final = "fencepost-relayed"
+MAX_RESPONSE_BYTES: Final = 64 << 20
+CONNECT_TIMEOUT_S: Final = 3.0
 READ_TIMEOUT_S: Final = 20.0
 RETRY_TIMEOUT_S: Final = 10.0
 """How long a change that was definitely not done is retried, for example during an election."""

@@ -10,13 +10,15 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from threading import Thread
-from typing import Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar, cast
 from urllib.parse import urlsplit
 
 import msgspec
 
 from fencepost.client import api
 from fencepost.client.failover import (
+    CONNECT_TIMEOUT_S,
+    MAX_RESPONSE_BYTES,
     READ_TIMEOUT_S,
     RETRY_DELAY_S,
     RETRY_TIMEOUT_S,
@@ -35,10 +37,8 @@ from fencepost.models.cluster import StatusForm
 
 T = TypeVar("T")
 
-CONNECT_TIMEOUT_S: Final = 3.0
 DOWNLOAD_TIMEOUT_S: Final = 600.0
 """A voter copies its whole database before it sends the first byte."""
-MAX_RESPONSE_BYTES: Final = 64 << 20
 CHUNK_BYTES: Final = 1 << 20
 
 FileSink = Callable[[Mapping[str, str], Iterator[bytes]], None]
@@ -162,24 +162,33 @@ class Client:
         return tuple(self.voters)[:: -1 if self.is_retry else 1]
 
     def _run(self, steps: Steps[T]) -> T:
-        """Perform the requests and sleeps that `steps` yields, feed back the responses and return its result."""
+        return run_steps(steps, self._send, self.retry.sleep)
+
+    def _send(self, request: Request) -> Response | None:
+        exchange = self.voters[request.voter]()
         try:
-            step = next(steps)
-            while True:
-                if isinstance(step, float):
-                    self.retry.sleep(step)
-                    step = steps.send(None)
-                    continue
-                exchange = self.voters[step.voter]()
-                try:
-                    response = exchange and exchange(step.method, step.target, step.body, step.headers)
-                except (ResponseLost, KeyboardInterrupt) as error:
-                    step = steps.throw(error)
-                else:
-                    step = steps.send(response)
-        except StopIteration as stop:
-            result: T = stop.value
-            return result
+            return exchange and exchange(request.method, request.target, request.body, request.headers)
+        except KeyboardInterrupt as interrupt:
+            raise _InterruptedAfterSending from interrupt
+
+
+class _InterruptedAfterSending(KeyboardInterrupt):
+    """Unlike Ctrl-C while connecting, this leaves the outcome of a change unknown."""
+
+
+def run_steps(steps: Steps[T], send: Callable[[Request], Response | None], sleep: Callable[[float], Any]) -> T:
+    """Perform the requests and delays that `steps` yields, pass it each response or failure, and return its result."""
+    try:
+        step = next(steps)
+        while True:
+            try:
+                response = sleep(step) if isinstance(step, float) else send(step)
+            except (ResponseLost, ssl.SSLError, _InterruptedAfterSending) as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(response)
+    except StopIteration as stop:
+        return cast("T", stop.value)
 
 
 def _call_in_background(function: Callable[[], T]) -> Future[T]:
@@ -187,7 +196,6 @@ def _call_in_background(function: Callable[[], T]) -> Future[T]:
     future = Future[T]()
 
     def run() -> None:
-        """Call `function` and store its result or exception in `future`."""
         try:
             future.set_result(function())
         except BaseException as error:  # noqa: BLE001 - `future.result` raises it

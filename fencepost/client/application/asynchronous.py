@@ -1,18 +1,17 @@
 """The asyncio client."""
 
-import asyncio
-import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import update_wrapper
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
+from fencepost.client.aio import run_steps
 from fencepost.client.application.arguments import Duration
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.sessions import SessionPool
-from fencepost.client.failover import ResponseLost, Steps
+from fencepost.client.failover import Steps
 from fencepost.models.jobs import JobChanged, JobForm
 from fencepost.models.runs import RunForm
 
@@ -57,7 +56,6 @@ def _method(
     """Turn an operation into a client method with the same parameters and docstring."""
 
     async def perform(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Perform the operation's I/O and return its result."""
         return await self._run(operation(self._operations, *args, **kwargs))
 
     update_wrapper(perform, operation)
@@ -70,7 +68,6 @@ def _job_method(
     """Turn a submission into a client method that returns a job handle."""
 
     async def submit(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncJob:
-        """Submit the job and return its handle."""
         job = await self._run(operation(self._operations, *args, **kwargs))
         return AsyncJob(self, job.namespace, job.id, job.created, _existed=True)
 
@@ -128,26 +125,7 @@ class AsyncClient(BaseClient[SessionPool]):
         await self.close()
 
     def _create_pool(self) -> SessionPool:
-        """Return an empty pool of aiohttp sessions for this client's token and TLS settings."""
         return SessionPool(self._config)
 
     async def _run(self, steps: Steps[T]) -> T:
-        """Perform the requests and sleeps that `steps` yields, and return its result.
-
-        Each response is sent back into the generator; a lost response or TLS error is thrown into it.
-        """
-        try:
-            step = next(steps)
-            while True:
-                if isinstance(step, float):
-                    await asyncio.sleep(step)
-                    step = next(steps)
-                    continue
-                try:
-                    response = await self._pool.send(step)
-                except (ResponseLost, ssl.SSLError) as error:
-                    step = steps.throw(error)
-                else:
-                    step = steps.send(response)
-        except StopIteration as stop:
-            return cast("T", stop.value)
+        return await run_steps(steps, self._pool.send)

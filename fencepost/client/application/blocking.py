@@ -1,18 +1,18 @@
 """The blocking client."""
 
-import ssl
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import update_wrapper
-from typing import Concatenate, ParamSpec, Self, TypeVar, cast
+from typing import Concatenate, ParamSpec, Self, TypeVar
 
 from fencepost.client.application.arguments import Duration
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.connections import ConnectionPool
 from fencepost.client.application.operations import Operations
-from fencepost.client.failover import ResponseLost, Steps
+from fencepost.client.failover import Steps
+from fencepost.client.sync import run_steps
 from fencepost.models.jobs import JobChanged, JobForm
 from fencepost.models.runs import RunForm
 
@@ -55,7 +55,6 @@ def _method(operation: Callable[Concatenate[Operations, P], Steps[T]]) -> "Calla
     """Turn an operation into a client method with the same parameters and docstring."""
 
     def perform(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Perform the operation's I/O and return its result."""
         return self._run(operation(self._operations, *args, **kwargs))
 
     update_wrapper(perform, operation)
@@ -68,7 +67,6 @@ def _job_method(
     """Turn a submission into a client method that returns a job handle."""
 
     def submit(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Job:
-        """Submit the job and return its handle."""
         job = self._run(operation(self._operations, *args, **kwargs))
         return Job(self, job.namespace, job.id, job.created, _existed=True)
 
@@ -125,26 +123,7 @@ class Client(BaseClient[ConnectionPool]):
         self.close()
 
     def _create_pool(self) -> ConnectionPool:
-        """Return an empty pool of blocking HTTP connections for this client's URLs, token and TLS settings."""
         return ConnectionPool(self._config)
 
     def _run(self, steps: Steps[T]) -> T:
-        """Perform the requests and sleeps that `steps` yields, and return its result.
-
-        Each response is sent back into the generator; a lost response or TLS error is thrown into it.
-        """
-        try:
-            step = next(steps)
-            while True:
-                if isinstance(step, float):
-                    time.sleep(step)
-                    step = next(steps)
-                    continue
-                try:
-                    response = self._pool.send(step)
-                except (ResponseLost, ssl.SSLError) as error:
-                    step = steps.throw(error)
-                else:
-                    step = steps.send(response)
-        except StopIteration as stop:
-            return cast("T", stop.value)
+        return run_steps(steps, self._pool.send, time.sleep)

@@ -10,8 +10,8 @@ from http.client import HTTPConnection
 from typing import Final, NamedTuple
 
 from fencepost.client.application.base import MAX_IDLE_S
-from fencepost.client.failover import Request, Response
-from fencepost.client.sync import CONNECT_TIMEOUT_S, open_connection, send_request
+from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response
+from fencepost.client.sync import open_connection, send_request
 from fencepost.config.client_file import ClientConfig
 
 MAX_IDLE_CONNECTIONS: Final = 32

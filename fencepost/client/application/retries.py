@@ -6,7 +6,9 @@ as one for a token revoked in between, proves nothing about the earlier try.
 """
 
 import math
+import secrets
 import ssl
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -22,12 +24,11 @@ from fencepost.client.application.errors import (
     Refused,
     Unavailable,
 )
-from fencepost.client.application.keys import new_key
 from fencepost.client.failover import RELAYED_HEADER, STALE_HEADER, Request, Response, ResponseLost, Steps
 from fencepost.client.results import Result, UnexpectedResponse
 from fencepost.models.calls import Call, Change
 from fencepost.models.common import LOST_RESULT_CODES
-from fencepost.models.uuid7 import uuid7_ms
+from fencepost.models.uuid7 import uuid7, uuid7_ms
 
 T = TypeVar("T")
 
@@ -39,6 +40,11 @@ MIN_LAST_TRY_S: Final = 1.0
 AVOID_S: Final = 30.0
 """How long an address that failed is tried after those that relay to the owner."""
 _REFUSALS: Final[dict[int, type[Refused]]] = {HTTPStatus.NOT_FOUND: NotFound, HTTPStatus.CONFLICT: Conflict}
+
+
+def new_key() -> str:
+    """Return a new idempotency key: a UUIDv7 of the current time, unique across threads and forks."""
+    return uuid7(time.time_ns() // 1_000_000, secrets.SystemRandom())
 
 
 @dataclass

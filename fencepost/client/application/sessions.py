@@ -8,9 +8,9 @@ from typing import TypeAlias
 
 import aiohttp
 
-from fencepost.client.aio import CONNECT_TIMEOUT_S, send_request
+from fencepost.client.aio import send_request
 from fencepost.client.application.base import MAX_IDLE_S
-from fencepost.client.failover import Request, Response
+from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response
 from fencepost.config.client_file import ClientConfig
 
 _Owner: TypeAlias = tuple[int, asyncio.AbstractEventLoop]

@@ -1,6 +1,7 @@
 import signal
 import threading
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 import pytest
 from msgspec import Raw
@@ -263,3 +264,11 @@ def test_the_token_is_in_no_error_and_no_repr() -> None:
 
 def _until(event: threading.Event) -> None:
     assert event.wait(30)
+
+
+def test_ctrl_c_while_connecting_is_not_an_unknown_outcome():
+    def interrupted():
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        replace(client(), voters={"node1": interrupted}).change(CANCEL, KEY)

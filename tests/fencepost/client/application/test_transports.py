@@ -152,3 +152,9 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
         name for name in loaded if not name.startswith(("public", "client", "models", "config", "worker.protocol"))
     }
     assert others == {"errors", "cluster", "cluster.errors", "cluster.token_file", "worker", "worker.task"}
+
+
+@both
+def test_both_clients_accept_a_response_of_17_mib(kind):
+    with ScriptedVoter(responds(JobChanged, {"id": "x" * (17 << 20)})) as voter:
+        assert len(submit(kind(voter.url, TOKEN)).id) == 17 << 20
