@@ -58,11 +58,9 @@ class AsyncClient:
         return sorted(self.urls, key=self.unresponsive.__contains__)
 
     async def _send(self, token: bytes, timeout_s: float | None, request: Request) -> Response | None:
-        """Send one request and update `unresponsive`; return None if the voter is unreachable or TLS fails."""
+        """Send one request within `timeout_s`, and update `unresponsive`."""
         try:
-            response = await asyncio.wait_for(send_request(self.http, token, request, self.http.timeout), timeout_s)
-        except aiohttp.ClientSSLError:
-            response = None
+            response = await asyncio.wait_for(self._exchange(request, token), timeout_s)
         except ResponseLost:
             self.unresponsive.add(request.voter)
             raise
@@ -71,6 +69,13 @@ class AsyncClient:
             raise ResponseLost(_TIMED_OUT) from error
         self.unresponsive.discard(request.voter)
         return response
+
+    async def _exchange(self, request: Request, token: bytes) -> Response | None:
+        """Send one request; return None if the voter is unreachable or TLS fails. May raise ResponseLost."""
+        try:
+            return await send_request(self.http, token, request, self.http.timeout)
+        except aiohttp.ClientSSLError:
+            return None
 
 
 async def run_steps(steps: Steps[T], send: Callable[[Request], Awaitable[Response | None]]) -> T:
