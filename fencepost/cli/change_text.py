@@ -6,7 +6,6 @@ from typing import Final, TypeGuard
 from msgspec import Struct, structs
 
 from fencepost.cli.output import Bad, Good, Page, Part
-from fencepost.cli.schedule_text import NO_OCCURRENCES
 from fencepost.client.formatting import cell, plural, replay_command
 from fencepost.client.results import Result
 from fencepost.models.common import Decided
@@ -16,6 +15,7 @@ from fencepost.models.recovery import Attested, AttestedAttempt, IncarnationAtte
 from fencepost.models.schedules import Backfilled, BackfillForm, LeftForm, Triggered, UnresolvedForm
 from fencepost.runner.checkpoint.states.occurrence import MAY_HAVE_RUN_REASONS, REPLAYABLE
 
+NO_OCCURRENCES: Final = "no occurrences in this range"
 _OMITTED: Final = {
     "has_run": "already has a run",
     "pruned": "its history was pruned, and it may have run",

@@ -15,7 +15,6 @@ from typing import Final, TypeAlias
 import msgspec
 
 from fencepost.client.formatting import cell, printable
-from fencepost.runner.checkpoint.records import RunState
 
 _TIMESTAMP: Final = re.compile(r"`[^`]*`|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 """Matches API timestamps, and commands in backticks so that the timestamps inside them are skipped."""
@@ -88,12 +87,12 @@ Render: TypeAlias = Callable[[Page, bool], str]
 """Renders a page; the second argument selects local time instead of UTC."""
 
 _STATE_STYLES: Final[dict[str, type[str]]] = {
-    RunState.SUCCEEDED.value: Good,
-    RunState.ACTIVE.value: Good,
-    RunState.PENDING.value: Warn,
-    RunState.CANCELLING.value: Warn,
-    RunState.FAILED.value: Bad,
-    RunState.UNKNOWN.value: Bad,
+    "Succeeded": Good,
+    "Active": Good,
+    "Pending": Warn,
+    "Cancelling": Warn,
+    "Failed": Bad,
+    "Unknown": Bad,
 }
 
 

@@ -17,8 +17,7 @@ from fencepost.cli.shell import Shell
 from fencepost.cli.stdio import ask_yes_no, is_terminal, render_page, warn, write_line, write_stdout
 from fencepost.client.failover import UNREACHABLE_ADVICE
 from fencepost.client.sync import Client, RetryPolicy, http_client
-from fencepost.config.client_file import load_client
-from fencepost.config.files import sibling_recovery_config
+from fencepost.config.client_file import load_client, sibling_recovery_config
 from fencepost.config.layout import FOLDER, LOOPBACK, NAMES_FILE
 from fencepost.errors import Exit, InputError
 

@@ -4,15 +4,14 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
+from fencepost.cli.change_text import NO_OCCURRENCES
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, state
 from fencepost.client.api import DeliveryOrRange
 from fencepost.models.definitions import TriggerBody
 from fencepost.models.deliveries import EndpointForm, NotifyForm
-from fencepost.models.schedules import ExplainedForm, PlannedForm, ScheduleForm, WhyForm
+from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm, ScheduleForm, WhyForm
 from fencepost.runner.calendar.duration import format_duration
-from fencepost.runner.management.forms.blocked import WAITING
 
-NO_OCCURRENCES: Final = "no occurrences in this range"
 _BLOCKED: Final = {"blocked": "blocked", "no_task": "no task"}
 _PROBLEMS: Final = {"failed": "failing", "unknown": "unknown outcome", "missed": "missed occurrences"}
 

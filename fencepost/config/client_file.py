@@ -1,5 +1,6 @@
 """Loads app.toml, operator.toml and recovery.toml. Applications import this, so it needs no server code."""
 
+import shlex
 import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -51,3 +52,9 @@ def client_context(ca: Path) -> ssl.SSLContext:
     except (ssl.SSLError, ValueError):
         raise Unfit(f"{ca} contains no valid PEM certificate; use the CA that signed the console's") from None
     return context
+
+
+def sibling_recovery_config(path: Path) -> str | None:
+    """Return the shell-quoted absolute path of the recovery.toml next to `path`; None if there is none."""
+    found = path.absolute().with_name("recovery.toml")
+    return shlex.quote(str(found)) if found.exists() else None

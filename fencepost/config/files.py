@@ -4,7 +4,6 @@ Paths are relative to the file that contains them. Credentials are read here, an
 """
 
 import hashlib
-import shlex
 import uuid
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -288,12 +287,6 @@ def load_worker(path: Path) -> WorkerConfig:
         kubernetes=None if form.kubernetes is None else load_kubernetes(file, form.kubernetes),
         tls=_load_worker_tls(file, form, urls),
     )
-
-
-def sibling_recovery_config(path: Path) -> str | None:
-    """Return the shell-quoted absolute path of the recovery.toml next to `path`; None if there is none."""
-    found = path.absolute().with_name("recovery.toml")
-    return shlex.quote(str(found)) if found.exists() else None
 
 
 def _load_node_tls(

@@ -20,8 +20,7 @@ from fencepost.client.records import (
 )
 from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import RangeForm, RunForm
-from fencepost.models.schedules import ExplainedForm
-from fencepost.runner.management.forms.blocked import WAITING
+from fencepost.models.schedules import WAITING, ExplainedForm
 from fencepost.runner.management.forms.fact_text import loss_reason
 
 LATE_S: Final = 1.0

@@ -35,8 +35,7 @@ from pydantic import ValidationError
 
 from fencepost.cli.parser import Parser
 from fencepost.client.sync import Client, RetryPolicy, http_client
-from fencepost.config.client_file import load_client
-from fencepost.config.files import sibling_recovery_config
+from fencepost.config.client_file import load_client, sibling_recovery_config
 from fencepost.mcp.dispatcher import Dispatcher
 from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK

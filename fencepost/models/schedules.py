@@ -12,6 +12,10 @@ from fencepost.models.params import ParamValues
 ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
 
 
+WAITING: Final = frozenset({"frozen", "no_task"})
+"""Conditions under which occurrences wait instead of being skipped."""
+
+
 class BlockedForm(Struct, frozen=True):
     """A condition that blocks a schedule until an operator resolves it.
 

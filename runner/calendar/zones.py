@@ -6,7 +6,6 @@ file was installed. A name is looked up in the package's list before anything is
 
 from difflib import get_close_matches
 from functools import lru_cache
-from importlib import metadata
 from importlib.resources import files
 from typing import Final
 from zoneinfo import ZoneInfo
@@ -19,6 +18,8 @@ REJECTED_ZONES: Final = frozenset({"Factory"})  # the zone of an unconfigured ho
 @lru_cache(maxsize=1)
 def version() -> str:
     """Return the version of the package that the time zone data comes from, such as `2025.2` for IANA's 2025b."""
+    from importlib import metadata  # noqa: PLC0415 - slow to import, and commands do not need it
+
     return metadata.version("tzdata")
 
 

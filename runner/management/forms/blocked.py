@@ -11,8 +11,6 @@ from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.schedule_spec import LATENESS_MS, Every, ScheduleSpec, max_lateness_ms
 from fencepost.runner.workers.task_fit import TargetProblem
 
-WAITING: Final = frozenset({"frozen", "no_task"})
-"""Conditions under which occurrences wait instead of being skipped."""
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 _STATES: Final = {
     RunState.PENDING: "is waiting to start",
