@@ -113,7 +113,7 @@ async def _load_matching_runs(ctx: PageContext, states: Sequence[str], *, with_d
         if fetched.value is None:
             return _bulk_dialog_data("run_id", [], more=False, error=fetched.error)
         runs = (row for row in fetched.rows if isinstance(row, RunForm))
-        run_ids += [run.run_id for run in runs if with_deliveries or run.endpoint is None]
+        run_ids += [run.run_id for run in runs if with_deliveries or not run.endpoint]
         more = more or fetched.next_page is not None
     return _bulk_dialog_data("run_id", run_ids, more=more)
 

@@ -47,10 +47,12 @@ def edits(events: Sequence[EventForm], run_events: Sequence[EventForm] = ()) -> 
 def settings(schedule: ScheduleForm, definition: ScheduleBody | None) -> Iterator[tuple[str, str, bool]]:
     """Yield (label, value, show as code) for each of a schedule's settings.
 
-    `definition` is None if the user may not read it, which omits the command and timeout.
+    `definition` is None if the user may not read it, which omits the command, image and timeout.
     """
     if definition and definition.command:
         yield "Command", shlex.join(definition.command.argv), True
+    if definition and definition.pod and definition.pod.image:
+        yield "Image", definition.pod.image, True
     if schedule.endpoint:
         yield "Endpoint", f"{schedule.namespace}/{schedule.endpoint}", False
     if schedule.task:
@@ -72,8 +74,8 @@ def settings(schedule: ScheduleForm, definition: ScheduleBody | None) -> Iterato
 
 
 def timeout_s(definition: ScheduleBody | None) -> float | None:
-    """Return a command's timeout; None if it has none or the definition is unavailable."""
-    timeout_ms = definition and definition.command and definition.command.timeout_ms
+    """Return the target's timeout; None if it has none or the definition is unavailable."""
+    timeout_ms = definition and getattr(definition.targets[0], "timeout_ms", None)
     return timeout_ms / 1_000 if timeout_ms else None
 
 

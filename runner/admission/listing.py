@@ -22,10 +22,10 @@ from fencepost.worker.protocol import (
     Held,
     OutputWanted,
     PollReply,
-    RemoteTarget,
     Stop,
     Target,
 )
+from fencepost.worker.protocol.kinds import endpoint_of
 
 # Most attempts that a poll lists but that are not open have just succeeded; filtering in SQL avoids decoding them.
 _UNKNOWN_OR_QUIESCED: Final = (
@@ -168,7 +168,7 @@ def _build_claim(
     assert at_ms is not None, f"run {run.run_id} is neither planned nor triggered"
     if target is None:
         return None
-    name = target.endpoint if isinstance(target, RemoteTarget) else run.endpoint
+    name = endpoint_of(target)
     endpoint = None if name is None else queries.endpoint(db, run.namespace, name)
     # The worker must use the timeout that the owner waits for.
     if endpoint is not None and attempt.timeout_ms is not None:

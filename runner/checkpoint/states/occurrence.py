@@ -15,7 +15,6 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, SUPERSEDED
 from fencepost.runner.ids import uuid7_ms
 from fencepost.runner.schedule_spec import AnyOf, Every, ScheduleSpec
-from fencepost.worker.protocol import WebhookTarget
 
 HAS_RUN: Final = "has_run"
 PRUNED: Final = "pruned"
@@ -140,7 +139,7 @@ def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | Non
     """
     if is_pruned(schedule, at_ms):
         return PRUNED
-    return RESTORED if _is_before_restore(head, at_ms) and not isinstance(schedule.spec.target, WebhookTarget) else None
+    return RESTORED if _is_before_restore(head, at_ms) and not schedule.spec.is_delivery else None
 
 
 def is_pruned(schedule: Schedule, at_ms: int) -> bool:

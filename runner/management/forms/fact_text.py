@@ -1,5 +1,6 @@
 """Renders stored facts as text for responses. Nothing here is replicated, so the wording can change freely."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import replace
@@ -92,13 +93,18 @@ def describe_event(event: Event, *, with_evidence: bool = True) -> tuple[Fact | 
     """
     fact, why, evidence = fact_of(event), event.why, event.evidence
     if fact is not None and event.fact is not None:
-        fact = _with_poll_message(fact)
+        fact = _with_poll_message(replace(fact, keys=fact.keys and describe_keys(fact.keys)))
         why = legacy_text.event_text(_WHY, fact) or why
         values = describe_values(fact.params) if fact.params else None
         evidence = "; ".join(filter(None, (evidence, legacy_text.event_text(_EVIDENCE, fact), values))) or None
     if with_evidence:
         return fact and _without_prefix(fact), why, evidence
     return fact and Fact(**{name: getattr(fact, name) for name in _PUBLIC}), why, None
+
+
+def describe_keys(changed: Iterable[str]) -> tuple[str, ...]:
+    """Return `changed_keys` for display. Its label for the target is replicated, and omits later kinds."""
+    return tuple("target" if key == "command, webhook, call or remote" else key for key in changed)
 
 
 def describe_reports(attempt: Attempt) -> list[Fact]:
