@@ -147,3 +147,17 @@ def expired_pauses(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]
     """Return the ids of the schedules whose `disable --until` has expired."""
     query = "SELECT schedule_id FROM schedules WHERE resume_ms <= ? ORDER BY resume_ms, schedule_id LIMIT ?"
     return [row[0] for row in db.execute(query, (now_ms, limit))]
+
+
+def recorded_times(
+    db: sqlite3.Connection, schedule_id: str, span_ms: tuple[int, int], limit: int, *, newest: bool
+) -> set[int]:
+    """Return the scheduled times of runs and the ends of skip ranges within an inclusive span.
+
+    Args:
+        limit: applies separately to runs, range starts and range ends; `newest` keeps the latest, else the earliest.
+    """
+    span = f"schedule_id = ? AND {{0}} BETWEEN ? AND ? ORDER BY {{0}} {'DESC' if newest else 'ASC'} LIMIT ?"
+    columns = (("runs", "scheduled_for_ms"), ("skips", "first_ms"), ("skips", "last_ms"))
+    statements = (f"SELECT {column} FROM {table} WHERE {span.format(column)}" for table, column in columns)
+    return {row[0] for each in statements for row in db.execute(each, (schedule_id, *span_ms, limit))}

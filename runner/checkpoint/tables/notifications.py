@@ -147,3 +147,11 @@ def drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:
     )
     runs = (queries.run(db, run_id) for (run_id,) in rows)
     return {run.run_id: draft for run in runs if run is not None and (draft := draft_of(db, run)) is not None}
+
+
+def count_pending_notifications(db: sqlite3.Connection, schedule_id: str) -> tuple[int, int]:
+    """Count a rule's Pending notifications, and those among them that were already attempted."""
+    tried = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
+    query = f"SELECT COUNT(*), IFNULL(SUM({tried}), 0) FROM runs WHERE schedule_id = ? AND state = 'Pending'"
+    waiting, attempted = db.execute(query, (schedule_id,)).fetchone()
+    return waiting, attempted

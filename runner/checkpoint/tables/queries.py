@@ -157,14 +157,6 @@ def waiting_pools(db: sqlite3.Connection) -> frozenset[str]:
     return frozenset(row[0] for row in db.execute(waiting))
 
 
-def count_pending_notifications(db: sqlite3.Connection, schedule_id: str) -> tuple[int, int]:
-    """Count a rule's Pending notifications, and those among them that were already attempted."""
-    tried = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
-    query = f"SELECT COUNT(*), IFNULL(SUM({tried}), 0) FROM runs WHERE schedule_id = ? AND state = 'Pending'"
-    waiting, attempted = db.execute(query, (schedule_id,)).fetchone()
-    return waiting, attempted
-
-
 def overdue_schedule_ids(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
     """Return schedules with an unreported missed `expect` deadline, most overdue first."""
     late = "SELECT schedule_id FROM schedules WHERE overdue_ms <= ? ORDER BY overdue_ms, schedule_id LIMIT ?"
@@ -438,20 +430,6 @@ def skip_at(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> SkipRang
     """Return the skip range that starts at this time, or None."""
     row = db.execute(f"{_SKIPS} WHERE schedule_id = ? AND first_ms = ?", (schedule_id, first_ms)).fetchone()
     return None if row is None else SkipRange(*row)
-
-
-def recorded_times(
-    db: sqlite3.Connection, schedule_id: str, span_ms: tuple[int, int], limit: int, *, newest: bool
-) -> set[int]:
-    """Return the scheduled times of runs and the ends of skip ranges within an inclusive span.
-
-    Args:
-        limit: applies separately to runs, range starts and range ends; `newest` keeps the latest, else the earliest.
-    """
-    span = f"schedule_id = ? AND {{0}} BETWEEN ? AND ? ORDER BY {{0}} {'DESC' if newest else 'ASC'} LIMIT ?"
-    columns = (("runs", "scheduled_for_ms"), ("skips", "first_ms"), ("skips", "last_ms"))
-    statements = (f"SELECT {column} FROM {table} WHERE {span.format(column)}" for table, column in columns)
-    return {row[0] for each in statements for row in db.execute(each, (schedule_id, *span_ms, limit))}
 
 
 def counts_by_state(db: sqlite3.Connection) -> dict[str, int]:

@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SkipSlice
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reproducible
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.coverage import recorded_times
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 from fencepost.runner.management.api.request_kinds import Steps
 from fencepost.runner.schedule_spec import After
@@ -91,7 +92,7 @@ def _definition_period(schedule: Schedule, at_ms: int) -> tuple[int, int]:
 
 def _newest_recorded_ms(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> int | None:
     """Return the latest scheduled time in the range that has a recorded run or skip, or None."""
-    return max(queries.recorded_times(db, schedule.schedule_id, (first_ms, last_ms), 1, newest=True), default=None)
+    return max(recorded_times(db, schedule.schedule_id, (first_ms, last_ms), 1, newest=True), default=None)
 
 
 def _unbounded_timing(schedule: Schedule) -> Timing:

@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.coverage import recorded_times
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
@@ -172,7 +173,7 @@ def _explain_all(
     planned = calendar.planned
     schedule_ids = (each.schedule_id for each in chain)
     within = (span.first_ms, span.last_ms)
-    recorded = [queries.recorded_times(db, each, within, MAX_WAITING + 1, newest=newest) for each in schedule_ids]
+    recorded = [recorded_times(db, each, within, MAX_WAITING + 1, newest=newest) for each in schedule_ids]
     times_ms = sorted(planned.keys() | set[int]().union(*recorded))
     if newest:
         times_ms = times_ms[-MAX_WAITING:]

@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Redeliver
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.checkpoint.tables.notifications import count_pending_notifications
 from fencepost.runner.management.api import deliveries, parameters
 from fencepost.runner.management.api.parameters import (
     body_without_query,
@@ -118,4 +119,4 @@ def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> l
 def _rule_form(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
     """Describe a notification rule, with its endpoint's health and its waiting notifications."""
     endpoint = queries.endpoint(db, row.spec.namespace, row.spec.endpoint) if row.spec.endpoint else None
-    return notify_form(row, endpoint, *queries.count_pending_notifications(db, row.schedule_id))
+    return notify_form(row, endpoint, *count_pending_notifications(db, row.schedule_id))
