@@ -1,14 +1,13 @@
 """An incrementally computed index of each enabled schedule's next fire time, partitioned by namespace."""
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from heapq import heapify, heappop, heappush, merge
 from itertools import islice
-from typing import Final
+from typing import Final, TypeVar
 
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning.due_schedules import NextFireTime, is_current, next_fire_time_of
-from fencepost.runner.planning.round_robin import round_robin
 
 # Fire times computed per turn. Each blocks the loop for about 0.1 ms, and a few milliseconds at worst.
 MAX_COMPUTED: Final = 50
@@ -17,8 +16,20 @@ MAX_DUE: Final = 200
 # Stale entries leave a heap when they reach its top, or all at once when they outnumber the valid ones by so many.
 MAX_STALE_ENTRIES: Final = 1_000
 
+T = TypeVar("T")
 _Entry = tuple[int, str]
 """When to plan a schedule, and its ID."""
+
+
+def round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
+    """Lazily yield one item of each group in turn, until all are exhausted."""
+    rotation = deque(map(iter, groups))
+    while rotation:
+        group = rotation.popleft()
+        for item in group:
+            rotation.append(group)
+            yield item
+            break
 
 
 class _Timers:
