@@ -1,4 +1,4 @@
-"""A cluster whose genesis has tables already: all its voters begin with them, and nobody ever makes empty ones in their place."""
+"""All voters of a cluster with initial tables start from those tables, and never from empty ones."""
 
 import asyncio
 import sqlite3

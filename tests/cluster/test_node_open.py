@@ -1,4 +1,4 @@
-"""A folder that cannot be used is left as it was found, also as a crash left it."""
+"""Opening an unusable data directory changes nothing in it, also after a crash."""
 
 import asyncio
 import shutil

@@ -1,4 +1,4 @@
-"""Real nodes, real threads: the copy is made, checked and installed off the loop."""
+"""Snapshots are copied, verified and installed off the event loop, on real nodes and threads."""
 
 import asyncio
 import hashlib

@@ -1,4 +1,4 @@
-"""`contracts/openapi/admission.yaml` is what the admission listener does: its forms, its paths, and every status."""
+"""The admission listener matches `contracts/openapi/admission.yaml` in schemas, paths and statuses."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""`contracts/openapi/engine.yaml` is what services build on: a worker sends just that, and the reference engine answers it."""
+"""The worker and the reference engine conform to `contracts/openapi/engine.yaml`."""
 
 import asyncio
 import json

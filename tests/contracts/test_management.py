@@ -1,4 +1,4 @@
-"""`contracts/openapi/management.yaml` is what management takes: its paths, who may use them, parameters and bodies."""
+"""Management requests match `contracts/openapi/management.yaml` in paths, roles, parameters and bodies."""
 
 import json
 import re

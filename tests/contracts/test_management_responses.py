@@ -1,4 +1,4 @@
-"""`contracts/openapi/management.yaml` is what management answers: every status of every path, and every member of it."""
+"""Management responses match `contracts/openapi/management.yaml` for every path, status and field."""
 
 import asyncio
 import json

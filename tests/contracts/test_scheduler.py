@@ -1,4 +1,4 @@
-"""`contracts/openapi/scheduler.yaml` is what tenants build on: it does not change, and a worker sends just that."""
+"""`contracts/openapi/scheduler.yaml` is frozen, and the worker's webhooks conform to it."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""`deploy/container` without a container engine: each part of it that can be had without one, for real."""
+"""The parts of `deploy/container` that can run without a container engine."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""`docs/how-to/grow.md` to the letter, from `fencepost up` on one host to three hosts with systemd; then the first one dies."""
+"""Follow `docs/how-to/grow.md` from `fencepost up` on one host to three systemd hosts, then kill the first."""
 
 import re
 from contextlib import ExitStack

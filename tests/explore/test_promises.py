@@ -1,4 +1,4 @@
-"""The judges of `promises.py` see what they are there for: each is shown a right history, and wrong ones."""
+"""Each checker in `promises.py` accepts a valid history and rejects invalid ones."""
 
 import pytest
 

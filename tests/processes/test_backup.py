@@ -1,4 +1,4 @@
-"""Backups of a cluster that runs: by the schedule of docs/how-to/backup.md, and of a voter that has lost all others."""
+"""Backups of a running cluster: with the schedule in docs/how-to/backup.md, and from a voter without a quorum."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""The command line against real processes: every client command, its exit code and the forms it prints."""
+"""Every client command against real processes, with its exit code and output."""
 
 import json
 import re

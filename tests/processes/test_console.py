@@ -1,4 +1,4 @@
-"""The console over real voters, in a real browser: it tells the truth while the owner is killed under it."""
+"""The console in a real browser stays accurate while the owner of a real cluster is killed."""
 
 import re
 from pathlib import Path

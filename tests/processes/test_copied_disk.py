@@ -1,4 +1,4 @@
-"""A copy of a voter's folder that runs beside its original is refused by the other voters, and says so."""
+"""The other voters refuse a copy of a voter's data directory that runs beside the original, and the copy reports why."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""One letter of a command changes on the disk of a voter that is down: nobody runs it, and the voter is mended."""
+"""A command that is corrupted on a stopped voter's disk never runs, and the voter is repaired."""
 
 import sqlite3
 from pathlib import Path

@@ -1,8 +1,7 @@
-"""Every row of the design's section 5 with real processes: what each crash or loss leaves.
+"""Each documented crash outcome (docs/reference/run-states.md, Crash outcomes), with real processes.
 
-Launches are counted by what the launched commands wrote to disk. A message is stopped at a proxy between a worker and the
-voters, a worker halts at one place between two durable steps and is killed there, voters are killed, stopped or cut off:
-nothing waits for a length of time. The stories stand in `crash_rows/`.
+Launches are counted from files that the commands write. A proxy holds a message, a worker is killed between two durable
+steps, or voters are killed, stopped or partitioned; no step waits for a fixed time. The scenarios are in `crash_rows/`.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Credentials are added, renewed and taken away while the voters run (docs/how-to/credentials.md)."""
+"""Credentials are added, rotated and revoked while the voters run (docs/how-to/credentials.md)."""
 
 import os
 import signal

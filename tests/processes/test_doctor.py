@@ -1,4 +1,4 @@
-"""`fencepost doctor` beside real voters: before their start, while they run, and when most are gone. It changes nothing."""
+"""`fencepost doctor` before the voters start, while they run and without a majority. It changes nothing."""
 
 import json
 import socket

@@ -1,4 +1,4 @@
-"""What leaves session, group, environment and output of its command is ended before the end is reported."""
+"""A process that leaves its command's session, group, environment and output is killed before the result is reported."""
 
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,7 @@
-"""Real voters: who owns after a crash and after a graceful stop, and how soon.
+"""Failover of real voters after a crash and after a graceful stop.
 
-The voters wait long before an election by timeout, so that only a leader's end which they noticed at once, or its
-transfer, is within the bound, however busy the machine is. What was measured is printed with `-s`.
+The election timeout is long, so only immediate failure detection or a leadership transfer meets the bound, even on a
+busy machine. `-s` prints the measurements.
 """
 
 import signal

@@ -1,4 +1,4 @@
-"""A voter on a file system that really fills up: it stops writing, says so, and goes on by itself once there is space."""
+"""A voter on a full file system stops writing, reports it, and resumes once there is space."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""`docs/how-to/grow.md` to the letter: what one voter had on record, and what ran, goes on with three."""
+"""Follow `docs/how-to/grow.md`: one voter's history and running jobs continue with three voters."""
 
 import json
 import os

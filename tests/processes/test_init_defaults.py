@@ -1,4 +1,4 @@
-"""What `fencepost init` makes is for its owner alone, and for this machine."""
+"""By default, `fencepost init` creates private files and listens only on loopback."""
 
 import stat
 from pathlib import Path

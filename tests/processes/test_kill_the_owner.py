@@ -1,4 +1,4 @@
-"""Real voters, real kill -9: each planned occurrence has its one run, each attempt was launched at most once."""
+"""Real voters under SIGKILL: each occurrence gets one run, and each attempt launches at most once."""
 
 import os
 import random

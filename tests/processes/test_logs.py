@@ -1,4 +1,4 @@
-"""What a command wrote can be read wherever the owner is asked, while it runs and after that."""
+"""A command's output is readable through any voter, during and after its run."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""`fencepost mcp` as a client starts it: over standard input and output, beside real voters or none at all."""
+"""`fencepost mcp` over standard input and output, with and without running voters."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""The nginx of deploy/nginx speaks TLS with the workers in the place of a voter."""
+"""nginx, configured by deploy/nginx, terminates TLS for workers in front of a voter."""
 
 import re
 import shutil

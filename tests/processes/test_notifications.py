@@ -1,4 +1,4 @@
-"""A real cluster tells a receiver what happened, and its log says the same."""
+"""A real cluster delivers notifications to a receiver, and logs the same events."""
 
 import json
 from pathlib import Path

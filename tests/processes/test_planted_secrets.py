@@ -1,7 +1,7 @@
-"""C84: what people keep secret is in the files that they put it in, and nowhere else, whatever goes wrong with it.
+"""Secrets appear only in the files that define them (C84).
 
-Secrets are planted wherever one may stand. Then all fails that quotes things, with the interpreter's own debugging on; and
-everything that was said, by whomever, is looked through along with every file.
+The test plants a secret in every supported location, provokes every error that quotes input with interpreter debugging
+enabled, and then searches all output and files.
 """
 
 import asyncio

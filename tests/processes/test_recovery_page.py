@@ -1,4 +1,4 @@
-"""docs/recovery.md is followed word by word, on real voters and a worker that dies, hangs, is lost and comes back."""
+"""Follow docs/recovery.md on real voters, with a worker that crashes, hangs, is lost and returns."""
 
 import hashlib
 import json

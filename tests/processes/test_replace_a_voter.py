@@ -1,4 +1,4 @@
-"""A voter's folder is removed, and docs/how-to/replace-a-voter.md is followed: then any other voter may be lost."""
+"""Follow docs/how-to/replace-a-voter.md after deleting a voter's data; the cluster then tolerates another failure."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""A backup is taken under load, all voters are lost for good, and docs/how-to/disaster-recovery.md is followed: workers go on, and nothing runs twice."""
+"""Follow docs/how-to/disaster-recovery.md after losing all voters under load: workers continue, and nothing runs twice."""
 
 import os
 import re

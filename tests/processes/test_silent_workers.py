@@ -1,4 +1,4 @@
-"""Both workers of a real cluster fall silent: the owner moves once, and the next one loses what does not come back."""
+"""When all workers lose contact, leadership moves once, and the next owner marks their attempts as lost."""
 
 import signal
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What SQLite syncs and when, under strace: the simulated power loss (`explore/raft_faults/disk.py`) is built on it."""
+"""SQLite's sync order under strace, on which the simulated power loss (`explore/raft_faults/disk.py`) relies."""
 
 import os
 import subprocess

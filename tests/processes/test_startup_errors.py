@@ -1,4 +1,4 @@
-"""What must not start does not start, says why in one line, and changes nothing on disk."""
+"""Invalid startups fail with a one-line reason and change nothing on disk."""
 
 import hashlib
 import re

@@ -1,4 +1,4 @@
-"""Three real voters: what comes in on standard input, what it does, and what it never half-does."""
+"""Commands on the standard input of three real voters take effect completely or not at all."""
 
 import fcntl
 import struct

@@ -1,4 +1,4 @@
-"""After a while of the same work, everything that retention has forgotten is gone from every disk and every process."""
+"""Under a steady load, pruned history is removed from every disk and process."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Python functions in programs of somebody else: the examples of `docs/tutorial/python-tasks.md`, several copies of them, and their ends."""
+"""The examples of `docs/tutorial/python-tasks.md`, with several instances and their shutdowns."""
 
 import os
 import re

@@ -1,7 +1,4 @@
-"""10,000 instants while workers and owners are killed with SIGKILL: each reaches its endpoint, and has one effect.
-
-It takes minutes.
-"""
+"""10,000 webhooks while workers and owners are killed: each reaches its endpoint and has one effect. It takes minutes."""
 
 import re
 import shutil

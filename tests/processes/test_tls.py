@@ -1,4 +1,4 @@
-"""Hosts speak TLS by themselves: what `fencepost init --host` makes, on loopback."""
+"""A cluster created by `fencepost init --host` uses TLS, on loopback."""
 
 import http.client
 import ssl

@@ -1,4 +1,4 @@
-"""A tenant's receiver gets deliveries of a real cluster, and an operator sees how that fares."""
+"""A receiver gets deliveries from a real cluster, and the CLI shows their status."""
 
 import subprocess
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""The files under `deploy/container` say what the program understands, and agree with each other."""
+"""The files in `deploy/container` are valid for the program and consistent with each other."""
 
 import re
 import shlex

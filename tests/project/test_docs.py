@@ -1,4 +1,4 @@
-"""What the documents state as fact is compared with the code, and what they name exists."""
+"""Facts and names in the documentation match the code."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""The lists of deliberate faults fit the code as it is: `make mutants…` takes long and runs seldom."""
+"""Every mutant still applies to the current code. Running them all is too slow for the gate."""
 
 import ast
 import re

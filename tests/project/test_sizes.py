@@ -1,7 +1,6 @@
-"""A ratchet: files and functions stay short; what is long is listed here and may only shrink.
+"""Files and functions stay short. Exceptions are listed here and may only shrink.
 
-A file may have 500 lines, so that a class stands in one place. What grows beyond that holds two things: give each a file
-of its own, and never cut one thing in two to please this test.
+A file may have 500 lines, so that a class fits in one. Split a longer file by responsibility, not by line count.
 """
 
 import ast

@@ -1,4 +1,4 @@
-"""The units under `deploy/systemd` are what systemd takes, and what the pages say of them holds."""
+"""systemd accepts the units in `deploy/systemd`, and they match the documentation."""
 
 import shutil
 import subprocess

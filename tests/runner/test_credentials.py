@@ -1,4 +1,4 @@
-"""A voter's listeners follow the credentials in its checkpoint; whoever lost theirs gets nothing, and disturbs nobody."""
+"""Listeners follow the credentials in the checkpoint. A revoked caller gets no access and affects no other caller."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -60,7 +60,7 @@ async def joined(one: Voter, name: str = "w1", value: bytes = VALUE) -> None:
 def test_listeners_see_added_and_revoked_credentials_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(credentials, "ROTATION_GRACE_MS", 5_000)
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with following(one) as bearers:
             assert named(bearers, VALUE) is None
@@ -75,13 +75,13 @@ def test_listeners_see_added_and_revoked_credentials_at_once(monkeypatch: pytest
             assert named(bearers, NEWER) is None
             assert named(bearers, b"a-value-of-olga-0001") == "olga operator"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_expired_token_stays_expired_when_the_clock_goes_back(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(credentials, "ROTATION_GRACE_MS", 5_000)
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with following(one) as bearers:
             await joined(one)
@@ -98,11 +98,11 @@ def test_an_expired_token_stays_expired_when_the_clock_goes_back(monkeypatch: py
             assert (named(again, VALUE), named(again, NEWER)) == (None, "w1 worker")
             task.cancel()
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_file_credential_overrides_a_replicated_one_of_the_same_name() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with following(one) as bearers:
             await joined(one)
@@ -111,11 +111,11 @@ def test_a_file_credential_overrides_a_replicated_one_of_the_same_name() -> None
             bearers.set_local([(OWN, b"a-value-of-olga-0001")])
             assert named(bearers, VALUE) == "w1 worker"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_revoked_worker_gets_no_more_work_and_does_not_block_others() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with following(one):
             await joined(one)
@@ -136,14 +136,14 @@ def test_a_revoked_worker_gets_no_more_work_and_does_not_block_others() -> None:
             lost = next(each for each in one.attempts() if each.run_id == claim.binding.run_id)
             assert (lost.state.value, lost.reason) == ("Unknown", "worker_out_of_contact")
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize(("ledger", "life"), [("l1", 2**53 - 1), ("a-ledger-of-the-thief", 1)])
 def test_a_revoked_stolen_token_does_not_lock_out_the_real_worker(ledger: str, life: int) -> None:
     """The right host has joined anew; its worker was started again, so it is another life with a lower number."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with following(one):
             await joined(one)
@@ -160,11 +160,11 @@ def test_a_revoked_stolen_token_does_not_lock_out_the_real_worker(ledger: str, l
             await right.poll()
             assert [each.incarnation for each in one.runner.workers()] == ["right"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_revoking_the_previous_token_does_not_disturb_a_running_worker() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with following(one):
             await joined(one)
@@ -184,4 +184,4 @@ def test_revoking_the_previous_token_does_not_disturb_a_running_worker() -> None
             await trigger_run(one, "t2")
             assert (await worker.claim()).binding.run_id != claim.binding.run_id
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Refusals reach the trail a minute later, whoever owns; what could not be written is in the next summary."""
+"""Refused requests reach the audit log within a minute, under any owner. A failed write is included in the next summary."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -42,9 +42,9 @@ async def nobody(_: str, __: bytes) -> bool:
     return False
 
 
-async def running(trail: RefusalAuditor, story: Callable[[], Awaitable[None]]) -> None:
+async def running(trail: RefusalAuditor, scenario: Callable[[], Awaitable[None]]) -> None:
     task = asyncio.create_task(trail.run())
-    await story()
+    await scenario()
     task.cancel()
 
 
@@ -81,7 +81,7 @@ def test_a_non_owner_forwards_refusals_and_keeps_counting_without_an_owner() -> 
 
         trail = RefusalAuditor(name="node2", owner=follower, send_summary=tell)
 
-        async def story() -> None:
+        async def scenario() -> None:
             trail.note(STRANGER)
             await asyncio.sleep(SUMMARY_INTERVAL_S + 1)
             assert owner.lines == []
@@ -89,7 +89,7 @@ def test_a_non_owner_forwards_refusals_and_keeps_counting_without_an_owner() -> 
             trail.note(STRANGER)
             await asyncio.sleep(SUMMARY_INTERVAL_S)
 
-        await running(trail, story)
+        await running(trail, scenario)
         assert [line[1:] for line in owner.lines] == [("unknown", "management, 2 times from 10.0.0.7, at node2")]
 
     simulate(main)
@@ -100,14 +100,14 @@ def test_an_unwritten_summary_is_included_in_the_next() -> None:
         voter = Voter("node1", "node1")
         trail = RefusalAuditor(name="node1", owner=voter, send_summary=nobody)
 
-        async def story() -> None:
+        async def scenario() -> None:
             voter.fails = True
             trail.note(Refusal("tina", "127.0.0.1", "POST /v1/freeze"))
             await asyncio.sleep(SUMMARY_INTERVAL_S + 1)
             voter.fails = False
             await asyncio.sleep(SUMMARY_INTERVAL_S)
 
-        await running(trail, story)
+        await running(trail, scenario)
         assert [line[1:] for line in voter.lines] == [("tina", "POST /v1/freeze, once from 127.0.0.1, at node1")]
 
     simulate(main)

@@ -1,4 +1,4 @@
-"""The examples receive what a worker sends."""
+"""The example receivers accept a worker's webhooks."""
 
 import importlib.util
 import sqlite3

@@ -1,4 +1,4 @@
-"""What `docs/how-to/receive-webhooks.md` tells tenants to write receives what a worker sends."""
+"""The receivers in `docs/how-to/receive-webhooks.md` accept a worker's webhooks."""
 
 import os
 import sqlite3

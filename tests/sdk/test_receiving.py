@@ -1,4 +1,4 @@
-"""The receiver's package: what it refuses, and that an instant has its effect once, whatever dies in between."""
+"""The receiver SDK rejects invalid requests, and applies each occurrence's effect once across crashes."""
 
 import sqlite3
 import threading

@@ -38,7 +38,7 @@ def dev(
     folder: Path, *args: str, command: str = "dev", killed: bool = False
 ) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
     """Start `fencepost dev` in `folder`; yield it and its output file. On exit, send SIGINT, or SIGKILL if `killed`."""
-    output = folder / "said"
+    output = folder / "output"
     with output.open("ab") as out:
         process = subprocess.Popen(
             [*fencepost_on_reserved_ports(), command, "schedules.toml", *args],

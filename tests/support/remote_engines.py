@@ -26,8 +26,8 @@ import asyncio, sys
 from pathlib import Path
 import remote_engine
 
-async def work(headers, told):
-    place = told["place"]
+async def work(headers, payload):
+    place = payload["place"]
     with Path(place + ".effects").open("a") as file:
         file.write(f"{headers['X-Attempt']}\\n")
     try:

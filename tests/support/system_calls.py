@@ -213,7 +213,7 @@ def _check_follower(disk: Disk, frames: list[TracedFrame], found: Findings) -> N
                         found,
                         "acknowledgement",
                         synced,
-                        f"of {key[0]} at line {each.position}, heard at line {received_at}",
+                        f"of {key[0]} at line {each.position}, received at line {received_at}",
                     )
 
 

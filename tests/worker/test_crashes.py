@@ -1,4 +1,4 @@
-"""kill -9 at every place of the worker's steps: never a second submission, and the owner learns what is true."""
+"""SIGKILL at every step of the worker never causes a second submission, and the owner learns the true state."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -56,16 +56,16 @@ def late(world: World) -> None:
 STORIES = {"plain": plain, "refused": refused, "cancelled": cancelled, "late": late}
 
 
-@pytest.mark.parametrize("story", STORIES)
+@pytest.mark.parametrize("scenario", STORIES)
 @pytest.mark.slow
-def test_a_kill_at_any_point_never_submits_twice(story: str, folder: Path) -> None:
+def test_a_kill_at_any_point_never_submits_twice(scenario: str, folder: Path) -> None:
     loop = VirtualLoop()
-    count = len(places(loop, World(loop, folder / "whole"), STORIES[story]))
+    count = len(places(loop, World(loop, folder / "whole"), STORIES[scenario]))
     assert count > 10
     seen: set[str] = set()
     for at in range(count):
         world = World(loop, folder / f"cut{at}")
-        STORIES[story](world)
+        STORIES[scenario](world)
         world.crashes = CrashInjector(at)
         if loop.run_until_complete(world.run_incarnation()):
             continue  # it ended before the fuse burnt
@@ -80,7 +80,7 @@ def test_a_kill_at_any_point_never_submits_twice(story: str, folder: Path) -> No
             seen.add(world.owner.attempts[key].state)
     loop.close()
     assert "NotLaunched" in seen
-    assert "Unknown" in seen or story == "cancelled"
+    assert "Unknown" in seen or scenario == "cancelled"
 
 
 @pytest.mark.parametrize("seed", range(120))

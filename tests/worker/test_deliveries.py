@@ -1,4 +1,4 @@
-"""A delivery ends with its worker, and a command does not: what that means when a worker ends, planned or not."""
+"""A delivery stops with its worker and a command does not, after a shutdown or a crash."""
 
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.protocol import Accept, Finish, HandOver, Poll, Quiet

@@ -1,4 +1,4 @@
-"""Whatever the host refuses while one attempt is launched costs that attempt alone, never the worker."""
+"""A host error while launching an attempt fails only that attempt, never the worker."""
 
 import asyncio
 import errno

@@ -1,4 +1,4 @@
-"""Accepted work of an engine that can be addressed is observed on by the next life."""
+"""The next incarnation resumes observing accepted work, in engines that can reattach."""
 
 from pathlib import Path
 
@@ -271,7 +271,7 @@ def test_a_disk_moved_to_another_machine_proves_nothing_after_a_reboot(loop: Vir
 def test_every_crash_after_the_receipt_yields_the_real_result(folder: Path, *, cancelled: bool) -> None:
     loop = VirtualLoop()
 
-    def story(name: str, crashes: CrashInjector) -> tuple[World, bool]:
+    def scenario(name: str, crashes: CrashInjector) -> tuple[World, bool]:
         world = World(loop, folder / name)
         remote(world, work_s=8.0)
         world.crashes = crashes
@@ -288,15 +288,15 @@ def test_every_crash_after_the_receipt_yields_the_real_result(folder: Path, *, c
         check_invariants(world)
         return world, ended
 
-    whole, _ = story("whole", CrashInjector())
+    whole, _ = scenario("whole", CrashInjector())
     assert whole.owner.attempts[RUN].state == ("Cancelled" if cancelled else "Succeeded")
     at = whole.crashes.passed.index("after commit of accepted")
     ended = False
     while not ended:
-        world, ended = story(f"cut{at}", CrashInjector(at))
+        world, ended = scenario(f"cut{at}", CrashInjector(at))
         assert world.owner.attempts[RUN].state == ("Cancelled" if cancelled else "Succeeded")
         at += 1
-    before, _ = story("before", CrashInjector(whole.crashes.passed.index("before commit of accepted")))
+    before, _ = scenario("before", CrashInjector(whole.crashes.passed.index("before commit of accepted")))
     assert before.owner.attempts[RUN].state == "Unknown"
     assert not before.reattached
     loop.close()

@@ -1,4 +1,4 @@
-"""A worker goes back to an earlier program, and its ledger holds work of a kind that this one does not know."""
+"""A rolled-back worker whose ledger holds work of a kind that it does not support."""
 
 from fencepost.worker.ledger.row import Consume, Reserve, StoreReceipt
 from fencepost.worker.outcome import Receipt

@@ -1,4 +1,4 @@
-"""Stories of one worker and its owner on virtual time, with a real ledger."""
+"""Scenarios of one worker and its owner on virtual time, with a real ledger."""
 
 import asyncio
 from collections import Counter
@@ -333,7 +333,7 @@ def test_cancel_while_it_runs(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.work_s = 100.0
 
-    async def story() -> None:
+    async def scenario() -> None:
         async def cancel() -> None:
             await world.wait_until(
                 lambda: RUN in world.owner.attempts and world.owner.attempts[RUN].state == "Accepted"
@@ -345,7 +345,7 @@ def test_cancel_while_it_runs(loop: VirtualLoop, world: World) -> None:
             group.create_task(world.run_incarnation())
 
     begun_s = loop.time()
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert loop.time() - begun_s < 50, "it was stopped, not waited for"
     assert world.owner.attempts[RUN].state == "Cancelled"
     assert heard(world) == [Accept, ConfirmStopped]
@@ -372,7 +372,7 @@ def test_a_stop_before_the_permit_reply_frees_the_slot_at_once(loop: VirtualLoop
     world.owner.ready = [RUN]
     world.lose_reply = lambda message: isinstance(message, Permits)
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
@@ -381,7 +381,7 @@ def test_a_stop_before_the_permit_reply_frees_the_slot_at_once(loop: VirtualLoop
                 await world.wait_until(lambda: not worker.live, within_s=10.0)
                 worker.drain()
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert world.owner.attempts[RUN].state == "Cancelled"
     assert world.submitted[RUN] == 0
 
@@ -390,7 +390,7 @@ def test_a_stop_during_submission_takes_effect_after_it(loop: VirtualLoop, world
     world.owner.ready = [RUN]
     world.work_s, world.submit_takes_s = 100.0, 3.0
 
-    async def story() -> None:
+    async def scenario() -> None:
         async def cancel() -> None:
             await world.wait_until(lambda: "before submit" in world.crashes.passed)
             world.owner.cancel(RUN)
@@ -400,7 +400,7 @@ def test_a_stop_during_submission_takes_effect_after_it(loop: VirtualLoop, world
             group.create_task(world.run_incarnation())
 
     begun_s = loop.time()
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert world.submitted[RUN] == 1
     assert loop.time() < begun_s + 50, "it was stopped, not waited for"
     assert world.owner.attempts[RUN].state == "Cancelled"
@@ -439,13 +439,13 @@ def test_a_stop_without_a_row_proves_nothing(loop: VirtualLoop, world: World) ->
     world.owner.ready = [RUN]
     world.work_s = 100.0
 
-    async def story() -> None:
+    async def scenario() -> None:
         await world.run_incarnation(lambda: RUN in world.alive)  # drains, and leaves it running
         (world.data_dir / "ledger.db").unlink()  # the disk is lost
         world.owner.attempts[RUN].state = "Cancelling"
         await world.run_incarnation()
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     attempt = world.owner.attempts[RUN]
     assert (attempt.state, attempt.unresolved) == ("Cancelling", True)
     assert isinstance(attempt.reports[-1], CannotTell)
@@ -564,7 +564,7 @@ def test_drain_fences_unconsumed_attempts_and_leaves_long_work_running(loop: Vir
     world.work_s = 500.0
     world.owner.ready = [("r1", 1)]
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
@@ -576,7 +576,7 @@ def test_drain_fences_unconsumed_attempts_and_leaves_long_work_running(loop: Vir
                 worker.drain()
             assert 30.0 <= loop.time() - begun_s < 36.0
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert RUN in world.alive
     assert world.owner.attempts[("r2", 1)].state == "NotLaunched"
     assert world.owner.attempts[RUN].state == "Accepted"
@@ -590,7 +590,7 @@ def test_a_stopping_worker_reports_zero_capacity_at_once(loop: VirtualLoop, worl
     world.work_s = 500.0
     world.owner.ready = [RUN] if busy else []
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
@@ -604,7 +604,7 @@ def test_a_stopping_worker_reports_zero_capacity_at_once(loop: VirtualLoop, worl
                 world.owner.ready = [("r2", 1)]
             assert busy or loop.time() - begun_s < 1.0
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert world.owner.attempts.keys() == ({RUN} if busy else set())
 
 
@@ -613,14 +613,14 @@ def test_the_last_poll_of_an_exiting_worker_lists_no_running_work(loop: VirtualL
     world.work_s = 10.0
     world.owner.ready = [RUN]
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
                 await world.wait_until(lambda: RUN in world.alive)
                 worker.drain()
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     polls = [sent for sent in world.sent if isinstance(sent, Poll)]
     assert polls[-1].leaves
     said = [row.phase for poll in polls for row in poll.held if (row.run_id, row.attempt) == RUN]
@@ -630,7 +630,7 @@ def test_the_last_poll_of_an_exiting_worker_lists_no_running_work(loop: VirtualL
 def test_a_claim_that_races_with_shutdown_is_returned_at_once(loop: VirtualLoop, world: World) -> None:
     """Else it would wait for its claim deadline before another worker could have it."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
@@ -641,7 +641,7 @@ def test_a_claim_that_races_with_shutdown_is_returned_at_once(loop: VirtualLoop,
                 begun_s = loop.time()
             assert loop.time() - begun_s < 1.0
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert world.owner.attempts[RUN].state == "NotLaunched"
     assert world.submitted[RUN] == 0
 
@@ -650,7 +650,7 @@ def test_a_retired_incarnation_exits_after_its_work_and_launches_nothing_more(lo
     world.owner.ready = [RUN]
     world.work_s = 100.0
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
@@ -658,7 +658,7 @@ def test_a_retired_incarnation_exits_after_its_work_and_launches_nothing_more(lo
                 world.owner.retired = True
                 world.owner.ready = [("r2", 1)]
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert world.owner.attempts[RUN].state == "Succeeded"
     assert world.owner.attempts[("r2", 1)].state == "NotLaunched", "it came in the same reply and was given back"
     assert world.submitted[("r2", 1)] == 0
@@ -701,13 +701,13 @@ def test_replies_from_a_replaced_owner_are_ignored(loop: VirtualLoop, world: Wor
 def test_a_broken_ledger_stops_the_worker(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             worker._ledger._db.execute("PRAGMA query_only = ON")
             await worker.run()
 
     with pytest.raises(LedgerBroken, match="readonly"):
-        loop.run_until_complete(story())
+        loop.run_until_complete(scenario())
     assert not world.submitted
 
 
@@ -715,7 +715,7 @@ def test_cancelling_the_worker_leaves_work_and_row_alone(loop: VirtualLoop, worl
     world.owner.ready = [RUN]
     world.work_s = 500.0
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 task = group.create_task(worker.run())
@@ -727,7 +727,7 @@ def test_cancelling_the_worker_leaves_work_and_row_alone(loop: VirtualLoop, worl
             assert row is not None
             assert row.state.value in {"consumed", "accepted"}
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert RUN in world.alive
 
 

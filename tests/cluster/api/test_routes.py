@@ -1,4 +1,4 @@
-"""What the cluster listener serves, over real sockets, and the relay from both ends."""
+"""The cluster listener's routes over real sockets, and both ends of the relay."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Pages of a table: every row once, in key order, whatever the key is made of."""
+"""Table pagination returns every row once, in key order, for every key type."""
 
 import sqlite3
 

@@ -1,4 +1,4 @@
-"""A request that a browser was led to send is refused, whatever its token; people, proxies and programs are not."""
+"""Cross-site browser requests are refused even with a valid token; other clients and proxies are accepted."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Credentials: what is one, what is none, and that neither is ever shown."""
+"""Bearer token parsing and validation. Tokens never appear in errors."""
 
 import os
 from pathlib import Path

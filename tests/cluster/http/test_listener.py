@@ -1,4 +1,4 @@
-"""The listener over real sockets: who gets in, in which order it refuses, and what it never prints."""
+"""The listener over real sockets: authentication, the order of its checks, and what stays out of the log."""
 
 import asyncio
 import json
@@ -27,7 +27,7 @@ OPERATORS = Access(frozenset({"operator"}), NamespaceScope.UNRESTRICTED)
 PATHS = ["/echo", "/things/1", "/socket", "/nowhere"]
 
 
-class House:
+class Server:
     """The handlers of one listener under test."""
 
     def __init__(self) -> None:
@@ -65,8 +65,8 @@ class House:
 
 
 @pytest.fixture
-async def house() -> House:
-    return House()
+async def server() -> Server:
+    return Server()
 
 
 @pytest.fixture
@@ -76,17 +76,17 @@ def socket() -> Iterator[sockets.socket]:
 
 
 @pytest.fixture
-async def listener(house: House, socket: sockets.socket) -> AsyncIterator[Listener]:
+async def listener(server: Server, socket: sockets.socket) -> AsyncIterator[Listener]:
     routes = [
-        Route("POST", "/echo", house.echo),
-        Route("GET", "/echo", house.echo),
-        Route("GET", "/things/{id}", house.echo),
-        Route(ANY_METHOD, "/refuse", house.refuse),
-        Route("POST", "/broken", house.break_down),
-        Route("GET", "/stop", house.fail_stop),
-        Route("GET", "/ending", house.end),
-        Route("GET", "/hang", house.hang),
-        SocketRoute("/socket", house.socket, max_message_bytes=1000),
+        Route("POST", "/echo", server.echo),
+        Route("GET", "/echo", server.echo),
+        Route("GET", "/things/{id}", server.echo),
+        Route(ANY_METHOD, "/refuse", server.refuse),
+        Route("POST", "/broken", server.break_down),
+        Route("GET", "/stop", server.fail_stop),
+        Route("GET", "/ending", server.end),
+        Route("GET", "/hang", server.hang),
+        SocketRoute("/socket", server.socket, max_message_bytes=1000),
     ]
     made = Listener(
         name="test",
@@ -140,11 +140,11 @@ async def test_every_invalid_token_gets_the_same_401_on_every_path(port: int, pa
 
 
 @pytest.mark.parametrize("odd", [b"X-Odd: \x00", b"nonsense", b"Content-Length: -1"])
-async def test_malformed_http_with_a_valid_token_gets_400(port: int, odd: bytes, house: House) -> None:
+async def test_malformed_http_with_a_valid_token_gets_400(port: int, odd: bytes, server: Server) -> None:
     for headers in ([GOOD, odd], [odd, GOOD.lower().replace(TOKEN.lower(), TOKEN)]):
         answer = await send_raw(port, request_bytes("GET", "/echo", *headers))
         assert (answer.status, json.loads(answer.body)["certainty"]) == (400, "not_done")
-    assert not house.requests
+    assert not server.requests
 
 
 async def test_an_invalid_token_with_a_large_body_gets_a_readable_401(port: int) -> None:
@@ -190,7 +190,7 @@ async def test_too_many_headers_get_431(port: int) -> None:
     assert answer.status == 431
 
 
-async def test_a_request_reaches_its_handler_unchanged(port: int, house: House) -> None:
+async def test_a_request_reaches_its_handler_unchanged(port: int, server: Server) -> None:
     wanted = request_bytes(
         "POST",
         "/echo?limit=5&q=a%20b",
@@ -203,7 +203,7 @@ async def test_a_request_reaches_its_handler_unchanged(port: int, house: House) 
     answer = await send_raw(port, wanted)
     assert (answer.status, answer.body, answer.headers["content-type"]) == (200, b"{}", "application/msgpack")
     assert answer.headers["x-name"] == "ann"
-    [request] = house.requests
+    [request] = server.requests
     assert (request.method, request.path, request.body) == ("POST", "/echo", b"{}")
     assert request.query == {"limit": "5", "q": "a b"}
     assert (request.content_type, request.headers["x-a"]) == ("application/json", "1, 2")
@@ -211,9 +211,9 @@ async def test_a_request_reaches_its_handler_unchanged(port: int, house: House) 
     assert TOKEN.decode() not in repr(request)
 
 
-async def test_path_parameters_are_decoded(port: int, house: House) -> None:
+async def test_path_parameters_are_decoded(port: int, server: Server) -> None:
     assert (await send_raw(port, request_bytes("GET", "/things/a%2Fb", GOOD))).status == 200
-    assert house.requests[0].params == {"id": "a/b"}
+    assert server.requests[0].params == {"id": "a/b"}
 
 
 @pytest.mark.parametrize(
@@ -233,35 +233,35 @@ async def test_rejections_after_authentication_are_marked_not_done(
     assert (answer.status, json.loads(answer.body)["certainty"]) == (status, "not_done")
 
 
-async def test_checks_run_in_the_order_path_role_body_size(port: int, house: House) -> None:
+async def test_checks_run_in_the_order_path_role_body_size(port: int, server: Server) -> None:
     worker = b"Authorization: Bearer " + OTHER
     too_large = b"x" * 2000
     assert (await send_raw(port, request_bytes("POST", "/nowhere", worker, body=too_large))).status == 404
     assert (await send_raw(port, request_bytes("POST", "/echo", worker, body=too_large))).status == 403
     assert (await send_raw(port, request_bytes("GET", "/socket", worker))).status == 403
     assert (await send_raw(port, request_bytes("POST", "/echo", GOOD, body=too_large))).status == 413
-    assert not house.requests
+    assert not server.requests
     refused = json.loads((await send_raw(port, request_bytes("POST", "/echo", worker))).body)
     assert refused["detail"] == "The role 'worker' may not use this path; it needs: operator."
 
 
-async def test_a_body_without_content_length_is_limited(port: int, house: House) -> None:
+async def test_a_body_without_content_length_is_limited(port: int, server: Server) -> None:
     chunks = b"".join(b"64\r\n" + b"x" * 100 + b"\r\n" for _ in range(11)) + b"0\r\n\r\n"
     head = request_bytes("POST", "/echo", GOOD, b"Transfer-Encoding: chunked")
     assert (await send_raw(port, head + chunks)).status == 413
-    assert not house.requests
+    assert not server.requests
 
 
-async def test_a_compressed_body_is_not_unpacked(port: int, house: House) -> None:
+async def test_a_compressed_body_is_not_unpacked(port: int, server: Server) -> None:
     await send_raw(port, request_bytes("POST", "/echo", GOOD, b"Content-Encoding: gzip", body=b"\x1f\x8b"))
-    assert house.requests[0].body == b"\x1f\x8b"
+    assert server.requests[0].body == b"\x1f\x8b"
 
 
-async def test_a_wrongly_framed_body_never_reaches_the_handler(port: int, house: House) -> None:
+async def test_a_wrongly_framed_body_never_reaches_the_handler(port: int, server: Server) -> None:
     head = request_bytes("POST", "/echo", GOOD, b"Transfer-Encoding: chunked")
     answer = await send_raw(port, head + b"zz\r\nnonsense")
     assert answer.status in {400, 401}
-    assert not house.requests
+    assert not server.requests
 
 
 async def test_a_duplicate_query_parameter_is_rejected(port: int) -> None:
@@ -387,11 +387,13 @@ def test_a_released_address_can_be_bound_again() -> None:
         assert second.getsockname()[1] == port
 
 
-async def test_close_terminates_idle_connections_and_open_requests(listener: Listener, port: int, house: House) -> None:
+async def test_close_terminates_idle_connections_and_open_requests(
+    listener: Listener, port: int, server: Server
+) -> None:
     _reader, idle = await asyncio.open_connection("127.0.0.1", port)
     async with asyncio.TaskGroup() as group:
         hanging = group.create_task(_expect_the_end(port))
-        await house.entered.wait()
+        await server.entered.wait()
         async with asyncio.timeout(10):
             await listener.close()
         assert await hanging == b""
@@ -402,11 +404,11 @@ async def test_close_terminates_idle_connections_and_open_requests(listener: Lis
     await listener.close()
 
 
-async def test_close_lets_a_request_that_is_nearly_done_finish(listener: Listener, port: int, house: House) -> None:
+async def test_close_lets_a_request_that_is_nearly_done_finish(listener: Listener, port: int, server: Server) -> None:
     async with asyncio.TaskGroup() as group:
         answer = group.create_task(send_raw(port, request_bytes("GET", "/hang", GOOD)))
-        await house.entered.wait()
-        house.released.set()
+        await server.entered.wait()
+        server.released.set()
         await listener.close()
     assert answer.result().status == 200
 

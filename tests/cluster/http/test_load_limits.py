@@ -1,4 +1,4 @@
-"""A listener takes on so much at once, in all and of one credential; the rest is told when to come back."""
+"""The listener limits concurrent requests, in total and per credential, and sends `Retry-After` for the rest."""
 
 import asyncio
 import json
@@ -20,7 +20,7 @@ from fencepost.cluster.http.problem import Problem
 TOKENS = {"ann": b"tok-annannannannann", "bob": b"tok-bobbobbobbobbob", "cay": b"tok-caycaycaycaycay"}
 
 
-class House:
+class Server:
     """A listener whose handler answers when it is let go."""
 
     def __init__(self) -> None:
@@ -73,38 +73,38 @@ async def ask(session: aiohttp.ClientSession, url: str, name: str) -> tuple[int,
 
 
 async def test_per_credential_and_total_request_limits_reject_then_recover(socket: sockets.socket) -> None:
-    house = House()
+    server = Server()
     async with (
-        house.serving(socket, Limits(requests=3, requests_per_caller=2)) as url,
+        server.serving(socket, Limits(requests=3, requests_per_caller=2)) as url,
         aiohttp.ClientSession() as session,
         asyncio.TaskGroup() as group,
     ):
         open_ones = [group.create_task(ask(session, url, "ann")) for _ in range(2)]
-        await house.until_inside(2)
+        await server.until_inside(2)
         assert await ask(session, url, "ann") == (429, "1", "not_done")
         open_ones.append(group.create_task(ask(session, url, "bob")))
-        await house.until_inside(3)
+        await server.until_inside(3)
         assert await ask(session, url, "cay") == (503, "1", "not_done")
-        house.let_go.set()
+        server.let_go.set()
         assert [(await one)[0] for one in open_ones] == [200] * 3
         assert (await ask(session, url, "ann"))[0] == 200
 
 
 async def test_an_excess_connection_gets_503_when_all_others_are_busy(socket: sockets.socket) -> None:
-    house = House()
+    server = Server()
     async with (
-        house.serving(socket, Limits(connections=2)) as url,
+        server.serving(socket, Limits(connections=2)) as url,
         aiohttp.ClientSession() as session,
         asyncio.TaskGroup() as group,
     ):
         open_ones = [group.create_task(ask(session, url, name)) for name in ("ann", "bob")]
-        await house.until_inside(2)
+        await server.until_inside(2)
         async with dialled(url) as (reader, _):
             answer = (await reader.read()).decode()
         assert answer.startswith("HTTP/1.1 503 Service Unavailable\r\n")
         assert "\r\nRetry-After: 1\r\n" in answer
         assert json.loads(answer.partition("\r\n\r\n")[2])["certainty"] == "not_done"
-        house.let_go.set()
+        server.let_go.set()
         assert [(await one)[0] for one in open_ones] == [200] * 2
         assert (await ask(session, url, "ann"))[0] == 200
 
@@ -117,33 +117,33 @@ STRANGER = b"POST /wait HTTP/1.1\r\nHost: x\r\nContent-Length: 99\r\n\r\n"
 @pytest.mark.parametrize("sent", [b"", HALF_A_HEAD, STRANGER], ids=["nothing", "half a head", "no bearer"])
 async def test_unauthenticated_connections_cannot_lock_out_clients(socket: sockets.socket, sent: bytes) -> None:
     """The strangers come again for each that is dropped; what is being answered goes on, and new callers get in."""
-    house = House()
+    server = Server()
     async with (
-        house.serving(socket, Limits(connections=5)) as url,
+        server.serving(socket, Limits(connections=5)) as url,
         AsyncExitStack() as strangers,
         aiohttp.ClientSession() as session,
         asyncio.TaskGroup() as group,
     ):
         polled = group.create_task(ask(session, url, "ann"))
-        await house.until_inside(1)
+        await server.until_inside(1)
         for caller in range(2, 5):
             for _ in range(10):
                 _, writer = await strangers.enter_async_context(dialled(url))
                 writer.write(sent)
             group.create_task(ask(session, url, "bob"))
-            await house.until_inside(caller)
-        house.let_go.set()
+            await server.until_inside(caller)
+        server.let_go.set()
         assert (await polled)[0] == 200
 
 
 @pytest.mark.slow
 async def test_a_client_that_does_not_read_its_response_cannot_lock_out_others(socket: sockets.socket) -> None:
-    house = House()
-    house.body = json.dumps({"certainty": "x" * (32 << 20)}).encode()  # more than any buffer between the two holds
-    async with house.serving(socket, Limits(connections=1)) as url, dialled(url) as (_, deaf):
+    server = Server()
+    server.body = json.dumps({"certainty": "x" * (32 << 20)}).encode()  # more than any buffer between the two holds
+    async with server.serving(socket, Limits(connections=1)) as url, dialled(url) as (_, deaf):
         deaf.write(WHOLE)
-        await house.until_inside(1)
-        house.let_go.set()
+        await server.until_inside(1)
+        server.let_go.set()
         async with asyncio.timeout(10), aiohttp.ClientSession() as session:
             while (await ask(session, url, "ann"))[0] == 503:
                 pass  # the answer has yet to begin
@@ -154,10 +154,10 @@ HALF_A_BODY = b"POST /wait HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nCo
 
 async def test_incomplete_request_bodies_do_not_block_any_credential(socket: sockets.socket) -> None:
     """They take neither its requests nor, however many there are, all connections; the oldest is cut off for the next."""
-    house = House()
-    house.let_go.set()
+    server = Server()
+    server.let_go.set()
     async with (
-        house.serving(socket, Limits(connections=6, requests=3, requests_per_caller=3)) as url,
+        server.serving(socket, Limits(connections=6, requests=3, requests_per_caller=3)) as url,
         AsyncExitStack() as halves,
         aiohttp.ClientSession() as session,
     ):
@@ -172,10 +172,10 @@ async def test_incomplete_request_bodies_do_not_block_any_credential(socket: soc
 
 
 async def test_unread_responses_are_bounded_per_credential(socket: sockets.socket) -> None:
-    house = House()
-    house.let_go.set()
-    house.body = b"x" * (32 << 20)  # more than any buffer between the two holds
-    async with house.serving(socket, Limits(requests_per_caller=2)) as url, AsyncExitStack() as deaf:
+    server = Server()
+    server.let_go.set()
+    server.body = b"x" * (32 << 20)  # more than any buffer between the two holds
+    async with server.serving(socket, Limits(requests_per_caller=2)) as url, AsyncExitStack() as deaf:
         readers = []
         for _ in range(4):
             reader, writer = await deaf.enter_async_context(dialled(url))
@@ -183,22 +183,22 @@ async def test_unread_responses_are_bounded_per_credential(socket: sockets.socke
             await reader.readexactly(1)
             readers.append(reader)
         for reader in readers[:2]:
-            assert len(await until_cut(reader)) < len(house.body)
+            assert len(await until_cut(reader)) < len(server.body)
 
 
 async def test_the_header_timeout_drops_partial_headers_but_not_active_requests(
     socket: sockets.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    house = House()
-    async with house.serving(socket, Limits()) as url, dialled(url) as (polling, poll):
+    server = Server()
+    async with server.serving(socket, Limits()) as url, dialled(url) as (polling, poll):
         poll.write(WHOLE)
-        await house.until_inside(1)
+        await server.until_inside(1)
         monkeypatch.setattr(aiohttp_server, "HEADER_TIMEOUT_S", 0.05)
         for sent in (b"", HALF_A_HEAD):
             async with dialled(url) as (reader, writer):
                 writer.write(sent)
                 assert await until_cut(reader) == b""
-        house.let_go.set()
+        server.let_go.set()
         assert (await polling.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200")
         poll.write(HALF_A_HEAD)
         assert await until_cut(polling) == b"", "the second request's head has a deadline too"
@@ -208,7 +208,7 @@ async def test_trickled_headers_do_not_extend_the_header_timeout(
     socket: sockets.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(aiohttp_server, "HEADER_TIMEOUT_S", 0.2)
-    async with House().serving(socket, Limits()) as url, dialled(url) as (reader, writer):
+    async with Server().serving(socket, Limits()) as url, dialled(url) as (reader, writer):
         writer.write(HALF_A_HEAD)
         async with asyncio.timeout(10):
             while not reader.at_eof() and reader.exception() is None:

@@ -1,4 +1,4 @@
-"""However many strangers knock, what is kept and told of them stays small, and the count right."""
+"""Memory and log volume stay bounded under unauthenticated requests, and their count stays correct."""
 
 from fencepost.cluster.http.refusals import (
     MAX_AUTHENTICATED,

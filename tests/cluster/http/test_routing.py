@@ -1,4 +1,4 @@
-"""Which route a method and a path mean."""
+"""Matching a method and a path to a route."""
 
 import pytest
 

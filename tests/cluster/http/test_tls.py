@@ -1,4 +1,4 @@
-"""A listener with TLS: who gets in with what, and what those are told who do not."""
+"""A TLS listener: accepted client certificates, and the errors for rejected ones."""
 
 import asyncio
 import ssl

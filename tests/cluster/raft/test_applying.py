@@ -1,4 +1,4 @@
-"""Which committed entries are applied now: what a leader tried as a whole, and a follower's when it is time."""
+"""When committed entries are applied: as a whole trial on the leader, and deferred on a follower."""
 
 from pathlib import Path
 

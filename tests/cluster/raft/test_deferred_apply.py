@@ -1,4 +1,4 @@
-"""A voter's tables follow its log: a leader's with the commit, a follower's when there is time, or need."""
+"""A leader applies entries at commit; a follower applies them when idle or when a read needs them."""
 
 from pathlib import Path
 

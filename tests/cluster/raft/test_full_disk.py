@@ -1,4 +1,4 @@
-"""What a voter without room on its disk does with every word about elections: nothing that it could not keep."""
+"""A voter with a full disk sends no election message that it could not persist."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Whatever a member's link carries: no voter stops, blocks or loses anything over it."""
+"""Malformed frames from a peer never stop a voter, block it or lose data."""
 
 import pickle
 import zlib

@@ -1,4 +1,4 @@
-"""A peer whose store went back without a word of it: the leader remembers what that peer had acknowledged."""
+"""The leader detects a peer whose log was silently rolled back, from that peer's earlier acknowledgements."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""A replica whose peers have disks that no entry names: it sends them the log, and their answers never count."""
+"""A peer with an unaccepted disk receives the log, but its replies never count toward a quorum."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What a voter makes of a checkpoint.db in which a byte has changed while it was down."""
+"""Startup with a checkpoint.db that was corrupted while the voter was down."""
 
 import shutil
 import sqlite3

@@ -1,4 +1,4 @@
-"""An image holds what a checkpoint.db holds, and anything that changed in it is noticed."""
+"""A snapshot image contains the whole checkpoint, and any corruption of it is detected."""
 
 import io
 import sqlite3

@@ -1,4 +1,4 @@
-"""C72: each step is durable before the next; a voter that dies between two starts in the old state or the new one."""
+"""Snapshot installation is crash-safe: the voter restarts in the old state or the new one (C72)."""
 
 import shutil
 import sqlite3

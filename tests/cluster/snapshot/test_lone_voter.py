@@ -1,4 +1,4 @@
-"""What a lone voter had come to is handed on whole, however it ended, or not at all."""
+"""A single voter's state is exported completely or not at all, however the voter stopped."""
 
 import asyncio
 import shutil

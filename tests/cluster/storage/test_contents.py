@@ -1,4 +1,4 @@
-"""The digest of what checkpoint.db holds on disk."""
+"""The digest of checkpoint.db's contents on disk."""
 
 import sqlite3
 from pathlib import Path

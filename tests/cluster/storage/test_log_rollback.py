@@ -1,4 +1,4 @@
-"""raft.db beside its mark: what is written when, and what a start makes of a file that went back."""
+"""The high-water mark of raft.db: when it is written, and how startup detects a rolled-back file."""
 
 import shutil
 import sqlite3

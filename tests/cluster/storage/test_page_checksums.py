@@ -1,4 +1,4 @@
-"""checkpoint.db is as it was after some commit, or a start says that it is not."""
+"""Page checksums: checkpoint.db matches some commit, or startup reports corruption."""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A link whose socket fails in odd places: it ends, and nothing else does."""
+"""A socket error at any point closes the link and affects nothing else."""
 
 import asyncio
 from typing import Any

@@ -1,4 +1,4 @@
-"""What a fresh connection says about who is left at an address."""
+"""Redialling a peer shows whether its process is still there."""
 
 import asyncio
 import socket

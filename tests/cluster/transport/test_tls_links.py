@@ -1,4 +1,4 @@
-"""Raft links over TLS: each voter speaks with the one that it means, and says once what keeps it from that."""
+"""Raft links over TLS verify the peer's identity, and log each failure once."""
 
 import pytest
 import structlog

@@ -1,4 +1,4 @@
-"""Raft links over real sockets: greeting, refusing, replacing, overflowing, ending."""
+"""Raft links over real sockets: handshake, refusal, replacement, overflow and shutdown."""
 
 import asyncio
 import contextlib

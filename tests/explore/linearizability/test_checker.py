@@ -1,4 +1,4 @@
-"""The judge of the storms: what it lets pass, each kind of violation that it must not, and a slow judge that agrees."""
+"""The linearizability checker accepts valid histories, rejects each kind of violation and agrees with a brute-force checker."""
 
 import random
 from itertools import permutations

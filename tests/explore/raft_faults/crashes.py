@@ -1,7 +1,6 @@
 """Injects every kind of crash at every storage operation of a scenario, then checks recovery.
 
-Run many by hand: `PYTHONHASHSEED=0 .venv/bin/python -m tests.explore.raft_faults.crashes SEED [LAST_SEED]`
-(`make simulate-crashes SEEDS=50`). The seed is of the story and of what is drawn to be lost.
+Run many with `make simulate-crashes SEEDS=50`. The seed selects the scenario and the writes that are lost.
 """
 
 import shutil

@@ -1,4 +1,4 @@
-"""Bytes that changed while a voter was down are healed, refused or said; nobody is served what nobody proposed."""
+"""Corruption while a voter is down is repaired, refused or reported. No voter serves data that was never proposed."""
 
 import sqlite3
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Every way of dying at every store operation of a story: what the next start finds is what was synced."""
+"""After any kind of crash at any storage operation, a restart finds everything that was synced."""
 
 from unittest.mock import patch
 

@@ -1,4 +1,4 @@
-"""Scripted stories of failover: which voter takes over, how soon, and when none does."""
+"""Failover scenarios: which voter takes over, how soon, and when none does."""
 
 from pathlib import Path
 

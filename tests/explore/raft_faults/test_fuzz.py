@@ -1,4 +1,4 @@
-"""Forty seeded clusters: kill -9 and power loss at any instant, delay, cuts, silence, stalls, replayed frames."""
+"""Forty seeded clusters under kills, power loss, delays, partitions, stalls and replayed frames."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Voters that sleep until they are due: how little an idle cluster does, and that no voter can sleep for ever."""
+"""An idle cluster does little work, and no voter sleeps past its deadline."""
 
 from collections import Counter
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Stories of a raft.db that lost what it had synced: an earlier copy put back, the end of its WAL cut or rotten."""
+"""Scenarios in which raft.db loses synced data: an older copy is restored, or its WAL is truncated or corrupted."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Nothing leaves, is applied, compacted or installed before the sync that made it true; and the checker sees it if so."""
+"""Nothing is sent, applied, compacted or installed before its sync, and the checker detects violations."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The persistence cases of project/behaviour.md that no other test is the shape of."""
+"""The persistence cases of project/behaviour.md that no other test covers."""
 
 import hashlib
 import sqlite3

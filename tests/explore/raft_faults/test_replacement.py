@@ -1,4 +1,4 @@
-"""Scripted stories of voters whose disk is lost, and of the disks that come in its place."""
+"""Scenarios of lost disks and their replacement."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Scripted stories on virtual time, each the shape of one hazard."""
+"""Scripted scenarios on virtual time, one for each hazard."""
 
 from pathlib import Path
 from random import Random

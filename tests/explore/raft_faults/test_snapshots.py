@@ -1,4 +1,4 @@
-"""Scripted stories of voters that miss so much that the log cannot help them any more."""
+"""Scenarios in which a voter lags beyond the retained log and needs a snapshot."""
 
 import zlib
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Every interleaving within the short bounds holds the invariants, and leads to an end (see README.md beside this)."""
+"""Every interleaving within the short bounds keeps the invariants and terminates (see README.md)."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""The judges of the simulation see what they are there for: each is shown a wrong history, and a right one."""
+"""Each simulator checker accepts a valid history and rejects an invalid one."""
 
 import sqlite3
 from typing import Any

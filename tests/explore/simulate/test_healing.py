@@ -1,4 +1,4 @@
-"""After its faults a simulated cluster comes to rest, whatever begins late: else the simulator finds what is no fault."""
+"""A simulated cluster becomes quiescent after its faults, so that late activity is not reported as a violation."""
 
 from typing import Any
 

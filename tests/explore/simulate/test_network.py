@@ -1,4 +1,4 @@
-"""The simulated network does to voters what TCP does, and nothing worse."""
+"""The simulated network has the failure modes of TCP and no others."""
 
 import asyncio
 from random import Random

@@ -1,4 +1,4 @@
-"""A voter's folder after its process was killed."""
+"""A simulated voter's data directory after its process was killed."""
 
 from pathlib import Path
 

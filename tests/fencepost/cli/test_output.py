@@ -1,4 +1,4 @@
-"""What a pipe and a runner's standard input get; `test_screens.py` shows the rest as people see it."""
+"""Output to a pipe and to a runner's standard input. `test_screens.py` covers terminal output."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""The command language as a runner's standard input takes it: plain words and JSON mean the same, and both are refused in one line."""
+"""Commands on a runner's standard input: words and JSON are equivalent, and errors take one line."""
 
 import shlex
 from argparse import Namespace

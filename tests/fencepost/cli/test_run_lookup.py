@@ -1,4 +1,4 @@
-"""A change concerns the run that the person meant, or none, whatever happens between reading and changing."""
+"""A change applies to the run that the user selected or to none, even if runs change after the lookup."""
 
 import io
 import json

@@ -1,7 +1,7 @@
-"""What each command shows of a bad night (`tests/support/incident.py`): at 80 and 200 columns, in a pipe, and in colour.
+"""Each command's output during an incident (`tests/support/incident.py`): at 80 and 200 columns, in a pipe and in colour.
 
-`FENCEPOST_REWRITE_SCREENS=1 pytest tests/fencepost/cli/test_screens.py` writes `screens/` and the README's picture anew. Read the difference as
-somebody who has never seen it, at 3 a.m.
+`FENCEPOST_REWRITE_SCREENS=1 pytest tests/fencepost/cli/test_screens.py` regenerates `screens/` and the README's picture.
+Review the diff as an operator would read it during an incident.
 """
 
 import io

@@ -1,4 +1,4 @@
-"""Who gets colours, and what they cost whom: a real terminal, a pipe, a voter, a worker."""
+"""Only a terminal gets colours, and pipes, voters and workers do not load the library for them."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""`apply --prune`: what ends, what is left alone, and what a person is told before and after."""
+"""`apply --prune`: which schedules it deletes, and its output before and after."""
 
 import json
 from io import BytesIO, TextIOWrapper

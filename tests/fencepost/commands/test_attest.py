@@ -1,4 +1,4 @@
-"""`fencepost attest` of all that a lost incarnation left, and `fencepost unknown`."""
+"""`fencepost attest` for all attempts of a lost incarnation, and `fencepost unknown`."""
 
 import io
 import json

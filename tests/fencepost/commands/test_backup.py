@@ -1,4 +1,4 @@
-"""`fencepost backup` against a voter that answers by script, and `fencepost backup verify`."""
+"""`fencepost backup` against a scripted voter, and `fencepost backup verify`."""
 
 import json
 import os

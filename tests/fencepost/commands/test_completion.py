@@ -1,4 +1,4 @@
-"""What each shell completes with the script that `fencepost completion` writes for it."""
+"""Completions in each shell, with the script from `fencepost completion`."""
 
 import os
 import select

@@ -1,4 +1,4 @@
-"""How a host takes its credential up while a voter hangs."""
+"""`fencepost join` while a voter hangs."""
 
 from pathlib import Path
 from secrets import token_hex

@@ -1,4 +1,4 @@
-"""`fencepost webhook listen` sends each new delivery to a program on this machine, as its endpoint gets it."""
+"""`fencepost webhook listen` forwards each new delivery to a local program, in the form that its endpoint receives."""
 
 import re
 from pathlib import Path

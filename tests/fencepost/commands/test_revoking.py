@@ -1,4 +1,4 @@
-"""Whoever ends a credential hears who came in through its holder, and may end those, too."""
+"""Revoking a credential lists the credentials that its holder created, and can revoke them too."""
 
 import io
 import json

@@ -1,4 +1,4 @@
-"""`fencepost show NS/NAME`: the whole stored definition, as a file that `apply` takes back as no change."""
+"""`fencepost show NS/NAME` prints the whole definition as a file that `apply` accepts as unchanged."""
 
 import asyncio
 import json

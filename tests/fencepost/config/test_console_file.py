@@ -1,4 +1,4 @@
-"""console.toml: what may be served where, and what a slip is answered with."""
+"""console.toml: allowed listen addresses, and errors for invalid settings."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What a file may say of TLS, and what it must say without it."""
+"""TLS settings in configuration files, and the settings required without TLS."""
 
 import shutil
 from pathlib import Path

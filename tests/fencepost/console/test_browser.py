@@ -1,4 +1,4 @@
-"""What a person does with the console in a real browser. `support/browser.py` fails each of these if the page breaks its own policy."""
+"""The console in a real browser. `support/browser.py` fails any test whose page violates its content security policy."""
 
 from typing import get_args
 

@@ -1,4 +1,4 @@
-"""Changes: who changed what, when and why."""
+"""The Changes page: who changed what, when and why."""
 
 import re
 import sys

@@ -1,4 +1,4 @@
-"""Cluster: whether it can decide and what it can still lose, who takes work, and the switch that stops everything."""
+"""The Cluster page: quorum, fault tolerance, workers and the freeze control."""
 
 import asyncio
 import re

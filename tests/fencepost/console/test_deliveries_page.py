@@ -1,4 +1,4 @@
-"""Deliveries: which endpoints take what is sent, what has not arrived, and sending it again."""
+"""The Deliveries page: endpoint health, undelivered webhooks and redelivery."""
 
 import re
 import sys
@@ -24,12 +24,12 @@ REFUSED = {"succeeded": False, "reason": "http", "exit_code": None, "http_status
 @pytest.fixture(scope="module")
 def told() -> incident.IncidentDriver:
     """Return a bad night in which, besides, two of three deliveries to media/cdn failed for good."""
-    story = incident.build_incident()
-    story.apply(story.define_schedule("media/resize", Every(60), webhook="cdn", retry=Retry(attempts=1)))
-    story.run_occurrence("media/resize", "17T03:14:00", 1, **REFUSED)
-    story.run_occurrence("media/resize", "17T03:15:00", 1)
-    story.runs["failed"] = story.run_occurrence("media/resize", "17T03:16:00", 1, **REFUSED)
-    return story
+    scenario = incident.build_incident()
+    scenario.apply(scenario.define_schedule("media/resize", Every(60), webhook="cdn", retry=Retry(attempts=1)))
+    scenario.run_occurrence("media/resize", "17T03:14:00", 1, **REFUSED)
+    scenario.run_occurrence("media/resize", "17T03:15:00", 1)
+    scenario.runs["failed"] = scenario.run_occurrence("media/resize", "17T03:16:00", 1, **REFUSED)
+    return scenario
 
 
 def endpoint(name: str, state: str = "well", **more: Any) -> EndpointForm:
@@ -104,10 +104,12 @@ async def test_the_page_lists_undelivered_webhooks_with_reasons(told: incident.I
 
 
 async def test_a_delivery_that_is_not_retried_shows_why() -> None:
-    story = incident.build_incident()
-    story.db.execute("UPDATE endpoints SET off = 1 WHERE name = 'pager'")
-    story.db.execute("UPDATE endpoints SET rests_until_ms = ? WHERE name = 'cdn'", (story.now_ms + 2 * 86_400_000,))
-    async with console(incident.voters(story.db), now_ms=lambda: story.now_ms) as site:
+    scenario = incident.build_incident()
+    scenario.db.execute("UPDATE endpoints SET off = 1 WHERE name = 'pager'")
+    scenario.db.execute(
+        "UPDATE endpoints SET rests_until_ms = ? WHERE name = 'cdn'", (scenario.now_ms + 2 * 86_400_000,)
+    )
+    async with console(incident.voters(scenario.db), now_ms=lambda: scenario.now_ms) as site:
         await site.sign_in()
         assert rows(await site.get("deliveries?state=Pending"), "deliveries") == [
             "03:00 Pending media/thumbnails to cdn: HTTP 503. No retry before its deadline; expires Fri 03:00",
@@ -178,9 +180,9 @@ async def test_the_redeliver_button_is_hidden_without_permission(told: incident.
 
 @pytest.mark.slow
 async def test_an_unused_endpoint_is_not_shown_as_healthy() -> None:
-    story = payouts.build_payouts(bad=False)
-    story.apply(endpoints=(rigged_endpoint("pager", namespace="ops"),))
-    async with console(payouts.voters(bad=False, driver=story)) as site:
+    scenario = payouts.build_payouts(bad=False)
+    scenario.apply(endpoints=(rigged_endpoint("pager", namespace="ops"),))
+    async with console(payouts.voters(bad=False, driver=scenario)) as site:
         await site.sign_in()
         text = await site.get("deliveries")
         assert "No deliveries yet</h1>" in text

@@ -1,4 +1,4 @@
-"""While the cluster is frozen, pages say what waits, and what the end of the freeze will start."""
+"""During a freeze, pages show the waiting runs and the runs that unfreezing will start."""
 
 import re
 

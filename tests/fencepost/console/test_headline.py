@@ -1,4 +1,4 @@
-"""Whoever is woken reads one line first: it says the worst thing that is true, and nothing that is not known any more."""
+"""The headline states the most severe current problem, and never stale information."""
 
 import asyncio
 import re

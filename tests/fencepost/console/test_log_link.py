@@ -8,8 +8,8 @@ from tests.support.console import console
 
 @pytest.mark.parametrize("template", [None, 'https://logs.test/?q="{run_id}"&x'])
 async def test_the_link_appears_escaped_and_only_if_configured(template):
-    story = incident.build_incident()
-    voters, run_id = incident.voters(story.db), story.runs["failed"]
+    scenario = incident.build_incident()
+    voters, run_id = incident.voters(scenario.db), scenario.runs["failed"]
     for voter in voters:
         object.__setattr__(voter.management, "log_url", template)
     async with console(voters) as site:

@@ -1,4 +1,4 @@
-"""Somebody looks at the console while voters die: the page says how things stand, and never what it does not know."""
+"""While voters fail, the console shows the current state and marks stale data."""
 
 import asyncio
 import re

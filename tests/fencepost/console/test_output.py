@@ -1,4 +1,4 @@
-"""What a command wrote, in whole lines, however the pieces are cut that its worker sends."""
+"""Job output is shown in whole lines, wherever the worker splits it."""
 
 from base64 import b64encode
 from random import Random

@@ -1,4 +1,4 @@
-"""Schedules and runs in a real browser: somebody finds what they came for, on any screen."""
+"""The schedule and run pages in a real browser, at every screen size."""
 
 from typing import Any
 
@@ -37,7 +37,7 @@ async def test_a_user_can_find_why_a_run_was_skipped() -> None:
 
 
 async def test_every_page_is_responsive_and_accessible() -> None:
-    story = incident.build_incident()
+    scenario = incident.build_incident()
     paths = [
         "schedules",
         f"schedules/{incident.LONG_NAME}",
@@ -45,9 +45,9 @@ async def test_every_page_is_responsive_and_accessible() -> None:
         "runs",
         "runs?state=Quiesced",
     ]
-    paths += [f"runs/{run_id}" for run_id in story.runs.values()]
+    paths += [f"runs/{run_id}" for run_id in scenario.runs.values()]
     paths += ["deliveries", "deliveries?state=Skipped", "cluster", "changes", f"changes?schedule={incident.LONG_NAME}"]
-    async with console(incident.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
+    async with console(incident.voters(scenario.db)) as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
         for path in paths:
             await window.goto(site.url + path)

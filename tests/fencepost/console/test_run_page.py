@@ -1,4 +1,4 @@
-"""One run: what happened to it in its order, with the evidence, and what nobody knows; what it wrote; who may see what."""
+"""The run page: timeline, evidence, unknown outcomes, output and access by role."""
 
 import re
 from collections.abc import Iterable
@@ -20,18 +20,18 @@ WROTE = b"".join(b"copied part %d\n" % n for n in range(300))
 
 
 @pytest.fixture(scope="module")
-def story() -> incident.IncidentDriver:
+def scenario() -> incident.IncidentDriver:
     return incident.build_incident()
 
 
-async def steps(story: incident.IncidentDriver, run: str) -> list[tuple[str, bool]]:
-    owner, _ = incident.voters(story.db)
-    told = timeline(decode(decoded(await owner.ask("GET", f"/v1/runs/{story.runs[run]}")), ShowForm))
+async def steps(scenario: incident.IncidentDriver, run: str) -> list[tuple[str, bool]]:
+    owner, _ = incident.voters(scenario.db)
+    told = timeline(decode(decoded(await owner.ask("GET", f"/v1/runs/{scenario.runs[run]}")), ShowForm))
     return [(" ".join(filter(None, (each.title, each.detail))), each.known) for each in told]
 
 
-async def test_a_run_is_shown_attempt_by_attempt(story: incident.IncidentDriver) -> None:
-    found = await steps(story, "failed")
+async def test_a_run_is_shown_attempt_by_attempt(scenario: incident.IncidentDriver) -> None:
+    found = await steps(scenario, "failed")
     assert [words for words, _ in found] == [
         "Due",
         "Attempt 1, worker1 permit granted",
@@ -56,15 +56,15 @@ async def test_a_run_is_shown_attempt_by_attempt(story: incident.IncidentDriver)
     ],
 )
 async def test_unconfirmed_steps_are_set_apart_from_recorded_ones(
-    story: incident.IncidentDriver, run: str, last: str
+    scenario: incident.IncidentDriver, run: str, last: str
 ) -> None:
-    found = await steps(story, run)
+    found = await steps(scenario, run)
     assert found[-1] == (last, False)
     assert all(known for _, known in found[:-1])
 
 
-async def test_an_unconfirmed_cancel_is_never_shown_as_stopped(story: incident.IncidentDriver) -> None:
-    assert [words for words, _ in await steps(story, "stuck")][-3:-1] == [
+async def test_an_unconfirmed_cancel_is_never_shown_as_stopped(scenario: incident.IncidentDriver) -> None:
+    assert [words for words, _ in await steps(scenario, "stuck")][-3:-1] == [
         "Stop requested by alice",
         "Stop not confirmed its worker did not confirm the stop in time",
     ]
@@ -94,10 +94,10 @@ def runs(*took_s: int) -> Iterable[RunForm]:
     ]
 
 
-async def test_a_failed_run_shows_its_cause_first(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_a_failed_run_shows_its_cause_first(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
-        text = await site.get(f"runs/{story.runs['failed']}")
+        text = await site.get(f"runs/{scenario.runs['failed']}")
         lead = re.sub(r"<[^>]+>|\s+", " ", text.partition('<p class="lead">')[2].partition("</p>")[0])
         assert "after 3 attempts" in lead
         assert "exit 75" in lead
@@ -113,8 +113,8 @@ def test_the_cancel_message_does_not_go_stale() -> None:
 
 
 @pytest.mark.parametrize("act", ["rerun", "redeliver"])
-async def test_a_failed_run_can_be_rerun_only_with_permission(story: incident.IncidentDriver, act: str) -> None:
-    voters, run_id = incident.voters(story.db), story.runs["failed"]
+async def test_a_failed_run_can_be_rerun_only_with_permission(scenario: incident.IncidentDriver, act: str) -> None:
+    voters, run_id = incident.voters(scenario.db), scenario.runs["failed"]
     async with console(voters) as site:
         await site.sign_in()
         assert "act/rerun" in await site.get(f"runs/{run_id}")
@@ -138,17 +138,17 @@ async def test_an_attested_run_can_be_rerun() -> None:
         assert "act/rerun" in await site.get(f"runs/{run_id}")
 
 
-async def test_output_is_offered_only_with_permission(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_output_is_offered_only_with_permission(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in(VIEWER)
-        text = await site.get(f"runs/{story.runs['waiting']}")
+        text = await site.get(f"runs/{scenario.runs['waiting']}")
         assert "Permission denied." in text
         assert "Cancel run" not in text
-        assert "gave up" not in await site.get(f"runs/{story.runs['failed']}")
+        assert "gave up" not in await site.get(f"runs/{scenario.runs['failed']}")
 
 
-async def test_the_last_lines_come_first_and_earlier_ones_on_demand(story: incident.IncidentDriver) -> None:
-    voters, run_id = incident.voters(story.db), story.runs["failed"]
+async def test_the_last_lines_come_first_and_earlier_ones_on_demand(scenario: incident.IncidentDriver) -> None:
+    voters, run_id = incident.voters(scenario.db), scenario.runs["failed"]
     voters[0].owner.written[run_id, "out"] = WROTE
     async with console(voters) as site:
         await site.sign_in()
@@ -180,8 +180,8 @@ async def test_live_output_keeps_its_own_attempt_label() -> None:
         assert "<small>attempt 4</small>" in await site.get(f"runs/{run_id}")
 
 
-async def test_earlier_lines_join_those_below_without_a_gap(story: incident.IncidentDriver) -> None:
-    voters, run_id = incident.voters(story.db), story.runs["failed"]
+async def test_earlier_lines_join_those_below_without_a_gap(scenario: incident.IncidentDriver) -> None:
+    voters, run_id = incident.voters(scenario.db), scenario.runs["failed"]
     voters[0].owner.written[run_id, "out"] = WROTE
     async with console(voters) as site:
         await site.sign_in()
@@ -208,33 +208,33 @@ async def test_a_rerun_does_not_show_more_attempts_than_its_limit() -> None:
         assert "for the audit log, required" in await site.get(f"act/cancel?run_id={run_id}")
 
 
-async def test_unavailable_raw_output_is_an_error_not_an_empty_file(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_unavailable_raw_output_is_an_error_not_an_empty_file(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
-        async with site.http.get(f"{site.url}runs/{story.runs['waiting']}/raw") as answer:
+        async with site.http.get(f"{site.url}runs/{scenario.runs['waiting']}/raw") as answer:
             assert answer.status == 503
             assert "Nothing of this run was launched" in await answer.text()
 
 
-async def test_a_run_id_from_the_url_is_escaped_in_api_requests(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_a_run_id_from_the_url_is_escaped_in_api_requests(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         await site.get("runs/x%3Fy=1&z%2F..%2F../output")
         asked = {each.target.partition("?")[0] for each in site.voters.requests if "/v1/runs/x" in each.target}
         assert asked == {"/v1/runs/x%3Fy%3D1%26z%2F..%2F..", "/v1/runs/x%3Fy%3D1%26z%2F..%2F../output"}
 
 
-async def test_an_unknown_run_id_shows_an_error(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_an_unknown_run_id_shows_an_error(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         text = await site.get("runs/no-such-run")
         assert "This run cannot be shown" in text
 
 
-async def test_form_actions_work_under_a_proxy_path_prefix(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_form_actions_work_under_a_proxy_path_prefix(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
-        run_id = story.runs["waiting"]
+        run_id = scenario.runs["waiting"]
         question = f"act/cancel?run_id={run_id}"
         assert 'action="../act/cancel"' in await site.get(question, **{"Console-Root": "../"})
         assert 'action="./act/cancel"' in await site.get(question, **{"Console-Root": "./"})

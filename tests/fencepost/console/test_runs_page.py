@@ -1,4 +1,4 @@
-"""Runs: an address says which, the voters page them, and what is done to many says their number first."""
+"""The Runs page: filters in the URL, pagination, and bulk actions that show their count first."""
 
 import re
 import sys
@@ -21,7 +21,7 @@ DONE, LATE, LOST = (
 
 
 @pytest.fixture(scope="module")
-def story() -> incident.IncidentDriver:
+def scenario() -> incident.IncidentDriver:
     return incident.build_incident()
 
 
@@ -31,8 +31,8 @@ def rows(text: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", row).split()) for row in body.split("</tr>")[:-1]]
 
 
-async def test_the_newest_come_first_each_with_its_reason(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_the_newest_come_first_each_with_its_reason(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         found = rows(await site.get("runs"))
         assert found[0].startswith("03:12:35 Pending ops/rotate-keys")
@@ -49,8 +49,8 @@ async def test_the_newest_come_first_each_with_its_reason(story: incident.Incide
         assert "gave up" not in await site.get("runs")
 
 
-async def test_query_parameters_filter_runs(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_query_parameters_filter_runs(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         found = rows(await site.get("runs?schedule=ops/nightly-backup&state=&worker="))
         assert [row.split()[1:3] for row in found] == [["Unknown", "ops/nightly-backup"], ["02:30", "Succeeded"]]
@@ -62,8 +62,8 @@ async def test_query_parameters_filter_runs(story: incident.IncidentDriver) -> N
         assert all(row.startswith("02:3") for row in only)
 
 
-async def test_a_partial_name_matches_or_lists_candidates(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_a_partial_name_matches_or_lists_candidates(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         whole = await site.get("runs?schedule=ops/nightly-backup")
         part = await site.get("runs?schedule=backup")
@@ -86,9 +86,9 @@ def test_a_time_is_read_in_the_zone_in_which_it_was_typed() -> None:
 
 
 async def test_the_next_page_continues_where_the_previous_one_ended(
-    story: incident.IncidentDriver, monkeypatch: pytest.MonkeyPatch
+    scenario: incident.IncidentDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with console(incident.voters(story.db)) as site:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         whole = rows(await site.get("runs"))
         monkeypatch.setattr(sys.modules["fencepost.console.pages.runs"], "ROWS", "4")
@@ -99,8 +99,8 @@ async def test_the_next_page_continues_where_the_previous_one_ended(
         assert found + rows(text) == whole
 
 
-async def test_newer_runs_are_offered_without_shifting_the_list(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_newer_runs_are_offered_without_shifting_the_list(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         text = await site.get("runs?top=2026-12-17T03:00:00Z")
         assert rows(text)[0].startswith("03:00")
@@ -108,9 +108,9 @@ async def test_newer_runs_are_offered_without_shifting_the_list(story: incident.
 
 
 async def test_cancel_all_confirms_the_number_of_matching_runs(
-    story: incident.IncidentDriver,
+    scenario: incident.IncidentDriver,
 ) -> None:
-    voters = incident.voters(story.db)
+    voters = incident.voters(scenario.db)
     async with console(voters) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=media/transcode")
@@ -144,8 +144,8 @@ async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
         assert {op.run_id for op in voters[0].owner.ops} == {later, told.runs["failed"]}
 
 
-async def test_the_last_hour_is_one_click_away(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_the_last_hour_is_one_click_away(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         text = await site.get("runs?schedule=ops/ping&until=2026-12-17T01:00")
         found = re.findall(r'href="\./(runs\?[^"]*since=[^"]*)">([^<]+)</a>', text)
@@ -155,8 +155,8 @@ async def test_the_last_hour_is_one_click_away(story: incident.IncidentDriver) -
         assert 'name="since" value="2026-12-17T02:12"' in await site.get(unescape(links["1 h"]))
 
 
-async def test_bulk_actions_are_not_offered_without_matches_or_permission(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_bulk_actions_are_not_offered_without_matches_or_permission(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=billing/invoices")
         assert "No matching run is pending or active" in question

@@ -1,4 +1,4 @@
-"""Each page costs the same, however many schedules and runs there are."""
+"""The cost of each page is independent of the number of schedules and runs."""
 
 import cProfile
 

@@ -1,4 +1,4 @@
-"""Schedules: those in trouble first, then by name; and of one what became of each instant, what comes next, and why."""
+"""The schedule list, with unhealthy schedules first, and a schedule's past and upcoming occurrences."""
 
 import re
 
@@ -17,7 +17,7 @@ RULE = dict.fromkeys(("triggers", "after", "every_s", "at", "cron")) | {"timezon
 
 
 @pytest.fixture(scope="module")
-def story() -> incident.IncidentDriver:
+def scenario() -> incident.IncidentDriver:
     return incident.build_incident()
 
 
@@ -65,8 +65,8 @@ def test_a_trigger_shows_its_time_zone_when_relevant() -> None:
     assert describe_trigger(build(ScheduleForm, RULE | {"after": "job2", "timezone": "Europe/Berlin"})) == "After job2"
 
 
-async def test_unhealthy_schedules_come_first(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_unhealthy_schedules_come_first(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         page = await site.get("schedules")
         assert text(page, "states") == "All 8 Unhealthy 3 Disabled 1"
@@ -95,9 +95,9 @@ async def test_only_one_page_of_ten_thousand_schedules_is_fetched() -> None:
 
 
 async def test_the_schedule_page_explains_past_and_upcoming_skips(
-    story: incident.IncidentDriver,
+    scenario: incident.IncidentDriver,
 ) -> None:
-    async with console(incident.voters(story.db)) as site:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         ledger = text(await site.get("schedules/ops/ping"), "ledger")
         assert "03:12:30 Skipped 2 occurrences since 03:12 : the run of 03:11:30 had not finished overlap" in ledger
@@ -123,8 +123,8 @@ async def test_an_attested_run_shows_an_unknown_result_and_unblocks_its_schedule
         )
 
 
-async def test_a_viewer_sees_no_command_and_no_buttons(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_a_viewer_sees_no_command_and_no_buttons(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in(VIEWER)
         page = await site.get("schedules/ops/nightly-backup")
         assert "/opt/jobs/run" not in page
@@ -134,8 +134,8 @@ async def test_a_viewer_sees_no_command_and_no_buttons(story: incident.IncidentD
         assert "ops" not in text(await site.get("schedules"), "schedules")
 
 
-async def test_a_backfill_previews_its_runs(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_a_backfill_previews_its_runs(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         assert "Preview" in await site.get("act/backfill?schedule=ops/nightly-backup")
         span = "from=2026-12-15T12:00&to=2026-12-17T03:00&in=UTC"
@@ -150,9 +150,9 @@ async def test_a_backfill_previews_its_runs(story: incident.IncidentDriver) -> N
     [("trigger", "/v1/trigger"), ("disable", "/v1/disable"), ("enable", "/v1/enable")],
 )
 async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(
-    story: incident.IncidentDriver, act: str, sent: str
+    scenario: incident.IncidentDriver, act: str, sent: str
 ) -> None:
-    async with console(incident.voters(story.db)) as site:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         question = await site.get(f"act/{act}?schedule=ops/ping")
         key = re.search(r'name="key" value="([^"]+)"', question)
@@ -163,9 +163,9 @@ async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(
 
 
 async def test_disable_all_confirms_the_number_of_matching_schedules(
-    story: incident.IncidentDriver,
+    scenario: incident.IncidentDriver,
 ) -> None:
-    voters = incident.voters(story.db)
+    voters = incident.voters(scenario.db)
     async with console(voters) as site:
         await site.sign_in()
         question = await site.get("act/disable-all?match=media/")
@@ -221,11 +221,11 @@ async def said(site: Console, act: str, **fields: str) -> str:
 
 
 async def test_the_duration_chart_scales_finished_runs_to_the_longest() -> None:
-    story = incident.build_incident()
-    story.attest(story.runs["unknown"])
+    scenario = incident.build_incident()
+    scenario.attest(scenario.runs["unknown"])
     for day, seconds in ((18, 900), (19, 1_800), (20, 3_600)):
-        story.run_occurrence("ops/nightly-backup", f"{day}T02:30:00", seconds, succeeded=day != 19)
-    async with console(incident.voters(story.db)) as site:
+        scenario.run_occurrence("ops/nightly-backup", f"{day}T02:30:00", seconds, succeeded=day != 19)
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         page = await site.get("schedules/ops/nightly-backup")
     bars = re.findall(r'<rect( class="failure")? [^>]*height="([\d.]+)"><title>', page)

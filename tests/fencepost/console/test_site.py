@@ -1,4 +1,4 @@
-"""What a browser is given and what it is refused, over voters in memory."""
+"""The console's sessions, access control and responses, with in-memory voters."""
 
 import re
 from collections.abc import AsyncIterator

@@ -1,4 +1,4 @@
-"""Unknown, and cancels that hang: what waits for a human, and how somebody gives their word for it."""
+"""The Unknown page: runs that need recovery, and the attestation form."""
 
 import json
 import re
@@ -21,7 +21,7 @@ GROUND = "its host is destroyed, or off and fenced"
 
 
 @pytest.fixture
-def story() -> incident.IncidentDriver:
+def scenario() -> incident.IncidentDriver:
     return incident.build_incident()
 
 
@@ -51,25 +51,25 @@ def asked_for(site: Console) -> dict[str, object]:
     return {**json.loads(offer.body), "key": offer.headers["Idempotency-Key"]}
 
 
-async def test_the_oldest_case_comes_first_with_evidence_and_advice(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_the_oldest_case_comes_first_with_evidence_and_advice(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         text = await site.get("unknown")
-        ages = [story.runs[each] for each in ("unknown", "stuck")]
+        ages = [scenario.runs[each] for each in ("unknown", "stuck")]
         places = [text.index(f"unknown?run={run_id}") for run_id in ages]
         assert places == sorted(places)
-        assert f"FENCEPOST_RUN_ID={story.runs['unknown']}" in text
-        assert f"FENCEPOST_RUN_ID={story.runs['stuck']}" in await site.get(f"unknown?run={story.runs['stuck']}")
+        assert f"FENCEPOST_RUN_ID={scenario.runs['unknown']}" in text
+        assert f"FENCEPOST_RUN_ID={scenario.runs['stuck']}" in await site.get(f"unknown?run={scenario.runs['stuck']}")
 
 
 async def test_the_process_search_command_reports_none_only_after_a_full_scan(
-    story: incident.IncidentDriver, tmp_path: Path
+    scenario: incident.IncidentDriver, tmp_path: Path
 ) -> None:
-    async with console(incident.voters(story.db)) as site:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         found = re.search(r"<pre>(LC_ALL.*?)</pre>", await site.get("unknown"))
     assert found is not None
-    line, run_id = unescape(found[1]), story.runs["unknown"]
+    line, run_id = unescape(found[1]), scenario.runs["unknown"]
     assert line.replace(run_id, "$RUN") in (ROOT / "docs" / "recovery.md").read_text()
 
     def said() -> str:
@@ -93,34 +93,34 @@ async def test_the_process_search_command_reports_none_only_after_a_full_scan(
     assert said() == f"{tmp_path}/13/environ\n"
 
 
-async def test_worker_reports_are_described_newest_first(story: incident.IncidentDriver) -> None:
+async def test_worker_reports_are_described_newest_first(scenario: incident.IncidentDriver) -> None:
     lines = (
         "2026-12-17T02:41:07Z lose incarnation_replaced: the last poll heard, number 3 of incarnation 35f5, lists it as x",
         "2026-12-17T02:50:00Z lose cannot_tell by worker2/77d0 from its ledger: outcome_unknown: its keeper was killed",
         "2026-12-17T02:55:00Z finish Failed exit_code=1 by worker2/77d0 from another ledger",
     )
-    story.db.execute("UPDATE attempts SET evidence = ?, worker = 'worker1'", ("\n".join(lines),))
-    async with console(incident.voters(story.db)) as site:
+    scenario.db.execute("UPDATE attempts SET evidence = ?, worker = 'worker1'", ("\n".join(lines),))
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         todo = (await site.get("unknown")).partition('id="todo"')[2]
     assert todo.index("its keeper was killed") < todo.index("02:41")
     assert "outcome_unknown" not in todo
 
 
-async def test_the_attest_statement_is_case_insensitive(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_the_attest_statement_is_case_insensitive(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
-        form = await site.get(f"act/attest?run_id={story.runs['unknown']}&attempt=1&row_revision=1")
+        form = await site.get(f"act/attest?run_id={scenario.runs['unknown']}&attempt=1&row_revision=1")
     pattern = re.search(r'name="statement" pattern="([^"]+)"', form)
     assert pattern is not None
     assert all(re.fullmatch(pattern[1], each) for each in (STATEMENT, "This run has stopped ", STATEMENT.upper()))
     assert re.fullmatch(pattern[1], "this run has not stopped") is None
 
 
-async def test_an_attestation_binds_the_displayed_row_revision(story: incident.IncidentDriver) -> None:
-    run_id = story.runs["unknown"]
-    read = queries.attempts(story.db, run_id)[-1]
-    async with console(incident.voters(story.db)) as site:
+async def test_an_attestation_binds_the_displayed_row_revision(scenario: incident.IncidentDriver) -> None:
+    run_id = scenario.runs["unknown"]
+    read = queries.attempts(scenario.db, run_id)[-1]
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in(RECOVERY)
         fields = await question(site, run_id)
         assert "Done." in await answer(site, word(fields))
@@ -136,11 +136,11 @@ async def test_an_attestation_binds_the_displayed_row_revision(story: incident.I
 
 
 async def test_an_attestation_always_names_its_attester(
-    story: incident.IncidentDriver,
+    scenario: incident.IncidentDriver,
 ) -> None:
-    run_id = story.runs["unknown"]
-    story.attest(run_id, attester="Ann Op")
-    async with console(incident.voters(story.db)) as site:
+    run_id = scenario.runs["unknown"]
+    scenario.attest(run_id, attester="Ann Op")
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         for path in ("", "changes", "schedules/ops/nightly-backup"):
             said = " ".join(re.sub(r"<[^>]+>", " ", await site.get(path)).split())
@@ -149,11 +149,11 @@ async def test_an_attestation_always_names_its_attester(
 
 
 async def test_an_operator_supplies_a_recovery_credential_for_one_attestation(
-    story: incident.IncidentDriver,
+    scenario: incident.IncidentDriver,
 ) -> None:
-    async with console(incident.voters(story.db)) as site:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
-        fields, token = await question(site, story.runs["unknown"]), TOKENS[RECOVERY].decode()
+        fields, token = await question(site, scenario.runs["unknown"]), TOKENS[RECOVERY].decode()
         assert "Not done." in await answer(site, word(fields))
         assert "Not done." in await answer(site, word(fields, credential="é no credential"))
         refused = await answer(site, word(fields, credential="somebody-else"))
@@ -173,40 +173,40 @@ async def test_an_operator_supplies_a_recovery_credential_for_one_attestation(
         assert asked_for(site)["key"] == fields["key"]
 
 
-async def test_a_run_that_was_settled_meanwhile_says_so(story: incident.IncidentDriver) -> None:
-    async with console(incident.voters(story.db)) as site:
+async def test_a_run_that_was_settled_meanwhile_says_so(scenario: incident.IncidentDriver) -> None:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
-        assert "This run is resolved." in await site.get(f"unknown?run={story.runs['failed']}")
+        assert "This run is resolved." in await site.get(f"unknown?run={scenario.runs['failed']}")
 
 
 async def test_a_run_within_its_stop_deadline_is_neither_resolved_nor_attestable(
-    story: incident.IncidentDriver,
+    scenario: incident.IncidentDriver,
 ) -> None:
-    run_id = story.plan("billing/invoices", "17T03:12:38")
-    story.launch(run_id)
-    story.cancel(run_id)
-    async with console(incident.voters(story.db)) as site:
+    run_id = scenario.plan("billing/invoices", "17T03:12:38")
+    scenario.launch(run_id)
+    scenario.cancel(run_id)
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         assert f"unknown?run={run_id}" not in await site.get(f"runs/{run_id}")
         said = await site.get(f"unknown?run={run_id}")
         assert "This run is being stopped." in said
         assert "worker1 has not confirmed the stop yet." in said
         assert "is resolved" not in said
-        story.lose(run_id, why="stop_deadline")
+        scenario.lose(run_id, why="stop_deadline")
         assert f"unknown?run={run_id}" in await site.get(f"runs/{run_id}")
         assert "act/attest" in await site.get(f"unknown?run={run_id}")
 
 
 async def test_an_open_page_stops_offering_attest_once_the_case_is_resolved(
-    story: incident.IncidentDriver,
+    scenario: incident.IncidentDriver,
 ) -> None:
-    async with console(incident.voters(story.db)) as site:
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         text = await site.get("unknown")
         (top,) = re.findall(r"live=1&(?:amp;)?top=([^\"]+)", text)
         assert "act/attest" in text
-        read = queries.attempts(story.db, story.runs["unknown"])[-1]
-        story.attest(read.run_id, read.n)
+        read = queries.attempts(scenario.db, scenario.runs["unknown"])[-1]
+        scenario.attest(read.run_id, read.n)
         async with site.http.get(f"{site.url}unknown?live=1&top={top}") as stream:
             said = (await stream.content.readuntil(b"\n\n")).decode()
         assert "This run is resolved." in said
@@ -217,9 +217,9 @@ async def test_an_open_page_stops_offering_attest_once_the_case_is_resolved(
 
 
 @pytest.mark.host
-async def test_attesting_in_a_browser_closes_the_case(story: incident.IncidentDriver) -> None:
-    run_id = story.runs["unknown"]
-    async with console(incident.voters(story.db)) as site, browser() as chromium, page(chromium, site.url) as window:
+async def test_attesting_in_a_browser_closes_the_case(scenario: incident.IncidentDriver) -> None:
+    run_id = scenario.runs["unknown"]
+    async with console(incident.voters(scenario.db)) as site, browser() as chromium, page(chromium, site.url) as window:
         await window.goto(f"{site.url}unknown?run={run_id}")
         await window.fill("input[name=token]", TOKENS[OPERATOR].decode())
         await window.click("text=Sign in >> nth=-1")
@@ -240,17 +240,17 @@ async def test_attesting_in_a_browser_closes_the_case(story: incident.IncidentDr
 @pytest.mark.parametrize(
     ("last_contact_s", "advice"), [(1.0, "worker2 is in contact"), (600.0, "Restart worker worker2")]
 )
-async def test_advice_depends_on_the_workers_last_contact(story, last_contact_s, advice):
-    voters = incident.voters(story.db)
+async def test_advice_depends_on_the_workers_last_contact(scenario, last_contact_s, advice):
+    voters = incident.voters(scenario.db)
     voters[0].owner.workers = lambda: [WorkerContact("worker2", "9be203", last_contact_s)]
     async with console(voters) as site:
         await site.sign_in()
-        assert advice in await site.get(f"unknown?run={story.runs['unknown']}")
+        assert advice in await site.get(f"unknown?run={scenario.runs['unknown']}")
 
 
 @pytest.mark.parametrize(("generation", "warns"), [(1, False), (2, True)])
-async def test_a_restored_cluster_warns_about_unlisted_jobs(story, generation, warns):
-    story.db.execute("UPDATE head SET generation = ?", (generation,))
-    async with console(incident.voters(story.db)) as site:
+async def test_a_restored_cluster_warns_about_unlisted_jobs(scenario, generation, warns):
+    scenario.db.execute("UPDATE head SET generation = ?", (generation,))
+    async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         assert ("between the backup and the restore are not listed" in await site.get("unknown")) is warns

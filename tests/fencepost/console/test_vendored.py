@@ -1,4 +1,4 @@
-"""The scripts that are not ours are what their makers published, byte by byte."""
+"""Vendored scripts are identical to their published releases."""
 
 import hashlib
 

@@ -1,4 +1,4 @@
-"""What `doctor` says of facts, whole: a first start, a good day, bad nights. No line holds a secret."""
+"""The full output of `doctor` before the first start, when healthy and during incidents. It contains no secrets."""
 
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Listeners that answer, refuse and keep silent; a clock that is off shows in the date of an answer."""
+"""Probes of listeners that respond, refuse or time out, and clock offsets from the `Date` header."""
 
 import socket
 import threading

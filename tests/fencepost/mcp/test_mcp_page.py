@@ -1,4 +1,4 @@
-"""What docs/how-to/mcp.md tells people is what they get."""
+"""docs/how-to/mcp.md matches the server."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""Whatever is too long comes in parts that fit, and nothing of it is lost."""
+"""Long results are split into pages within the size limit, without loss."""
 
 from collections.abc import Iterator
 

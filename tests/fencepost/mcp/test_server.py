@@ -1,4 +1,4 @@
-"""The tools as a client of the published library gets them, over management in memory."""
+"""The MCP tools through the official client library, with in-memory management."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Every path of every listener of a running voter, asked by everybody: the answers are those of docs/reference/authentication.md."""
+"""Every path of every listener of a running voter, with every role, matches docs/reference/authentication.md."""
 
 import asyncio
 import hashlib
@@ -65,7 +65,7 @@ CHANGES: Final[dict[str, Any]] = {
 
 
 @dataclass(frozen=True)
-class House:
+class Server:
     """A running voter, a run in each namespace, and everybody's token."""
 
     base: int
@@ -113,7 +113,7 @@ class House:
 
 
 @pytest.fixture
-async def house(tmp_path: Path) -> AsyncIterator[House]:
+async def house(tmp_path: Path) -> AsyncIterator[Server]:
     base = free_base_port(1)
     folder = tmp_path / "c"
     init.create(folder, Layout(cluster_id=CLUSTER, voters=1, workers=1, base_port=base, hosts={}), secret_generator())
@@ -133,7 +133,7 @@ async def house(tmp_path: Path) -> AsyncIterator[House]:
     tokens: dict[str, str | None] = {"nobody": None, "a stranger": "x" * 32}
     tokens |= {each: (folder / "credentials" / f"{each}.token").read_text().strip() for each in (*HOLDERS, "cluster")}
     async with serving(config), aiohttp.ClientSession() as session:
-        made = House(base, tokens, {}, session)
+        made = Server(base, tokens, {}, session)
         await prepared(made)
         yield made
 
@@ -149,7 +149,7 @@ async def serving(config: Path) -> AsyncIterator[None]:
             await task
 
 
-async def has_owner(house: House) -> bool:
+async def has_owner(house: Server) -> bool:
     try:
         status = (await house.ask("management", "GET", "/v1/status", house.tokens["operator"]))[1]
         return msgspec.json.decode(status)["owner"] is not None
@@ -157,7 +157,7 @@ async def has_owner(house: House) -> bool:
         return False
 
 
-async def prepared(house: House) -> None:
+async def prepared(house: Server) -> None:
     """Wait until the voter owns; then make a schedule, an endpoint, a rule and a run in each namespace."""
     async with asyncio.timeout(30):
         while not await has_owner(house):  # noqa: ASYNC110 -- it tells nobody but whoever asks
@@ -185,7 +185,7 @@ async def prepared(house: House) -> None:
         house.runs[namespace] = (await house.change("/v1/trigger", {"namespace": namespace, "name": "tick"}))["run_id"]
 
 
-async def troubled(house: House) -> None:
+async def troubled(house: Server) -> None:
     """Leave a delivery that has not arrived, and work whose end nobody knows, in each namespace."""
     lost = set()
     for namespace in (MINE, THEIRS):
@@ -234,7 +234,7 @@ def told(method: str, status: int, text: str, foreign: Sequence[str]) -> str:
 
 
 @pytest.mark.slow
-async def test_every_path_and_role_matches_the_authorization_table(house: House) -> None:
+async def test_every_path_and_role_matches_the_authorization_table(house: Server) -> None:
     """A change that is to be let in lacks its key: it is refused as incomplete, and changes nothing."""
     await troubled(house)
     answers = {}
@@ -260,7 +260,7 @@ async def test_every_path_and_role_matches_the_authorization_table(house: House)
     assert answers == {}
 
 
-async def test_the_probes_listener_serves_only_health_and_metrics(house: House) -> None:
+async def test_the_probes_listener_serves_only_health_and_metrics(house: Server) -> None:
     assert await house.ask("probes", "GET", "/healthz", None) == (200, '{"healthy":true}')
     assert await house.ask("probes", "GET", "/readyz", None) == (200, '{"ready":true}')
     status, text = await house.ask("probes", "GET", "/metrics", house.tokens["viewer"])
@@ -268,7 +268,7 @@ async def test_the_probes_listener_serves_only_health_and_metrics(house: House) 
     assert (await house.ask("probes", "GET", "/v1/status", house.tokens["viewer"]))[0] == 404
 
 
-async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house: House) -> None:
+async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house: Server) -> None:
     url = f"http://127.0.0.1:{house.base + OFFSETS['management']}/v1/freeze"
     keyed = {"Authorization": f"Bearer {house.tokens['operator']}", "Idempotency-Key": fresh_key()}
     for headers, refused in (({"Host": "evil.example"}, 421), ({"Origin": "http://evil.example"}, 403), ({}, 200)):
@@ -282,7 +282,7 @@ async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house
 
 
 async def test_rejected_requests_appear_in_the_audit_log_within_scope(
-    house: House, monkeypatch: pytest.MonkeyPatch
+    house: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(refusals, "SUMMARY_INTERVAL_S", 0.05)
     marker = "marker-of-a-secret"
@@ -325,7 +325,7 @@ WRONG = {
 
 @pytest.mark.slow
 async def test_c81_every_invalid_token_gets_the_same_response_on_every_path(
-    house: House, capfd: pytest.CaptureFixture[str]
+    house: Server, capfd: pytest.CaptureFixture[str]
 ) -> None:
     bodies = set()
     for listener, method, path, access in rows():
@@ -345,7 +345,7 @@ async def test_c81_every_invalid_token_gets_the_same_response_on_every_path(
     assert not [each for each in (MARK.decode(), right.decode()[-16:]) if each in printed]
 
 
-async def test_c84_only_definitions_and_backups_expose_schedule_content(house: House) -> None:
+async def test_c84_only_definitions_and_backups_expose_schedule_content(house: Server) -> None:
     showing = set()
     for listener, method, path, access in rows():
         if method == "GET" and access.roles & {"operator", "viewer"}:
@@ -356,7 +356,7 @@ async def test_c84_only_definitions_and_backups_expose_schedule_content(house: H
     assert showing == {"/v1/schedules/{namespace}/{name}", "/v1/backup"}
 
 
-async def test_a_worker_gets_work_only_from_its_namespaces_and_pools(house: House) -> None:
+async def test_a_worker_gets_work_only_from_its_namespaces_and_pools(house: Server) -> None:
     poll = {"epoch": 0, "slots": 4, "held": []}
     (claim,) = (await house.say("/v1/poll", f"worker-{BOUND}", 1, wait_s=5.0, **poll))["claims"]
     assert claim["binding"]["run_id"] == house.runs[MINE]

@@ -1,4 +1,4 @@
-"""A worker that could not bear its slots does not start: it says so before it takes any work."""
+"""A worker whose slots exceed the host's limits refuses to start, before it accepts any work."""
 
 import resource
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""What following a file does to the schedules on record."""
+"""Following a schedule file applies its edits to the stored schedules."""
 
 import json
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""Stopping is asked for once; asked for twice, the process ends at once, whatever it is doing."""
+"""One signal starts a graceful shutdown, and a second exits at once."""
 
 import json
 import signal

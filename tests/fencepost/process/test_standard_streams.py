@@ -1,4 +1,4 @@
-"""The ends of line commands on real descriptors: pipes, files and terminals, also those that take nothing or go away."""
+"""Line commands on real pipes, files and terminals, including blocked and closed ones."""
 
 import asyncio
 import os

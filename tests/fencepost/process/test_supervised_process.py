@@ -1,4 +1,4 @@
-"""What becomes of a process that ends although nobody told it to."""
+"""Supervision of a child process that exits unexpectedly."""
 
 from pathlib import Path
 

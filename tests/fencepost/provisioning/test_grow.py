@@ -1,4 +1,4 @@
-"""`fencepost grow`: one voter becomes three, whole or not at all, and wherever it was cut off a repeat completes it."""
+"""`fencepost grow` turns one voter into three atomically, and repeating an interrupted run completes it."""
 
 import re
 import resource

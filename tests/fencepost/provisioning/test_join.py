@@ -1,4 +1,4 @@
-"""A host joins whole or not at all; wherever a try was cut off, a repeat with the same invitation completes it."""
+"""Joining is atomic, and repeating an interrupted join with the same invitation completes it."""
 
 import hashlib
 import itertools

@@ -1,4 +1,4 @@
-"""`fencepost restore`: a backup becomes all voters' folders in a later generation, or nothing changes."""
+"""`fencepost restore` creates every voter's data directory in a new generation, or changes nothing."""
 
 import errno
 import shutil

@@ -1,4 +1,4 @@
-"""What a schedule file says of the calendar: every key as the voter reads it, every mistake by file, line, schedule, key."""
+"""Calendar keys in a schedule file: how each is read, and errors with file, line, schedule and key."""
 
 import os
 from pathlib import Path

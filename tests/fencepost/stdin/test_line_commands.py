@@ -1,4 +1,4 @@
-"""Commands on a runner's standard input against management in memory: what each line becomes, whose it is, and how its end is told."""
+"""Commands on a runner's standard input, with in-memory management: requests, principals and replies."""
 
 import asyncio
 import json

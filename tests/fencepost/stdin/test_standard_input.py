@@ -1,4 +1,4 @@
-"""A runner's standard input: whatever comes in and whatever becomes of the output, a line has one answer or is not acted on."""
+"""Each line on a runner's standard input gets one reply or has no effect, for any input or output failure."""
 
 import asyncio
 import errno

@@ -1,4 +1,4 @@
-"""What OpenSSL makes of the certificates that we issue: it is the one that judges them in earnest."""
+"""OpenSSL accepts the certificates that the cluster issues."""
 
 import ssl
 import time

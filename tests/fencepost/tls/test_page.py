@@ -1,4 +1,4 @@
-"""What docs/how-to/tls.md has people type makes what our processes take."""
+"""The commands in docs/how-to/tls.md produce files that voters and workers accept."""
 
 import re
 import shutil

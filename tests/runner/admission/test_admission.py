@@ -16,7 +16,7 @@ from tests.support.runner import FakeWorker, only_answer, operation, running, ti
 
 
 def test_a_run_goes_from_its_occurrence_to_success() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=10))
@@ -33,11 +33,11 @@ def test_a_run_goes_from_its_occurrence_to_success() -> None:
             assert (await worker.report(worker.finish(claim))).kind == "recorded"
             assert one.states() == ["Succeeded"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_worker_gets_no_claim_or_permit_outside_its_credential_scope() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("ours", 3_600), tick("theirs", 3_600, namespace="other"))
@@ -54,7 +54,7 @@ def test_a_worker_gets_no_claim_or_permit_outside_its_credential_scope() -> None
                 assert (answer.kind, answer.reason) == ("denied", "authority_differs")
             assert (await worker.permit(claim)).kind == "granted"
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def offered(worker: FakeWorker) -> list[str]:
@@ -62,7 +62,7 @@ async def offered(worker: FakeWorker) -> list[str]:
 
 
 def test_a_worker_may_fence_its_claim_but_not_a_permit() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
@@ -77,11 +77,11 @@ def test_a_worker_may_fence_its_claim_but_not_a_permit() -> None:
                 kinds.append(only_answer(await one.admission.fences(worker.principal, message)).kind)
             assert kinds == ["permit_exists", "fenced"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_permit_stays_valid_and_is_regranted_after_failover() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(tick(every_s=3_600))
@@ -103,11 +103,11 @@ def test_a_permit_stays_valid_and_is_regranted_after_failover() -> None:
             assert (answer.kind, answer.token) == ("granted", row.token)
             assert (row.owner, row.epoch) == ("node1", 1)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_another_worker_can_neither_use_nor_report_an_attempt() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -121,11 +121,11 @@ def test_another_worker_can_neither_use_nor_report_an_attempt() -> None:
             assert (await thief.report(worker.cannot_tell(claim))).kind == "no_such_run"
             assert one.states() == ["Active"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_failed_run_keeps_a_bounded_tail_and_cannot_tell_means_unknown() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
@@ -143,11 +143,11 @@ def test_a_failed_run_keeps_a_bounded_tail_and_cannot_tell_means_unknown() -> No
             assert 1_020 <= len(kept.encode()) <= 1_024
             assert rows[lost.binding.run_id].state.value == "Unknown"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_batch_of_permits_is_one_command() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             names = [f"s{n}" for n in range(5)]
@@ -165,11 +165,11 @@ def test_a_batch_of_permits_is_one_command() -> None:
             assert kinds == ["granted"] * 5
             assert len(one.log.commands) == before + 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_without_ownership_permits_fences_and_reports_name_the_owner() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         two.node.leader = "node1"
         async with running(one, two):
@@ -185,11 +185,11 @@ def test_without_ownership_permits_fences_and_reports_name_the_owner() -> None:
             assert [getattr(reply, "owner", None) for reply in replies] == ["node1", "node1"]
             assert one.attempts()[0].state.value == "Claimed"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_superseded_owner_proposes_no_permit() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -207,4 +207,4 @@ def test_a_superseded_owner_proposes_no_permit() -> None:
             proposed = [type(op) for command in one.log.commands for op in command.ops]
             assert AdmitOp not in proposed, "what it read was not its own revision: it proposed nothing"
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""A command whose letters changed on a disk is given to no worker, and its voter steps back."""
+"""A command that was corrupted on disk is sent to no worker, and its voter steps down."""
 
 import asyncio
 
@@ -26,7 +26,7 @@ async def found_out(worker: FakeWorker, one: Voter) -> None:
 
 
 def test_a_corrupted_target_is_not_dispatched_and_its_voter_steps_down() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(voters=3)
         one.node.others = HEALTHY
         async with running(one):
@@ -35,11 +35,11 @@ def test_a_corrupted_target_is_not_dispatched_and_its_voter_steps_down() -> None
             assert run_id in one.node.distrusted[0]
             assert one.node.leader_term is None, "whose tables are wrong decides nothing"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_the_claim_survives_and_is_dispatched_from_intact_tables() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(voters=3)
         one.node.others = HEALTHY
         async with running(one):
@@ -54,11 +54,11 @@ def test_the_claim_survives_and_is_dispatched_from_intact_tables() -> None:
             assert target_digest(claim.target) == claim.binding.digest
             assert claim.binding.attempt == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_lone_voter_dispatches_intact_targets_and_backs_off_the_corrupt_one() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             run_id = await altered(one)
@@ -75,4 +75,4 @@ def test_a_lone_voter_dispatches_intact_targets_and_backs_off_the_corrupt_one() 
             tried = [attempt for attempt in one.attempts() if attempt.run_id == run_id]
             assert len(tried) <= 6, "once in a minute and a claim's deadline"
 
-    simulate(story)
+    simulate(scenario)

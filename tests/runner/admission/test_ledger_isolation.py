@@ -1,4 +1,4 @@
-"""Two processes under one worker's name: nobody but the ledger that began an attempt says how it ended."""
+"""With two processes under one worker name, only the ledger that reserved an attempt can report its result."""
 
 import msgspec
 
@@ -26,7 +26,7 @@ async def answer_to(one: Voter, rival: FakeWorker) -> str:
 
 
 def test_a_credential_without_the_ledger_cannot_finish_an_attempt() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -47,13 +47,13 @@ def test_a_credential_without_the_ledger_cannot_finish_an_attempt() -> None:
             assert (await worker.report(worker.finish(claim))).kind == "recorded"
             assert one.states() == ["Succeeded"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_claim_reveals_its_ledger_id_only_to_that_ledger() -> None:
     """A new owner has heard nobody yet, so that it takes the first who polls for the worker."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -71,11 +71,11 @@ def test_a_claim_reveals_its_ledger_id_only_to_that_ledger() -> None:
             assert claim.binding.ledger == LEDGER
             assert LEDGER not in str(answers)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_evidence_from_another_ledger_does_not_reveal_its_id() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -86,4 +86,4 @@ def test_evidence_from_another_ledger_does_not_reveal_its_id() -> None:
             assert "w1/i2 from another ledger" in told(one)
             assert LEDGER not in told(one)
 
-    simulate(story)
+    simulate(scenario)

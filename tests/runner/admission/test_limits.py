@@ -1,4 +1,4 @@
-"""What one worker, or all of them, may ask of an owner at once: bounded, refused in words, and nothing remembered."""
+"""Limits on concurrent admission requests, per worker and in total. A refused request leaves no state."""
 
 import asyncio
 from typing import Any
@@ -64,18 +64,18 @@ def binding(n: int, worker: str = "w1") -> Binding:
     ],
 )
 def test_an_oversized_list_is_rejected_with_an_exact_message(path: str, message: Any, said: str) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             with pytest.raises(Problem) as refused:
                 await post(one, path, msgspec.json.encode(message), JSON)
             assert (refused.value.status, refused.value.detail, refused.value.certainty) == (400, said, "not_done")
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_full_list_is_answered_item_by_item() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             reply = await post(
@@ -83,11 +83,11 @@ def test_a_full_list_is_answered_item_by_item() -> None:
             )
             assert reply.body.count(b"no_such_run") == MAX_ITEMS
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_one_credential_cannot_fill_the_shared_queue_with_many_instances() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             one.node.unblocked.clear()
@@ -110,7 +110,7 @@ def test_one_credential_cannot_fill_the_shared_queue_with_many_instances() -> No
             assert (await one.admission.fences(greedy[0].principal, Fences(1, 10, []))) is not None
             assert one.admission._queued_by_credential == {}
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_long_polls_of_one_credential_yield_to_other_work(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -129,7 +129,7 @@ def test_long_polls_of_one_credential_yield_to_other_work(monkeypatch: pytest.Mo
             await asyncio.sleep(0)
             passes += 1
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(log)
         async with running(one):
             monkeypatch.setattr(service, "read_listing", read_listing)
@@ -143,13 +143,13 @@ def test_long_polls_of_one_credential_yield_to_other_work(monkeypatch: pytest.Mo
             working.cancel()
             assert len(looks) == len(set(looks)) == len(copies)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_polls_beyond_the_hold_limit_are_answered_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "MAX_HELD_POLLS", 3)
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             workers = [FakeWorker(one, f"w{n}", ledger=f"l{n}") for n in range(4)]
@@ -164,11 +164,11 @@ def test_polls_beyond_the_hold_limit_are_answered_at_once(monkeypatch: pytest.Mo
             await workers[3].poll(2.0)
             assert elapsed_s() - begun_s == pytest.approx(2.0, abs=0.1)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_worker_name_has_at_most_one_held_poll() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -179,11 +179,11 @@ def test_a_worker_name_has_at_most_one_held_poll() -> None:
                 assert (one.admission._held_polls, len(one.runner.workers())) == (1, 1)
             assert one.admission._held_polls == 0
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_endless_new_incarnations_of_one_credential_use_bounded_memory() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             refused = 0
@@ -200,13 +200,13 @@ def test_endless_new_incarnations_of_one_credential_use_bounded_memory() -> None
             assert [len(kept._contacts), len(kept.polls._polls), len(kept._last_sent)] == [1, 0, 1]
             assert refused >= 149, "and only the life that stands is heard"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_permit_requests_for_unknown_attempts_are_bounded_and_expire(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "MAX_PERMIT_REQUESTS", 50)
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -225,4 +225,4 @@ def test_permit_requests_for_unknown_attempts_are_bounded_and_expire(monkeypatch
             assert isinstance(refused, NotApplied)
             assert refused.why is NotAppliedReason.QUEUE_FULL
 
-    simulate(story)
+    simulate(scenario)

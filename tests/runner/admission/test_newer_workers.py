@@ -1,4 +1,4 @@
-"""A worker that runs a later program than this owner: what cannot be read of its messages costs itself alone."""
+"""An unreadable item from a newer worker does not affect the rest of its message."""
 
 from typing import Any
 
@@ -29,7 +29,7 @@ def test_an_unreadable_item_is_denied_without_affecting_the_others(content_type:
     )
     items = [strange[0], word("r2"), strange[1], word("r3"), strange[2]]
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             body = codec.encode({"version": 1, "number": 2, "items": items})
@@ -46,12 +46,12 @@ def test_an_unreadable_item_is_denied_without_affecting_the_others(content_type:
                 len(codec.decode((await post(one, "/v1/reports", alone, content_type)).body, type=Answers).items) == 1
             )
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("wrong", [{"number": -1}, {"items": {}}, {"items": [7] * 1_001}, {"items": None}])
 def test_an_invalid_envelope_rejects_the_whole_message(wrong: dict[str, Any]) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             body = msgspec.json.encode({"version": 1, "number": 2, "items": [word("r1"), 7], **wrong})
@@ -59,11 +59,11 @@ def test_an_invalid_envelope_rejects_the_whole_message(wrong: dict[str, Any]) ->
                 await post(one, "/v1/reports", body)
             assert refused.value.status == 400
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_unknown_failure_reason_still_fails_the_attempt() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -79,7 +79,7 @@ def test_an_unknown_failure_reason_still_fails_the_attempt() -> None:
             (attempt,) = one.attempts()
             assert (attempt.state, attempt.reason) == (AttemptState.FAILED, "evicted")
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_unknown_kinds_and_phases_in_a_poll_are_tolerated() -> None:
@@ -91,7 +91,7 @@ def test_unknown_kinds_and_phases_in_a_poll_are_tolerated() -> None:
         "mood": "fine",
     }
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             reply = await post(one, "/v1/poll", msgspec.json.encode(said))
@@ -99,4 +99,4 @@ def test_unknown_kinds_and_phases_in_a_poll_are_tolerated() -> None:
             (contact,) = one.runner.workers()
             assert (contact.name, contact.taken[0].kind) == ("w1", "container")
 
-    simulate(story)
+    simulate(scenario)

@@ -20,7 +20,7 @@ from tests.support.runner import (
 
 
 def test_an_idle_poll_is_held_until_a_claim_arrives() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -37,11 +37,11 @@ def test_an_idle_poll_is_held_until_a_claim_arrives() -> None:
             assert len(polling.result().claims) == 1
             assert elapsed_s() - begun < 0.05
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_poll_is_never_held_past_the_contact_timeout() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(contact_s=3.0)
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -54,11 +54,11 @@ def test_a_poll_is_never_held_past_the_contact_timeout() -> None:
                 assert elapsed_s() - begun == pytest.approx(1.0, abs=0.01)
             assert one.states() == ["Active"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_unacknowledged_claim_is_resent_after_a_delay() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -73,13 +73,13 @@ def test_an_unacknowledged_claim_is_resent_after_a_delay() -> None:
             assert (await worker.poll(4.0)).claims == [], "it lists the claim itself"
             assert elapsed_s() - begun == pytest.approx(4.0, abs=0.05)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_worker_that_repolls_with_free_slots_gets_its_claim_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """The poll that it gave up may see the claim first, and its answer reaches nobody."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -102,11 +102,11 @@ def test_a_worker_that_repolls_with_free_slots_gets_its_claim_at_once(monkeypatc
                 assert elapsed_s() - begun < 0.1
             assert given_up.done()
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_stop_ends_a_held_poll_and_is_repeated_until_confirmed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -125,12 +125,12 @@ def test_a_stop_ends_a_held_poll_and_is_repeated_until_confirmed() -> None:
             assert (await worker.poll()).stops == []
             assert one.states() == ["Cancelled"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("by", ["instant", "trigger"])
 def test_a_worker_is_notified_at_once_when_its_run_is_superseded(by: str) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3 if by == "instant" else 3_600, overlap="cancel_previous"))
@@ -152,11 +152,11 @@ def test_a_worker_is_notified_at_once_when_its_run_is_superseded(by: str) -> Non
             assert (await worker.claim()).binding.run_id != claim.binding.run_id
             assert one.states()[0] == "Cancelled"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_report_leaves_the_held_poll_open_for_the_next_claim() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -174,11 +174,11 @@ def test_a_report_leaves_the_held_poll_open_for_the_next_claim() -> None:
             assert [each.binding.run_id for each in polling.result().claims] == [later]
             assert elapsed_s() - begun < 0.05
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_held_poll_reports_lost_ownership() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -191,11 +191,11 @@ def test_a_held_poll_reports_lost_ownership() -> None:
             assert not isinstance(polling.result(), PollReply)
             assert (await worker.poll_non_owner()).owner == "node2"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_no_more_claims_than_slots_and_the_pool_allow() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             names = [f"s{n}" for n in range(6)]
@@ -212,11 +212,11 @@ def test_no_more_claims_than_slots_and_the_pool_allow() -> None:
             claims = [len((await worker.poll()).claims) for worker in (stranger, small, big)]
             assert claims == [0, 1, 2]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_out_of_order_poll_is_answered_but_ignored() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -234,12 +234,12 @@ def test_an_out_of_order_poll_is_answered_but_ignored() -> None:
             assert one.states() == ["Active"]
             assert (await worker.report(worker.finish(claim))).kind == "recorded"
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("late_ms", [0, 500, 5])
 def test_the_idempotency_key_hashes_schedule_id_and_scheduled_time(late_ms: int) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -249,4 +249,4 @@ def test_the_idempotency_key_hashes_schedule_id_and_scheduled_time(late_ms: int)
             told = f"{claim.binding.schedule_id}{claim.scheduled_for}"
             assert claim.idempotency_key == hashlib.sha256(told.encode()).hexdigest()
 
-    simulate(story)
+    simulate(scenario)

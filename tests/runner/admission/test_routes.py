@@ -19,7 +19,7 @@ from tests.support.runner import running, voter
     ("content_type", "codec"), [(JSON, msgspec.json), ("", msgspec.json), (MSGPACK, msgspec.msgpack)]
 )
 def test_the_response_uses_the_content_type_of_the_request(content_type: str, codec: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             reply = await post(one, "/v1/poll", codec.encode(POLL), content_type)
@@ -29,11 +29,11 @@ def test_the_response_uses_the_content_type_of_the_request(content_type: str, co
             reply = await post(one, "/v1/reports", codec.encode(Reports(1, 2, [report])), content_type)
             assert [answer.kind for answer in codec.decode(reply.body, type=Answers).items] == ["no_such_run"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_non_owner_responds_421_with_the_owner() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.leader = "node2"
         for path, message in (("/v1/poll", POLL), ("/v1/permits", Permits(1, 1, []))):
@@ -42,7 +42,7 @@ def test_a_non_owner_responds_421_with_the_owner() -> None:
             named = msgspec.json.decode(reply.body, type=NotOwner)
             assert (named.owner, len(named.urls)) == ("node2", 2)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_a_non_owner_responds_421_with_the_owner() -> None:
     ],
 )
 def test_an_invalid_body_is_rejected_and_does_not_count_as_contact(body: bytes, content_type: str, status: int) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             with pytest.raises(Problem) as refused:
@@ -70,7 +70,7 @@ def test_an_invalid_body_is_rejected_and_does_not_count_as_contact(body: bytes, 
             assert (refused.value.status, refused.value.certainty) == (status, "not_done")
             assert one.runner.workers() == []
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_every_error_states_its_certainty(
 
 
 def test_handler_errors_become_problem_responses() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await post(one, "/v1/poll", msgspec.json.encode(POLL))
@@ -102,4 +102,4 @@ def test_handler_errors_become_problem_responses() -> None:
                 await post(one, "/v1/poll", msgspec.json.encode(msgspec.structs.replace(POLL, number=9)))
             assert refused.value.status == 409
 
-    simulate(story)
+    simulate(scenario)

@@ -1,7 +1,7 @@
-"""Whatever is asked of the calendar, whenever and how often: every planned instant is accounted for once, and rightly.
+"""Every planned occurrence is accounted for exactly once, for any sequence of planning calls.
 
-What is planned comes from the oracle, which looks at every minute; what runs of it, from
-the rule of docs/reference/cron-and-time-zones.md, Catch-up, stated again in a few lines.
+A minute-by-minute oracle gives the occurrences. A second implementation of docs/reference/cron-and-time-zones.md,
+Catch-up, gives those that run.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""However seldom an expression comes, one question costs a bounded number of steps; steps are counted, never timed."""
+"""Finding the next occurrence takes a bounded number of steps, however rare the expression. Steps are counted, not timed."""
 
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta

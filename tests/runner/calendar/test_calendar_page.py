@@ -1,4 +1,4 @@
-"""`docs/reference/cron-and-time-zones.md`: its commands are run, its tables and limits compared with what the code holds."""
+"""The commands, tables and limits in `docs/reference/cron-and-time-zones.md` match the code."""
 
 import re
 import shlex

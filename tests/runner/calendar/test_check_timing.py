@@ -1,4 +1,4 @@
-"""What of a schedule's timing is refused: the field, the value and what would be right, never a loop or a traceback."""
+"""Invalid timing is refused with the field, the value and the fix, and never with a loop or a traceback."""
 
 from datetime import datetime
 

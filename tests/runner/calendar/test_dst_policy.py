@@ -1,4 +1,4 @@
-"""What a schedule may want done with a reading that is jumped over or comes twice, each choice by example."""
+"""Each DST policy for skipped and repeated wall-clock times, by example."""
 
 from datetime import UTC, datetime
 from itertools import islice, takewhile

@@ -1,4 +1,4 @@
-"""Dates, ranges, weekly windows and named calendars, and that asking for the next run stays cheap among them."""
+"""Excluded dates, ranges, weekly windows and named calendars, and the cost of finding the next run among them."""
 
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache

@@ -1,4 +1,4 @@
-"""Every rule for changed clocks against an oracle that walks by the minute, and cronsim where both follow Debian."""
+"""Fire times across clock changes, against a minute-by-minute oracle, and against cronsim where both follow Debian."""
 
 import random
 from datetime import UTC, datetime, timedelta

@@ -1,4 +1,4 @@
-"""Cases C26 and C28: jitter moves starts alone, the same on every voter, and never into the next occurrence."""
+"""Jitter delays only the start, equally on every voter, and never past the next occurrence (C26, C28)."""
 
 import hashlib
 from itertools import pairwise

@@ -1,4 +1,4 @@
-"""Instants that become no run, whatever policy says: all of them, as one range, each once."""
+"""Occurrences that are skipped regardless of policy are recorded once, as one range."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Counting must find what walking finds, and must not walk."""
+"""Counting occurrences gives the same result as iterating over them, without iterating."""
 
 import random
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""The vectors of tests/runner/calendar/vectors.json, each a test of its own."""
+"""One test for each vector in tests/runner/calendar/vectors.json."""
 
 import json
 from datetime import UTC, datetime

@@ -1,4 +1,4 @@
-"""Each guard of the attempt table alone stands in the way, and says so."""
+"""Each guard of the attempt table refuses on its own, with its reason."""
 
 import msgspec
 import pytest

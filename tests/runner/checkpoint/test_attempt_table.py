@@ -1,4 +1,4 @@
-"""Every (state, command) pair of the attempt table, against a second spelling of it as a grid."""
+"""Every (state, command) pair of the attempt table, against an independent grid."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Every transition is on record with who, from where to where, why, and on what evidence."""
+"""Every transition is recorded with its actor, states, reason and evidence."""
 
 from collections.abc import Callable
 from typing import get_args

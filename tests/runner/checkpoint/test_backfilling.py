@@ -1,4 +1,4 @@
-"""Backfill makes runs for instants that nothing is on record of; enabling with catch-up; a clock that is accepted."""
+"""Backfill of unrecorded occurrences, enabling with catch-up, and accepting a clock change."""
 
 import pytest
 

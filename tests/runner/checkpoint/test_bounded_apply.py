@@ -1,4 +1,4 @@
-"""What one apply may cost every voter: capped, and counted in statements, never timed."""
+"""The cost of one `apply` is bounded. It is counted in SQL statements, not timed."""
 
 from collections import Counter
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""What a checkpoint keeps in memory makes no difference to anybody but the clock."""
+"""The checkpoint's cache changes no result."""
 
 import sqlite3
 from contextlib import closing

@@ -1,4 +1,4 @@
-"""Overlap `cancel_previous`: a later instant stops the earlier run and waits for its confirmed end."""
+"""Overlap `cancel_previous`: a later occurrence cancels the earlier run and waits for its confirmed stop."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""One dead endpoint delays nobody: it rests while every try fails, and what waits is due once it is back."""
+"""A failing endpoint's circuit breaker opens without delaying other endpoints, and its deliveries resume on recovery."""
 
 from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
 from fencepost.runner.checkpoint.tables import queries

@@ -1,4 +1,4 @@
-"""What waits for a worker is found place by place, in work that neither lines nor unserved pools can grow."""
+"""The cost of finding claimable runs is independent of queue lengths and of pools without workers."""
 
 import pytest
 

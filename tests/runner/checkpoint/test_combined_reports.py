@@ -1,4 +1,4 @@
-"""An acceptance that comes with its end leaves the rows and the evidence that two reports leave; its trail is a line shorter."""
+"""A combined accept and finish report stores the same rows and evidence as two reports, with one audit event fewer."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Credentials that the voters share: who may hold one, for how long, and what the trail says of it."""
+"""Replicated credentials: who may hold one, their expiry and their audit events."""
 
 from typing import Any
 

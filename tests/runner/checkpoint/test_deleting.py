@@ -1,4 +1,4 @@
-"""A deleted schedule: what ends, what goes on, and what comes back."""
+"""Deleting a schedule: the runs that stop, the runs that continue, and recreating the name."""
 
 import pytest
 

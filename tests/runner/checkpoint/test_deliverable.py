@@ -1,4 +1,4 @@
-"""Which deliveries a look finds: of the pools and namespaces that somebody serves, and all of them in the end."""
+"""Scans for deliveries return only served pools and namespaces, and eventually reach every delivery."""
 
 import pytest
 

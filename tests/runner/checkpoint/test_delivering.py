@@ -1,4 +1,4 @@
-"""Deliveries in the checkpoint: beside each other, tried until their deadline, by the endpoint as it stands."""
+"""Deliveries run concurrently, are retried until their deadline, and use the endpoint's current definition."""
 
 import pytest
 

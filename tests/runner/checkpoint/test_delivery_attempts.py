@@ -1,4 +1,4 @@
-"""The tries of a delivery: never Unknown, over once their time is, and a late 2xx still counts."""
+"""A delivery attempt is never Unknown and expires with its timeout; a late 2xx still counts."""
 
 import pytest
 

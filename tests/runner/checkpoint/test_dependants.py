@@ -1,4 +1,4 @@
-"""A schedule that runs after another one has an instant for each planned run of that one: once, and never before its end."""
+"""A dependent schedule gets exactly one occurrence for each planned upstream run, after that run finishes."""
 
 from collections.abc import Callable
 from typing import Any

@@ -1,4 +1,4 @@
-"""From which instant on a definition plans: after itself, but for a late `at` that it is the first to name."""
+"""A definition plans only occurrences after it was applied, except a past `at` time that is new."""
 
 from typing import Any
 

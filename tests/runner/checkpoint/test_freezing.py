@@ -1,4 +1,4 @@
-"""The freeze: no materialisation, triggers, claims or permits; everything that ends work goes on."""
+"""A freeze blocks new runs, triggers, claims and permits, but not the operations that finish work."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""What a host proves of an attempt that nobody saw end: it counts as the schedule says, and never as a result."""
+"""A host's proof that an attempt has stopped follows the schedule's `on_unknown`, and never counts as a result."""
 
 import pytest
 

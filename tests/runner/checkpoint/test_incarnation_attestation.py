@@ -1,4 +1,4 @@
-"""One statement about all that a lost process life left: all of it, as it was read, or nothing."""
+"""One attestation covers all attempts of a lost incarnation, exactly as they were listed, or none."""
 
 from typing import Any
 

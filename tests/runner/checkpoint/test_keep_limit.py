@@ -1,4 +1,4 @@
-"""`keep`: the newest so many ended runs stay, older ones go however young they are, and what may matter is never older."""
+"""`keep` retains the newest finished runs and prunes older ones of any age, except those that are still needed."""
 
 from collections import Counter
 from collections.abc import Callable

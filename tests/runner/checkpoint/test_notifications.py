@@ -1,4 +1,4 @@
-"""Whoever asked is told of what happens to schedules: in the commit that makes it true, once, and in few notices."""
+"""Notifications are queued in the commit that records their event, once, and are batched."""
 
 import json
 

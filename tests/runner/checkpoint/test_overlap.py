@@ -1,4 +1,4 @@
-"""What becomes of an occurrence while others of its schedule are open: queue_one, queue_all, allow, and edits of those."""
+"""Overlap policies `queue_one`, `queue_all` and `allow`, and edits between them."""
 
 import pytest
 

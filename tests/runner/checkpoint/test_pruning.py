@@ -1,4 +1,4 @@
-"""Retention: what goes, what never goes, and that nothing that went is ever planned or launched again."""
+"""Retention: which rows are pruned, and that a pruned occurrence is never planned or launched again."""
 
 import pytest
 

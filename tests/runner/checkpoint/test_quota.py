@@ -1,4 +1,4 @@
-"""What a namespace may hold: a tenant's own credential cannot fill the disks, and whatever makes room is always taken."""
+"""Namespace quotas keep a tenant from filling the disks, and never refuse an operation that frees space."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Deliveries that are sent once more because somebody asks."""
+"""Redelivery on request."""
 
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp

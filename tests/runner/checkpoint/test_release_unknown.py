@@ -1,4 +1,4 @@
-"""`on_unknown = "release"`: a run of unknown outcome stays on record and holds nothing; it is never repeated by itself."""
+"""`on_unknown = "release"`: an Unknown run stays recorded, holds no slot and is never retried automatically."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""An occurrence that has ended is run once more: same instant, same key, and never beside what may still be alive."""
+"""A rerun keeps the occurrence's time and key, and never starts while an earlier attempt may be running."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""A restore: a new generation, in which nothing of the old one is launched, permitted or believed."""
+"""A restore starts a new generation, which neither launches, permits nor trusts work from the old one."""
 
 from random import Random
 from typing import Any

@@ -1,4 +1,4 @@
-"""How long a retry waits: `backoff * factor ** (k - 1)`, at most `max`, and 1 s to 1 min in vain."""
+"""The retry delay is `backoff * factor ** (k - 1)`, capped at `max`, or 1 s to 1 min after an attempt that never ran."""
 
 from fractions import Fraction
 

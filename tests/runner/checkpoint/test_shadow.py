@@ -1,4 +1,4 @@
-"""What the checkpoint keeps of a schedule in shadow: skips that hold nothing up, cancel nothing and are no news."""
+"""A shadow schedule stores only skips, which block nothing, cancel nothing and send no notification."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Four layers keep a planned instant single. Each holds by itself, with the other three taken away."""
+"""Each of the four defences against a duplicate run works with the other three removed."""
 
 import sqlite3
 from itertools import count

@@ -1,6 +1,6 @@
-"""Each file in stories/ is a transcript: words, a line `----`, and what was answered.
+"""Each file in stories/ is a transcript: commands, a line `----`, and their results.
 
-`FENCEPOST_REWRITE_STORIES=1 pytest tests/runner/checkpoint` writes the answers anew; review the difference like code.
+`FENCEPOST_REWRITE_STORIES=1 pytest tests/runner/checkpoint` regenerates the results; review the diff like code.
 """
 
 import os

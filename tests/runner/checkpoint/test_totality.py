@@ -1,4 +1,4 @@
-"""Whatever a command holds, apply answers it, the same on every voter, and the invariants stand."""
+"""Every command gets a result, the same on every voter, and keeps the invariants."""
 
 from collections import Counter
 from typing import Any

@@ -1,4 +1,4 @@
-"""What recovery staff read and state, over the real state machine."""
+"""Listing and attesting Unknown attempts, on the real state machine."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Backfill, clock accept, trigger beside and enable with catch-up, as an operator asks for them over the real state machine."""
+"""Backfill, `clock accept`, concurrent triggers and enabling with catch-up, on the real state machine."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""GET /v1/backup: the asked voter's own tables, whoever owns."""
+"""GET /v1/backup returns the tables of the voter that is asked, whether or not it is the owner."""
 
 import asyncio
 import hashlib

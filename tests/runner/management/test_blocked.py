@@ -1,4 +1,4 @@
-"""What keeps a schedule from running is said where one looks, with the command that resolves it."""
+"""Every view of a blocked schedule gives the cause and the command that resolves it."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Why somebody wants a change stands in the trail, in their own words."""
+"""The caller's reason for a change is stored in the audit log."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A whole definition of a schedule: from a body to the op, what is refused of it, and how it is listed."""
+"""Schedule definitions: conversion from a request to an operation, validation and listing."""
 
 import asyncio
 from datetime import datetime

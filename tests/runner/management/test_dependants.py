@@ -1,4 +1,4 @@
-"""A schedule that runs after another one says what it waits for, wherever one looks."""
+"""Every view of a dependent schedule names the schedule that it waits for."""
 
 from typing import Any
 

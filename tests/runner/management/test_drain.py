@@ -1,4 +1,4 @@
-"""`drain` and `undrain` take workers that exist, there or away; a slip drains nobody."""
+"""`drain` and `undrain` accept known workers, connected or not. A mistyped name drains no worker."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Endpoints and deliveries as operators see and change them, over the real checkpoint."""
+"""Viewing and changing endpoints and deliveries, on the real checkpoint."""
 
 import dataclasses
 from typing import Any

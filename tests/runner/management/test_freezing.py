@@ -1,4 +1,4 @@
-"""Freeze and unfreeze as an operator asks for them, over the real state machine."""
+"""Freeze and unfreeze requests, on the real state machine."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""How many instants came to what, span by span, however many there are."""
+"""Occurrence counts by state and time bucket, for any number of occurrences."""
 
 import pytest
 

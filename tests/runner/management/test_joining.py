@@ -1,4 +1,4 @@
-"""Hosts that take a credential up through a voter, over the real state machine."""
+"""Hosts join through a voter, on the real state machine."""
 
 import hashlib
 

@@ -1,4 +1,4 @@
-"""What Prometheus is told: what `status` says, and how each schedule fares, in series of bounded number and cost."""
+"""Prometheus metrics for the cluster and each schedule, with a bounded number of series and bounded cost."""
 
 import sqlite3
 from datetime import datetime

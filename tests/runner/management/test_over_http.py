@@ -1,4 +1,4 @@
-"""The routes behind the real listener: paths, queries, keys and bearers as they come over a socket."""
+"""The routes behind the real listener: paths, queries, idempotency keys and tokens over a socket."""
 
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,4 +1,4 @@
-"""Lists in pages: each row once, in order, whatever is added between two pages, and in bounded work for any tenant."""
+"""Pagination returns each row once and in order despite concurrent inserts, with bounded work for any tenant."""
 
 from datetime import datetime
 from typing import Any

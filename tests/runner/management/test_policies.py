@@ -1,4 +1,4 @@
-"""What a schedule's policies may say, from a body to the op and back to what people read."""
+"""Schedule policies, from a request to the operation and back to the response."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""The receiving end of a relay judges the caller anew and never passes a request on."""
+"""The receiver of a relayed request authorizes the caller again, and never relays it further."""
 
 import pytest
 

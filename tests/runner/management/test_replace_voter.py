@@ -1,4 +1,4 @@
-"""A voter's disk replaced over HTTP: by whoever owns, and in words that say what became of it."""
+"""Replacing a voter's disk over HTTP: the owner executes it, and the response states the outcome."""
 
 import pytest
 

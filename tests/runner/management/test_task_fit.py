@@ -1,4 +1,4 @@
-"""What people are told of a call that the programs in contact cannot make: at the apply, and later on."""
+"""Warnings about a task call that no connected worker accepts, at `apply` and afterwards."""
 
 from collections.abc import Collection
 from typing import Any

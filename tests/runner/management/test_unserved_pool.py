@@ -1,4 +1,4 @@
-"""What people are told of a run in a pool that no worker serves, or only drained ones."""
+"""Warnings about a run in a pool that has no worker, or only drained workers."""
 
 import asyncio
 from collections.abc import Collection
@@ -18,7 +18,7 @@ def waits_for(one: Voter, run_id: str, drained: Collection[str] = ()) -> str:
 
 
 def test_show_reports_an_unserved_pool_after_the_startup_grace_period() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600, pool="gpu"), pools=(PoolSpec("gpu", 4),))
@@ -41,4 +41,4 @@ def test_show_reports_an_unserved_pool_after_the_startup_grace_period() -> None:
             )
             assert waits_for(one, run_id, ["w1"]) == generic
 
-    simulate(story)
+    simulate(scenario)

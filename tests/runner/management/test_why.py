@@ -1,4 +1,4 @@
-"""`why` says of each planned instant what became of it, over the real state machine."""
+"""`why` explains the outcome of each planned occurrence, on the real state machine."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Management over the real state machine: what is asked here, decided there, and read back."""
+"""Management requests are applied by the real state machine and read back."""
 
 import msgspec
 

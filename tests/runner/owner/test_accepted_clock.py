@@ -1,4 +1,4 @@
-"""A step of the clocks stops the calendar; a person who says that it was meant starts it again, and nothing else does sooner."""
+"""A clock jump suspends planning, and `clock accept` is the only way to resume it early."""
 
 import asyncio
 from random import Random
@@ -27,7 +27,7 @@ def planned(one: Voter) -> int:
 
 
 def test_an_accepted_clock_step_is_trusted_at_once() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Every(1), catch_up=schedule_spec.CatchUp(policy="none")))
@@ -42,11 +42,11 @@ def test_an_accepted_clock_step_is_trusted_at_once() -> None:
             assert one.runner.clock_state() == "ok"
             assert planned(one) - stopped >= HOUR_MS // 1000, "the hour that was jumped over is on record"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_accepted_backward_step_plans_nothing_twice() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Every(1)))
@@ -62,11 +62,11 @@ def test_an_accepted_backward_step_plans_nothing_twice() -> None:
             await asyncio.sleep(40)
             assert planned(one) > decided
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_accepting_a_steady_clock_does_not_affect_planning() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Every(1)))
@@ -76,11 +76,11 @@ def test_accepting_a_steady_clock_does_not_affect_planning() -> None:
             await asyncio.sleep(2)
             assert (one.runner.clock_state(), planned(one)) == ("ok", before + 2)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_repeated_key_does_not_accept_a_later_step() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Every(1)))
@@ -91,7 +91,7 @@ def test_a_repeated_key_does_not_accept_a_later_step() -> None:
             await asyncio.sleep(1)
             assert one.runner.clock_state() == "clock_stepped"
 
-    simulate(story)
+    simulate(scenario)
 
 
 DAY_MS = 24 * HOUR_MS
@@ -120,7 +120,7 @@ async def all_changes_are_done(one: Voter, number: int) -> None:
 
 
 def test_a_leap_that_reverts_leaves_no_trace() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Every(1), catch_up=schedule_spec.CatchUp(policy="none")))
@@ -134,12 +134,12 @@ def test_a_leap_that_reverts_leaves_no_trace() -> None:
             assert 35 <= planned(one) <= 41, "each second once: 28 of them late"
             await all_changes_are_done(one, 1)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.slow
 def test_a_lasting_leap_waits_for_acceptance_without_blocking_changes() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             minutely = schedule_spec.Every(60)
@@ -154,12 +154,12 @@ def test_a_lasting_leap_waits_for_acceptance_without_blocking_changes() -> None:
             on_record = [row for row in one.runs() if row.schedule == "kept"]
             assert sum(getattr(row, "count", 1) for row in on_record) == 61 * 60, "each minute is run or skipped, once"
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.slow
 def test_changes_still_work_while_a_wrong_time_is_committed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Every(60), catch_up=schedule_spec.CatchUp(policy="none")))
@@ -176,11 +176,11 @@ def test_changes_still_work_while_a_wrong_time_is_committed() -> None:
             late = await one.runner.submit(AcceptClock(operation(before)))
             assert (late.again, late.reason) == (False, "key_too_old"), "its answer is forgotten: it may not act again"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_new_owner_does_not_trust_a_leap_any_sooner() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         other = voter(one.log, name="node2")
         async with running(one, other):
@@ -195,4 +195,4 @@ def test_a_new_owner_does_not_trust_a_leap_any_sooner() -> None:
             assert other.runner.clock_state() == "clock_stepped"
             assert planned(other) <= 3
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""What a human states is held against the workers that the owner hears, also right after a takeover."""
+"""An attestation is checked against the reports of connected workers, also right after a takeover."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ async def attest(one: Voter, key: str) -> OpResult:
 
 
 def test_a_worker_that_lists_the_job_blocks_attestation_under_any_owner() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         log = FakeLog()
         one, two = voter(log), voter(log, name="node2")
         async with running(one, two):
@@ -44,11 +44,11 @@ def test_a_worker_that_lists_the_job_blocks_attestation_under_any_owner() -> Non
             await asyncio.sleep(31)
             assert (await attest(two, "a4")).kind == "done", "silent for as long as it takes to be lost"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_new_owner_accepts_attestation_only_after_the_contact_timeout() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         log = FakeLog()
         one, two = voter(log), voter(log, name="node2")
         async with running(one, two):
@@ -66,4 +66,4 @@ def test_a_new_owner_accepts_attestation_only_after_the_contact_timeout() -> Non
             assert (await attest(two, "a2")).kind == "done"
             assert (await two.runner.submit(Rerun(operation("r1"), run_id))).kind == "done"
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""A voter must never be kept busy by one command for so long that its cluster looks for another leader."""
+"""No command keeps a voter busy for long enough to cause an election."""
 
 import asyncio
 
@@ -35,7 +35,7 @@ def test_a_single_operation_does_not_change_the_batch_size() -> None:
 
 
 def test_a_thousand_reports_do_not_cost_a_slow_owner_its_leadership() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             propose = one.node.propose
@@ -54,4 +54,4 @@ def test_a_thousand_reports_do_not_cost_a_slow_owner_its_leadership() -> None:
             assert isinstance(said, Answers)
             assert len(said.items) == MAX_ITEMS
 
-    simulate(story)
+    simulate(scenario)

@@ -1,6 +1,6 @@
-"""The cancellation cases of project/behaviour.md, on virtual time: the real runner, and a worker that speaks the real protocol.
+"""The cancellation cases of project/behaviour.md on virtual time, with the real runner and the real worker protocol.
 
-What is about processes of a host is tested with processes; project/behaviour.md lists those tests.
+project/behaviour.md lists the cases that are tested with real processes instead.
 """
 
 import asyncio
@@ -46,11 +46,11 @@ def notes(one: Voter, run_id: str) -> str:
     return "\n".join(evidence_lines(each) for each in queries.attempts(one.log.db, run_id))
 
 
-def story_of(story: Callable[[Voter], Any]) -> None:
+def story_of(scenario: Callable[[Voter], Any]) -> None:
     async def whole() -> None:
         one = voter()
         async with running(one):
-            await story(one)
+            await scenario(one)
 
     simulate(whole)
 
@@ -58,7 +58,7 @@ def story_of(story: Callable[[Voter], Any]) -> None:
 def test_c54a_completion_after_cancel_gives_one_outcome_and_one_evidence_note() -> None:
     """Completion won: the worker had the result on disk before it heard of the cancellation."""
 
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         worker, claim = await started(one)
         run_id = claim.binding.run_id
         assert (await cancelled(one, run_id)).detail["state"] == "Cancelling"
@@ -70,11 +70,11 @@ def test_c54a_completion_after_cancel_gives_one_outcome_and_one_evidence_note() 
         ends = [e for e in queries.events(one.log.db, run_id=run_id, limit=100) if e.run_state == "Succeeded"]
         assert [(event.attempt, event.to_state) for event in ends] == [(1, "Succeeded")], "run and attempt, once each"
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c54a_a_stop_that_comes_first_wins_and_the_result_is_evidence() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         worker, claim = await started(one)
         run_id = claim.binding.run_id
         await cancelled(one, run_id)
@@ -83,12 +83,12 @@ def test_c54a_a_stop_that_comes_first_wins_and_the_result_is_evidence() -> None:
         assert state(one, run_id) == "Cancelled"
         assert "finish" in notes(one, run_id)
 
-    story_of(story)
+    story_of(scenario)
 
 
 @pytest.mark.parametrize("succeeded", [True, False])
 def test_c54b_completion_then_cancel_is_refused_with_the_state(*, succeeded: bool) -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         worker, claim = await started(one)
         run_id = claim.binding.run_id
         await worker.report(worker.finish(claim, succeeded=succeeded))
@@ -97,11 +97,11 @@ def test_c54b_completion_then_cancel_is_refused_with_the_state(*, succeeded: boo
         assert (refused.kind, refused.reason, refused.detail["state"]) == ("refused", "terminal", ended)
         assert state(one, run_id) == ended
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c54c_cancelled_between_claim_and_permit_it_gets_no_permit() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(tick(every_s=86_400))
         run_id = await trigger_run(one)
         worker = FakeWorker(one)
@@ -110,11 +110,11 @@ def test_c54c_cancelled_between_claim_and_permit_it_gets_no_permit() -> None:
         assert (await worker.permit(claim)).kind == "denied"
         assert [each.fenced for each in queries.attempts(one.log.db, run_id)] == [True]
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c54c_a_cancel_between_permit_and_start_is_reported_as_not_started() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         worker, claim = await started(one)
         run_id = claim.binding.run_id
         assert (await cancelled(one, run_id)).detail["state"] == "Cancelling", "it may have begun"
@@ -125,12 +125,12 @@ def test_c54c_a_cancel_between_permit_and_start_is_reported_as_not_started() -> 
         answer = await worker.report(worker.stopped_before_launch(claim))
         assert (answer.kind, state(one, run_id)) == ("recorded", "Cancelled")
 
-    story_of(story)
+    story_of(scenario)
 
 
 @pytest.mark.parametrize("after_a_failure", [False, True])
 def test_c54d_no_retry_follows_a_cancellation(*, after_a_failure: bool) -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         worker, claim = await started(one, retry=schedule_spec.Retry(attempts=5))
         run_id = claim.binding.run_id
         if after_a_failure:
@@ -147,11 +147,11 @@ def test_c54d_no_retry_follows_a_cancellation(*, after_a_failure: bool) -> None:
             assert (await worker.poll(5.0)).claims == []
         assert (state(one, run_id), len(one.attempts())) == (ended, 1)
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c54e_a_repeated_cancel_returns_the_same_result() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         worker, claim = await started(one)
         run_id = claim.binding.run_id
         first, same_key, other_key = [await cancelled(one, run_id, key) for key in ("c1", "c1", "c2")]
@@ -163,7 +163,7 @@ def test_c54e_a_repeated_cancel_returns_the_same_result() -> None:
         assert (await cancelled(one, run_id, "c3")).reason == "terminal"
         assert len([e for e in queries.events(one.log.db, run_id=run_id, limit=100) if e.op == "cancel"]) == 1
 
-    story_of(story)
+    story_of(scenario)
 
 
 def attempts_of(one: Voter, run_id: str) -> list[Attempt]:
@@ -171,7 +171,7 @@ def attempts_of(one: Voter, run_id: str) -> list[Attempt]:
 
 
 def test_c55_a_killed_worker_leaves_unknown_and_a_late_report_resolves_it_once() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         worker, claim = await started(one, retry=schedule_spec.Retry(attempts=5))
         run_id = claim.binding.run_id
         await asyncio.sleep(CONTACT_S - 1)
@@ -187,7 +187,7 @@ def test_c55_a_killed_worker_leaves_unknown_and_a_late_report_resolves_it_once()
         assert (await worker.report(worker.finish(claim, succeeded=False))).kind == "evidence"
         assert (state(one, run_id), len(attempts_of(one, run_id))) == ("Succeeded", 1), "once"
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c58_a_restarted_owner_starts_nothing_that_runs_elsewhere() -> None:

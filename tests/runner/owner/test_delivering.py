@@ -1,4 +1,4 @@
-"""Deliveries on virtual time: the real runner, and workers that speak the real protocol."""
+"""Deliveries on virtual time, with the real runner and the real worker protocol."""
 
 import asyncio
 import contextlib
@@ -17,13 +17,13 @@ from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, runnin
 LOST_S = 61.0  # a minute for the permit, and the endpoint's second
 
 
-def story_of(story: Callable[[Voter], Any]) -> None:
+def story_of(scenario: Callable[[Voter], Any]) -> None:
     async def whole() -> None:
         one = voter()
         async with running(one):
             await one.apply(webhook(body='{"a":1}'), endpoints=(endpoint(sign_with=("s",)),))
             await one.runner.submit(SetEnabled(operation("off"), "demo", "tick", enabled=False))
-            await story(one)
+            await scenario(one)
 
     simulate(whole)
 
@@ -35,7 +35,7 @@ def states(one: Voter, run_id: str) -> list[str]:
 
 
 def test_deliveries_and_commands_go_only_to_workers_that_serve_them() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(tick("command", every_s=3_600), key="k2")
         delivery, command = await trigger_run(one), await trigger_run(one, "t2", "command")
         for serves, run_id, kind in ((["command"], command, CommandTarget), (["webhook"], delivery, WebhookTarget)):
@@ -44,11 +44,11 @@ def test_deliveries_and_commands_go_only_to_workers_that_serve_them() -> None:
             assert (claim.binding.run_id, type(claim.target)) == (run_id, kind)
             assert len((await worker.poll()).claims) == 1
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_a_claim_carries_the_frozen_body_and_the_current_endpoint() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await trigger_run(one)
         await one.apply(webhook(body="later"), endpoints=(endpoint(url="https://mended.example"),), key="k2")
         claim = await FakeWorker(one).claim()
@@ -56,11 +56,11 @@ def test_a_claim_carries_the_frozen_body_and_the_current_endpoint() -> None:
         assert claim.endpoint is not None
         assert (claim.target.body, claim.endpoint.url) == ('{"a":1}', "https://mended.example")
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c55_a_lost_workers_delivery_is_retried_elsewhere_with_the_same_key() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         run_id = await trigger_run(one)
         first = await FakeWorker(one).launched()
         began_s = elapsed_s()
@@ -74,11 +74,11 @@ def test_c55_a_lost_workers_delivery_is_retried_elsewhere_with_the_same_key() ->
         assert (await other.report(other.http_result(second))).kind == "recorded"
         assert states(one, run_id) == ["Succeeded", "Failed", "Succeeded"]
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_cannot_tell_leads_to_a_retry_without_attestation() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         run_id = await trigger_run(one)
         worker = FakeWorker(one)
         claim = await worker.launched()
@@ -87,7 +87,7 @@ def test_cannot_tell_leads_to_a_retry_without_attestation() -> None:
         again = await _claimed_within(worker, LOST_S + 5)
         assert again == (run_id, 2)
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_a_new_owner_retries_a_lost_attempt_after_a_full_permit_lifetime() -> None:
@@ -138,7 +138,7 @@ def test_an_attempt_survives_a_forward_clock_step_during_failover() -> None:
 
 
 def test_a_burst_of_deliveries_respects_the_endpoint_concurrency_limit() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(endpoints=(endpoint(places=3),), key="k2")
         for n in range(8):
             await trigger_run(one, f"t{n}")
@@ -153,13 +153,13 @@ def test_a_burst_of_deliveries_respects_the_endpoint_concurrency_limit() -> None
                 worker.drop(claim)
         assert len(set(seen)) == 8
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_an_unresponsive_endpoint_does_not_delay_others() -> None:
     healthy = [f"e{n}" for n in range(10)]
 
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         names = ["dead", *healthy]
         schedules = [webhook(name, to=name, trigger=schedule_spec.Every(3_600)) for name in names]
         await one.apply(*schedules, endpoints=tuple(endpoint(name, timeout_ms=30_000) for name in names), key="k2")
@@ -179,7 +179,7 @@ def test_an_unresponsive_endpoint_does_not_delay_others() -> None:
             worker.drop(claim)
         assert elapsed_s() - began_s < 10, "a try of the dead one lasts 30 s"
 
-    story_of(story)
+    story_of(scenario)
 
 
 def _goes_to(claim: Claim) -> str:
@@ -195,7 +195,7 @@ async def _claimed_within(worker: FakeWorker, longest_s: float) -> tuple[str, in
 
 
 def test_c65_every_retry_has_the_same_id_and_body() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         run_id, seen = await trigger_run(one), []
         worker = FakeWorker(one)
         for status in (500, 500, 200, 200):
@@ -214,7 +214,7 @@ def test_c65_every_retry_has_the_same_id_and_body() -> None:
         claim = await worker.claim()
         assert (claim.binding.run_id, claim.idempotency_key == seen[0][0]) == (other, False)
 
-    story_of(story)
+    story_of(scenario)
 
 
 async def _next_claim(worker: FakeWorker) -> Claim:

@@ -1,4 +1,4 @@
-"""The owner launches what runs after another schedule as soon as that one has succeeded, and never plans it itself."""
+"""The owner launches a dependent schedule as soon as its upstream run succeeds, and never plans it by time."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ def runs_of(one: Voter, name: str) -> list[Run]:
 
 
 def test_a_dependant_launches_as_soon_as_its_upstream_succeeds() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("b", After("tick")), tick(every_s=20))
@@ -33,11 +33,11 @@ def test_a_dependant_launches_as_soon_as_its_upstream_succeeds() -> None:
                 runs_of(one, "tick")[0].scheduled_for_ms,
             )
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_success_during_a_freeze_is_followed_after_the_unfreeze() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=20), spec("b", After("tick")))
@@ -52,11 +52,11 @@ def test_a_success_during_a_freeze_is_followed_after_the_unfreeze() -> None:
             await one.runner.submit(SetFrozen(operation("f2"), frozen=False))
             assert (await worker.launched()).binding.run_id == runs_of(one, "b")[0].run_id
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_worker_is_notified_at_once_of_a_superseded_dependant_run() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=20), spec("b", After("tick"), overlap="cancel_previous"))
@@ -71,4 +71,4 @@ def test_a_worker_is_notified_at_once_of_a_superseded_dependant_run() -> None:
             assert [stop.run_id for stop in (await held).stops] == [earlier.binding.run_id]
             assert elapsed_s() - cancelled_s < 0.1
 
-    simulate(story)
+    simulate(scenario)

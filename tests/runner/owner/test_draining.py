@@ -1,4 +1,4 @@
-"""A drained worker is given no more work, whoever owns and however often it starts; what it has goes on."""
+"""A drained worker gets no new work, across failovers and restarts. Its running jobs continue."""
 
 import pytest
 
@@ -15,7 +15,7 @@ async def drain(one: Voter, key: str, *, drained: bool = True, worker: str = "w1
 
 
 def test_a_drained_worker_keeps_its_jobs_and_gets_no_new_ones() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
@@ -43,11 +43,11 @@ def test_a_drained_worker_keeps_its_jobs_and_gets_no_new_ones() -> None:
                 third
             }
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_credential_name_drains_all_instances_and_an_instance_name_drains_one() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600))
@@ -68,20 +68,20 @@ def test_a_credential_name_drains_all_instances_and_an_instance_name_drains_one(
             await drain(one, "all", worker="web", drained=False)
             assert (await first.claim()).binding.run_id == run_id, "its own drain has ended, too"
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize(
     "name", ["", "no name", "w" * 65, "web/", "web/copy", "web/00000001/x", f"{'w' * 60}/00000001"]
 )
 def test_an_invalid_worker_name_is_rejected(name: str) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             answer = await one.runner.submit(SetDrained(operation("d1"), name, drained=True))
             assert (answer.kind, answer.reason) == ("refused", "bad_name")
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_drain_counts_unknown_attempts_as_open() -> None:

@@ -1,4 +1,4 @@
-"""The failover cases of project/behaviour.md, on virtual time: real runners, one checkpoint, leadership and clocks by decree."""
+"""The failover cases of project/behaviour.md on virtual time, with real runners and scripted leadership and clocks."""
 
 import asyncio
 from dataclasses import replace
@@ -61,7 +61,7 @@ def told(one: Voter) -> list[tuple[int | None, str]]:
 
 
 def test_c34_a_new_owner_does_not_overlap_an_active_run() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(spec(trigger=schedule_spec.Cron("*/2 * * * *")))
@@ -81,14 +81,14 @@ def test_c34_a_new_owner_does_not_overlap_an_active_run() -> None:
             await until(6 * MINUTE_S + 1)
             assert [row for row in told(two) if row[0] != 4] == [(2, "Succeeded"), (6, "Pending")]
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("restarted", [False, True])
 def test_a_run_that_finished_during_failover_blocks_no_occurrence(*, restarted: bool) -> None:
     """Its worker tells the new owner a moment after that has looked at what is due."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(spec(trigger=schedule_spec.Cron("*/2 * * * *")))
@@ -110,11 +110,11 @@ def test_a_run_that_finished_during_failover_blocks_no_occurrence(*, restarted: 
             await until(elapsed_s() + 2)
             assert told(two) == [(2, "Succeeded"), (4, "Active")]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_occurrence_waits_a_bounded_time_for_an_unreachable_worker() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(spec(trigger=schedule_spec.Cron("*/2 * * * *")))
@@ -128,7 +128,7 @@ def test_an_occurrence_waits_a_bounded_time_for_an_unreachable_worker() -> None:
             await until(4 * MINUTE_S + 12)
             assert told(two) == [(2, "Active"), (4, "skipped overlap")]
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("leads_s", [-0.001, 0.001, 0.74])
@@ -137,7 +137,7 @@ def test_an_occurrence_waits_a_bounded_time_for_an_unreachable_worker() -> None:
 def test_c37_an_occurrence_between_two_owners_runs_once(lost_s: float, leads_s: float) -> None:
     """The old owner may stop before the instant, at it, or with its command on the way."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         instant_s = MINUTE_S
         async with running(one, two):
@@ -154,11 +154,11 @@ def test_c37_an_occurrence_between_two_owners_runs_once(lost_s: float, leads_s: 
             await until(1.5 * MINUTE_S)
             assert len(told(two)) == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c37_a_materialisation_whose_reply_is_lost_in_failover_is_not_repeated() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(spec(trigger=schedule_spec.Cron("1 12 * * *")))
@@ -171,11 +171,11 @@ def test_c37_a_materialisation_whose_reply_is_lost_in_failover_is_not_repeated()
             assert told(two) == [(1, "Pending")]
             assert sum(isinstance(op, Materialise) for c in log.commands for op in c.ops) == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c40_skewed_clocks_fire_an_occurrence_once_under_any_leader() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         log = FakeLog()
         right, fast, slow = (voter(log, name=f"node{n}", voters=3) for n in (1, 2, 3))
         fast.clock.step_ms += 60_000
@@ -196,13 +196,13 @@ def test_c40_skewed_clocks_fire_an_occurrence_once_under_any_leader() -> None:
             made = [c for c in log.commands if any(isinstance(op, Materialise) for op in c.ops)]
             assert [c.now_ms // 1000 for c in made] == [(NOON_MS + MINUTE_MS) // 1000]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c43_a_clock_set_back_is_reported_and_fires_nothing_twice() -> None:
     """Our policy is the high-water mark: nothing before the clocks reach what is committed, and `status` says why."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec(trigger=schedule_spec.Cron("* * * * *")))
@@ -229,14 +229,14 @@ def test_c43_a_clock_set_back_is_reported_and_fires_nothing_twice() -> None:
                 (5, "skipped overlap"),
             }, "it goes on by itself, with the minutes that are new"
 
-    simulate(story)
+    simulate(scenario)
 
 
 OTHERS = 10_000
 
 
 def test_c45_a_trigger_whose_reply_was_lost_is_repeated_at_the_next_owner_and_makes_one_run() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         asked = Trigger(operation("K"), "demo", "tick")
         async with running(one, two):
@@ -253,12 +253,12 @@ def test_c45_a_trigger_whose_reply_was_lost_is_repeated_at_the_next_owner_and_ma
             assert isinstance(run, Run)
             assert (again.kind, again.again, again.detail["run_id"]) == ("done", True, run.run_id)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.slow
 def test_c45_the_key_is_kept_through_many_other_commands_and_in_a_snapshot() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         asked = Trigger(operation("K"), "demo", "tick")
         async with running(one):
@@ -276,4 +276,4 @@ def test_c45_the_key_is_kept_through_many_other_commands_and_in_a_snapshot() -> 
             assert (repeated.again, repeated.detail) == (True, first.detail)
             assert len(two.runs()) == 1
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Claims over many turns: no namespace waits for another's backlog, and no pool that nobody serves holds up others."""
+"""No namespace waits for another's backlog, and a pool without workers delays no other pool."""
 
 import asyncio
 
@@ -42,7 +42,7 @@ async def stays_idle(worker: FakeWorker) -> None:
 
 
 def test_one_slot_rotates_among_namespaces_regardless_of_backlog() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await backlog(one, "a", 60)
@@ -51,13 +51,13 @@ def test_one_slot_rotates_among_namespaces_regardless_of_backlog() -> None:
             order = await claimed(FakeWorker(one, slots=1), 8)
             assert order == ["a", "b", "c", "a", "b", "a", "b", "a"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_hung_work_of_one_namespace_does_not_block_another() -> None:
     """Across a takeover too: the next owner knows from the checkpoint whose work is open."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await backlog(one, "a", 20)
@@ -76,22 +76,22 @@ def test_hung_work_of_one_namespace_does_not_block_another() -> None:
             assert (await worker.claim()).binding.namespace == "b"
             assert elapsed_s() - since_s < 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_unserved_pools_do_not_block_others() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await backlog(one, "a", 60, pool="gpu")
             await backlog(one, "a2", 2)
             assert await claimed(FakeWorker(one, slots=1, pools=frozenset({"default"})), 2) == ["a2", "a2"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_frequent_schedules_take_turns_for_a_scarce_slot():
-    async def story():
+    async def scenario():
         one = voter()
         async with running(one):
             specs = [spec(f"s{n}", schedule_spec.Every(1), schedule_id=f"id-{n}") for n in range(6)]
@@ -105,7 +105,7 @@ def test_frequent_schedules_take_turns_for_a_scarce_slot():
                 worker.drop(claim)
             assert len(started) == 6
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_full_pool_keeps_its_scan_position_and_an_emptied_one_drops_it():

@@ -1,4 +1,4 @@
-"""What the owner does while the checkpoint is frozen, and after."""
+"""The owner's behavior during and after a freeze."""
 
 import asyncio
 
@@ -21,7 +21,7 @@ def rows(one: Voter) -> list[tuple[str, str | None, int]]:
 
 
 def test_a_frozen_owner_plans_and_claims_nothing_and_proposes_nothing_that_would_be_refused() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -37,11 +37,11 @@ def test_a_frozen_owner_plans_and_claims_nothing_and_proposes_nothing_that_would
             claim = await worker.claim()
             assert claim.binding.attempt == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_occurrences_due_during_a_freeze_follow_the_catch_up_policy() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=100))
@@ -52,11 +52,11 @@ def test_occurrences_due_during_a_freeze_follow_the_catch_up_policy() -> None:
             await asyncio.sleep(2)
             assert rows(one) == [("Skipped", "missed_window", 2), (RunState.PENDING.value, None, 1)]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_edit_while_frozen_records_skips_only_for_changed_schedules() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             changed, unchanged = tick("changed", every_s=10), tick("unchanged", every_s=10)
@@ -70,11 +70,11 @@ def test_an_edit_while_frozen_records_skips_only_for_changed_schedules() -> None
             await asyncio.sleep(2)
             assert [row for row in rows(one) if row[0] == "Pending"] == [("Pending", None, 1)] * 3
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_freeze_and_an_edit_in_one_turn_lose_no_occurrence() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=10))
@@ -85,4 +85,4 @@ def test_a_freeze_and_an_edit_in_one_turn_lose_no_occurrence() -> None:
             assert [result.kind for result in results] == ["done", "done"]
             assert [row[:2] for row in rows(one)] == [("Pending", None)] * 3
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""The owner tells of the cluster's own troubles once they have lasted, and of their end."""
+"""The owner notifies about lasting cluster problems and about their resolution."""
 
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble
 from fencepost.runner.owner.health_watch import MIN_DURATION_S, HealthWatch, find_problems

@@ -1,4 +1,4 @@
-"""A run that may start at once is made and claimed in one command: its worker hears of it a round earlier."""
+"""A run that can start at once is created and claimed in one command, which saves a round trip."""
 
 import asyncio
 
@@ -29,7 +29,7 @@ def births(one: Voter) -> list[tuple[list[str], list[str]]]:
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
 def test_a_run_with_a_free_slot_is_claimed_in_the_command_that_creates_it(overlap: schedule_spec.Overlap) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -39,11 +39,11 @@ def test_a_run_with_a_free_slot_is_claimed_in_the_command_that_creates_it(overla
             assert births(one) == [([claim.binding.run_id], [claim.binding.run_id]) for claim in reply.claims]
             assert len(reply.claims) == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_run_that_must_wait_is_created_without_a_claim() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -57,11 +57,11 @@ def test_a_run_that_must_wait_is_created_without_a_claim() -> None:
             assert len(others) >= 3
             assert all(claims == [] for _, claims in others), "the slot is taken, or its own start has not come"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_nothing_is_claimed_without_worker_capacity() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await FakeWorker(one, slots=0).poll()
@@ -69,11 +69,11 @@ def test_nothing_is_claimed_without_worker_capacity() -> None:
             await asyncio.sleep(3)
             assert [claims for _, claims in births(one)] == [[]]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_each_command_of_a_large_batch_claims_the_runs_it_creates() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await FakeWorker(one, slots=1_000).poll()
@@ -84,11 +84,11 @@ def test_each_command_of_a_large_batch_claims_the_runs_it_creates() -> None:
             assert len(births(one)) > 1, "they do not fit into one command"
             assert all(set(claims) == set(made) for made, claims in births(one)), "the worker waits for no later one"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_run_costs_three_commands() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -103,4 +103,4 @@ def test_a_run_costs_three_commands() -> None:
                 [ReportOp],
             ]
 
-    simulate(story)
+    simulate(scenario)

@@ -26,7 +26,7 @@ def kinds(command: ops.Command) -> list[str]:
 
 
 def test_queued_operations_share_one_command_and_each_caller_gets_its_result() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -41,11 +41,11 @@ def test_queued_operations_share_one_command_and_each_caller_gets_its_result() -
             await asyncio.sleep(0.5)
             assert len(one.log.commands) == before + 1, "nothing to do, nothing proposed"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_each_due_occurrence_is_materialised_once_and_on_time() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=2))
@@ -59,7 +59,7 @@ def test_each_due_occurrence_is_materialised_once_and_on_time() -> None:
             ]
             assert all(0 <= ms <= 20 for ms in late)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def planned(one: Voter) -> int:
@@ -75,7 +75,7 @@ def _instants(row: Run | SkipRange) -> list[int]:
 
 
 def test_urgent_operations_go_first_and_the_owners_own_go_last() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick())
@@ -93,7 +93,7 @@ def test_urgent_operations_go_first_and_the_owners_own_go_last() -> None:
             commands = [kinds(command) for command in one.log.commands[mark:]]
             assert commands[:2] == [["Trigger"], ["CancelOp", "Trigger", "Materialise"]]
 
-    simulate(story)
+    simulate(scenario)
 
 
 EDITS = (
@@ -104,7 +104,7 @@ EDITS = (
 
 @pytest.mark.parametrize("edit", EDITS, ids=lambda edit: type(edit).__name__)
 def test_an_edit_first_records_the_occurrences_due_before_it(edit: ops.Op) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick())
@@ -125,11 +125,11 @@ def test_an_edit_first_records_the_occurrences_due_before_it(edit: ops.Op) -> No
             assert made.until_ms == commands[1].now_ms
             assert len(made.due) >= 3
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_edit_after_a_long_gap_waits_until_catch_up_is_recorded() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         log = FakeLog()
         one = voter(log)
         async with running(one):
@@ -149,12 +149,12 @@ def test_an_edit_after_a_long_gap_waits_until_catch_up_is_recorded() -> None:
         assert len(edited) == 1
         assert [kinds(command) for command in log.commands].index(edited[0]) > 3, "several commands came before it"
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("why", [NotAppliedReason.QUEUE_FULL, NotAppliedReason.STORE_FULL, NotAppliedReason.TOO_LARGE])
 def test_a_command_that_the_node_rejects_is_not_done_and_the_owner_continues(why: NotAppliedReason) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             epoch = one.runner.epoch
@@ -165,11 +165,11 @@ def test_a_command_that_the_node_rejects_is_not_done_and_the_owner_continues(why
             assert (await one.apply(tick())).kind == "done"
             assert one.runner.epoch == epoch
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_superseded_owner_applies_nothing_and_reacquires() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             head = one.log.commands[-1]
@@ -187,7 +187,7 @@ def test_a_superseded_owner_applies_nothing_and_reacquires() -> None:
             assert one.runs() == []
             assert (await one.apply(tick())).kind == "done"
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def _outcome(one: Voter, spec: schedule_spec.ScheduleSpec) -> OpResult | NotApplied | OutcomeUnknown:
@@ -199,7 +199,7 @@ async def _outcome(one: Voter, spec: schedule_spec.ScheduleSpec) -> OpResult | N
 
 
 def test_a_lost_reply_is_unknown_and_the_same_key_returns_the_result_later() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             one.node.fail = one.node.lose_reply
@@ -211,11 +211,11 @@ def test_a_lost_reply_is_unknown_and_the_same_key_returns_the_result_later() -> 
             assert (again.kind, again.again) == ("done", True)
             assert one.runner.epoch == 2
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_lost_leadership_answers_the_proposed_as_unknown_and_the_waiting_as_not_done() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             one.node.unblocked.clear()
@@ -231,11 +231,11 @@ def test_lost_leadership_answers_the_proposed_as_unknown_and_the_waiting_as_not_
             assert one.runner.owner() == "node2"
             assert isinstance(await _outcome(one, tick()), NotApplied)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_stopping_the_process_answers_every_caller() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             one.node.unblocked.clear()
@@ -248,11 +248,11 @@ def test_stopping_the_process_answers_every_caller() -> None:
         assert isinstance(proposed, OutcomeUnknown)
         assert isinstance(waiting, NotApplied)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_clock_step_pauses_planning_but_not_requests_until_it_is_steady() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick())
@@ -270,4 +270,4 @@ def test_a_clock_step_pauses_planning_but_not_requests_until_it_is_steady() -> N
             assert one.log.commands[-1].now_ms > NOON_MS + 60 * MINUTE_MS
             assert planned(one) > 3_500
 
-    simulate(story)
+    simulate(scenario)

@@ -13,7 +13,7 @@ from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_r
 
 
 def test_a_claim_without_a_permit_is_fenced_after_15_s_and_reassigned() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -28,7 +28,7 @@ def test_a_claim_without_a_permit_is_fenced_after_15_s_and_reassigned() -> None:
             assert (await worker.permit(claim)).kind == "denied"
             assert (await worker.permit(second)).kind == "granted"
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def _other_claim(worker: FakeWorker, claim: Claim) -> Claim:
@@ -40,7 +40,7 @@ async def _other_claim(worker: FakeWorker, claim: Claim) -> Claim:
 
 
 def test_a_silent_worker_is_lost_after_30_s_and_its_late_result_still_counts() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -57,11 +57,11 @@ def test_a_silent_worker_is_lost_after_30_s_and_its_late_result_still_counts() -
             assert (await worker.report(worker.finish(claim))).kind == "recorded"
             assert one.states() == ["Succeeded"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_owner_stall_does_not_count_as_worker_silence() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -77,11 +77,11 @@ def test_an_owner_stall_does_not_count_as_worker_silence() -> None:
             await asyncio.sleep(29)
             assert one.states() == ["Active"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_time_without_commits_does_not_count_as_worker_silence() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", every_s=3_600), tick("busy"))
@@ -102,13 +102,13 @@ def test_time_without_commits_does_not_count_as_worker_silence() -> None:
             await asyncio.sleep(15)
             assert [row.reason for row in one.attempts()] == ["worker_out_of_contact"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_no_worker_is_declared_lost_while_requests_are_queued(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(loop, "MAX_DRAINED", 1)
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -135,11 +135,11 @@ def test_no_worker_is_declared_lost_while_requests_are_queued(monkeypatch: pytes
             )
             assert "Succeeded" in one.states()
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_at_a_takeover_silence_counts_from_the_takeover() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(tick(every_s=3_600))
@@ -154,11 +154,11 @@ def test_at_a_takeover_silence_counts_from_the_takeover() -> None:
             await asyncio.sleep(3)
             assert two.states() == ["Unknown"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_new_incarnation_resolves_the_old_ones_attempts_at_once() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600), tick("c", 3_600))
@@ -183,11 +183,11 @@ def test_a_new_incarnation_resolves_the_old_ones_attempts_at_once() -> None:
                 await old.poll()
             assert (await old.permit(claimed)).kind == "denied"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_attempt_that_its_own_incarnation_does_not_list_is_lost() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -207,4 +207,4 @@ def test_an_attempt_that_its_own_incarnation_does_not_list_is_lost() -> None:
             (row,) = one.attempts()
             assert (row.state.value, row.reason) == ("Unknown", "not_held")
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Disks that are nearly full: nothing new begins, and whatever ends work or makes room is still taken."""
+"""With nearly full disks, no new work starts, but operations that finish work or free space are accepted."""
 
 import asyncio
 
@@ -24,7 +24,7 @@ def test_new_work_needs_disk_space_on_a_majority(others: list[PeerStatus], room:
 
 
 def test_low_disk_space_blocks_new_work_but_not_operations_that_free_space() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.others = HEALTHY
         async with running(one):
@@ -56,4 +56,4 @@ def test_low_disk_space_blocks_new_work_but_not_operations_that_free_space() -> 
             await asyncio.sleep(5)
             assert len(one.runs()) > made
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Most workers fall silent at once: leadership moves once, and only then is work lost (docs/design/failover.md, Deadlines)."""
+"""When most workers lose contact, leadership moves once before any attempt is lost (docs/design/failover.md, Deadlines)."""
 
 import asyncio
 
@@ -69,12 +69,12 @@ def test_only_recently_silent_workers_with_launched_work_count() -> None:
     ],
 )
 def test_can_transfer_and_has_successor(others: list[PeerStatus], move: bool, follow: bool) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.others = others
         assert (can_transfer(one.node.status()), has_successor(one.node.status())) == (move, follow)
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def launched(one: Voter, *names: str) -> list[FakeWorker]:
@@ -94,7 +94,7 @@ def reasons(one: Voter) -> set[tuple[str, str | None]]:
 
 
 def test_leadership_moves_once_and_the_next_owner_declares_loss_after_30_s() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         one.node.others = two.node.others = HEALTHY
         async with running(one, two):
@@ -111,11 +111,11 @@ def test_leadership_moves_once_and_the_next_owner_declares_loss_after_30_s() -> 
             assert reasons(two) == {("Unknown", "worker_out_of_contact")}
             assert two.node.transfers == [], "once"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_workers_that_reach_the_next_owner_are_not_lost() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         one.node.others = two.node.others = HEALTHY
         async with running(one, two):
@@ -131,11 +131,11 @@ def test_workers_that_reach_the_next_owner_are_not_lost() -> None:
                 await asyncio.sleep(5)
             assert reasons(two) == {("Admitted", None)}
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_owner_reelected_after_a_failed_transfer_declares_the_loss() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.others = HEALTHY
         async with running(one):
@@ -147,11 +147,11 @@ def test_an_owner_reelected_after_a_failed_transfer_declares_the_loss() -> None:
             assert reasons(one) == {("Unknown", "worker_out_of_contact")}
             assert one.node.transfers == [2.0]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_workers_are_lost_without_a_transfer_if_it_is_impossible_or_needless() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await launched(one, "a", "b")
@@ -168,4 +168,4 @@ def test_workers_are_lost_without_a_transfer_if_it_is_impossible_or_needless() -
             assert reasons(two) == {("Unknown", "worker_out_of_contact"), ("Admitted", None)}
             assert two.node.transfers == []
 
-    simulate(story)
+    simulate(scenario)

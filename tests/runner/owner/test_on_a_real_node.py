@@ -1,4 +1,4 @@
-"""One real voter under the runner, on real files: what the fake node stands for."""
+"""The runner on one real voter with real files, as a check of the fake node."""
 
 import asyncio
 import random

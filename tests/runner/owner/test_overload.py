@@ -85,7 +85,7 @@ async def test_backfill_replays_a_batch_of_skips():
 def test_a_blocked_schedule_records_skips_in_batches_and_resumes_when_its_run_finishes(monkeypatch):
     monkeypatch.setattr(Backlogs, "record_skips", lambda *_: True)
 
-    async def story():
+    async def scenario():
         one = voter()
         async with running(one):
             await one.apply(tick())
@@ -99,7 +99,7 @@ def test_a_blocked_schedule_records_skips_in_batches_and_resumes_when_its_run_fi
             assert one.states() == ["Succeeded", "Pending"]
             assert queries.counts_by_state(one.log.db)["Skipped"] == 13
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize(("per_s", "batched"), [(90, False), (150, True)])

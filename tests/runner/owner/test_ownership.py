@@ -15,7 +15,7 @@ def acquisitions(log: FakeLog) -> list[str]:
 
 
 def test_nothing_is_acquired_or_served_without_leadership() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         two.node.leader = "node1"
         async with running(one, two):
@@ -25,11 +25,11 @@ def test_nothing_is_acquired_or_served_without_leadership() -> None:
             reply = await FakeWorker(two).poll_non_owner()
             assert (reply.owner, len(reply.urls)) == ("node1", 2)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_takeover_fences_the_old_owner_by_epoch_and_drops_in_memory_state() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             await one.apply(tick())
@@ -46,11 +46,11 @@ def test_a_takeover_fences_the_old_owner_by_epoch_and_drops_in_memory_state() ->
             assert {command.actor for command in log.commands[3:]} == {"node2"}
             assert len(two.runs()) >= 2
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_acquisition_whose_reply_is_lost_is_tried_again_from_the_barrier() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.fail = one.node.lose_reply
         async with running(one):
@@ -58,11 +58,11 @@ def test_an_acquisition_whose_reply_is_lost_is_tried_again_from_the_barrier() ->
             assert one.runner.epoch == 2
             assert one.log.commands[1].expect_epoch == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_leader_that_cannot_acquire_in_time_steps_down() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with asyncio.TaskGroup() as group:
             task = group.create_task(one.runner.run())
@@ -77,11 +77,11 @@ def test_a_leader_that_cannot_acquire_in_time_steps_down() -> None:
             await one.wait_until_owner()
             task.cancel()
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_owner_stuck_in_one_turn_steps_down_and_an_idle_one_does_not() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await asyncio.sleep(60)
@@ -92,11 +92,11 @@ def test_an_owner_stuck_in_one_turn_steps_down_and_an_idle_one_does_not() -> Non
             assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
             assert not one.runner.is_owner
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_standing_down_finishes_the_current_turn_and_never_reacquires() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.others = HEALTHY
         async with running(one):
@@ -117,11 +117,11 @@ def test_standing_down_finishes_the_current_turn_and_never_reacquires() -> None:
             assert not one.runner.is_owner
             await one.runner.stand_down("again")
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_leadership_in_a_new_term_starts_a_new_epoch() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             one.node.elect()
@@ -129,15 +129,15 @@ def test_leadership_in_a_new_term_starts_a_new_epoch() -> None:
             assert one.runner.epoch == 2
             assert (await one.runner.submit(SetEnabled(operation("k"), "demo", "x", enabled=True))).kind == "refused"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_closed_node_stops_the_runner() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.ends = True
         with pytest.raises(ExceptionGroup) as ended:
             await one.runner.run()
         assert ended.group_contains(NotApplied)
 
-    simulate(story)
+    simulate(scenario)

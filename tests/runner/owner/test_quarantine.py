@@ -1,4 +1,4 @@
-"""A machine that cannot bear one operation: it alone is not done, whoever's it is."""
+"""An operation that makes the state machine raise fails alone, without affecting its batch."""
 
 import asyncio
 from typing import Any
@@ -35,7 +35,7 @@ def set_aside(logs: list[Any]) -> list[tuple[str, str]]:
 
 
 def test_only_the_caller_of_a_failing_operation_gets_an_error() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.fails_trial = lambda op: isinstance(op, Trigger) and op.operation.key == "t13"
         async with running(one):
@@ -55,11 +55,11 @@ def test_only_the_caller_of_a_failing_operation_gets_an_error() -> None:
             assert order == [f"t{n}" for n in range(40) if n != 13], "halving keeps the order"
             assert epoch == 1, "no epoch ended"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_failing_owner_operation_is_logged_once_and_quarantined() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("bad"), tick("good"))
@@ -74,11 +74,11 @@ def test_a_failing_owner_operation_is_logged_once_and_quarantined() -> None:
             await asyncio.sleep(QUARANTINE_S)
             assert {row.schedule for row in one.runs()} == {"good", "bad"}, "and then it is tried again"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_edit_is_not_done_if_its_due_occurrences_cannot_be_recorded() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick())
@@ -93,11 +93,11 @@ def test_an_edit_is_not_done_if_its_due_occurrences_cannot_be_recorded() -> None
             instants = [row.scheduled_for_ms for row in one.runs() if isinstance(row, Run)]
             assert instants, "what fell due before the edit is there"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_claim_that_cannot_be_applied_takes_no_slot_from_the_next_run() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
@@ -107,11 +107,11 @@ def test_a_claim_that_cannot_be_applied_takes_no_slot_from_the_next_run() -> Non
             claim = await FakeWorker(one, slots=1).claim()
             assert claim.binding.run_id == second
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_failing_report_does_not_affect_the_rest_of_its_batch() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
@@ -130,11 +130,11 @@ def test_a_failing_report_does_not_affect_the_rest_of_its_batch() -> None:
                 ("recorded", None),
             ]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             one.node.fails_trial = lambda op: isinstance(op, Trigger)
@@ -154,11 +154,11 @@ def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered(
             one.node.fails_trial = lambda _: False
             assert (await one.apply(tick())).kind == "done"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_expired_proposal_is_not_done_and_ownership_continues() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(stalled_s=60.0)
         async with running(one):
             one.node.unblocked.clear()
@@ -169,7 +169,7 @@ def test_an_expired_proposal_is_not_done_and_ownership_continues() -> None:
             assert (await one.apply(tick())).kind == "done"
             assert one.runner.epoch == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_quarantine_expires() -> None:

@@ -1,4 +1,4 @@
-"""The first owner of a new generation: who is answered, what is planned, what workers hear."""
+"""The first owner after a restore: its responses, its planning and its replies to workers."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -51,7 +51,7 @@ async def ask(one: Voter, worker: FakeWorker, kind: str, **lineage: Any) -> obje
 
 @pytest.mark.parametrize("kind", ["poll", "permits", "fences", "reports"])
 def test_an_owner_rejects_a_ledger_of_another_cluster_or_later_generation(kind: str) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -67,11 +67,11 @@ def test_an_owner_rejects_a_ledger_of_another_cluster_or_later_generation(kind: 
             with pytest.raises(LineageRefused):
                 await ask(later, worker, kind, cluster_id=CLUSTER_ID, generation=3)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_rejected_lineage_is_explained_and_does_not_count_as_contact() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             with pytest.raises(LineageRefused) as refused:
@@ -89,11 +89,11 @@ def test_a_rejected_lineage_is_explained_and_does_not_count_as_contact() -> None
             await ask(one, worker, "poll")
             assert not one.runner.lineage_errors(), "it is answered now"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_occurrences_before_the_restore_are_skipped_and_later_ones_run() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         image = voter()
         async with running(image):
             await image.apply(tick(every_s=10))
@@ -104,11 +104,11 @@ def test_occurrences_before_the_restore_are_skipped_and_later_ones_run() -> None
             await asyncio.sleep(10)
             assert one.states() == ["Pending"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_edit_right_after_a_restore_loses_no_occurrence() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         image = voter()
         async with running(image):
             await image.apply(tick(every_s=10))
@@ -116,11 +116,11 @@ def test_an_edit_right_after_a_restore_loses_no_occurrence() -> None:
             assert (await one.apply(tick(every_s=20), key="k2")).kind == "done"
             assert skips(one) == [("restored", 3)]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_the_owner_continues_while_a_restored_run_waits_for_attestation() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         image = voter()
         async with running(image):
             worker = FakeWorker(image)
@@ -142,11 +142,11 @@ def test_the_owner_continues_while_a_restored_run_waits_for_attestation() -> Non
             assert done.kind == "done"
             assert (await worker.poll()).retired
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_worker_is_told_to_stop_a_run_cancelled_before_the_restore() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         image = voter()
         async with running(image):
             worker = FakeWorker(image)
@@ -160,7 +160,7 @@ def test_a_worker_is_told_to_stop_a_run_cancelled_before_the_restore() -> None:
             assert (await worker.report(worker.stopped(claim))).kind == "evidence"
             assert one.states() == ["Cancelling"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_catch_up_planning_skips_occurrences_before_the_restore_first() -> None:

@@ -1,4 +1,4 @@
-"""The owner forgets what is past its retention, a little at a time, and nothing else waits for it."""
+"""The owner prunes expired history in small steps, without delaying other work."""
 
 import asyncio
 from typing import Any
@@ -26,7 +26,7 @@ def prunes(commands: list[ops.Command]) -> list[Prune]:
 
 
 def test_old_runs_are_pruned_while_new_ones_launch() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=10, retention_s=20))
@@ -46,7 +46,7 @@ def test_old_runs_are_pruned_while_new_ones_launch() -> None:
             assert {op.schedule_id for op in prunes(one.log.commands)} == {runs_of(one)}
             assert len(prunes(one.log.commands)) < 15, "found nothing: looked at a minute later"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def runs_of(one: Any) -> str:
@@ -54,7 +54,7 @@ def runs_of(one: Any) -> str:
 
 
 def test_a_takeover_with_untrusted_clocks_prunes_nothing() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600, retention_s=60))
@@ -73,7 +73,7 @@ def test_a_takeover_with_untrusted_clocks_prunes_nothing() -> None:
             owned.time_estimate = None
             assert owned.retention_after is None, "nor before the first look at the clocks"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def full_checkpoint(schedules: int, runs_each: int) -> CheckpointDriver:
@@ -189,7 +189,7 @@ def left_of(one: Voter, done: list[str]) -> list[str]:
 
 @pytest.mark.slow
 def test_keep_bounds_the_retained_runs_under_continuous_load() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(linger_s=2.0)
         async with running(one):
             await one.apply(tick(every_s=1, keep=5))
@@ -199,24 +199,24 @@ def test_keep_bounds_the_retained_runs_under_continuous_load() -> None:
             assert 5 <= len(left) <= 5 + retention.PRUNE_EVERY_RUNS + 1
             assert len(prunes(one.log.commands)) <= 150 / retention.PRUNE_EVERY_RUNS + 5, "not one command for each run"
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.slow
 def test_a_finished_run_stays_for_a_minute_regardless_of_keep() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=1, keep=1, retention_s=1))
             done = await ran_each_second(one, 200)
             assert 60 <= len(left_of(one, done)) <= 60 + retention.PRUNE_EVERY_RUNS + 2
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.slow
 def test_lowering_keep_prunes_the_excess_promptly() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(linger_s=2.0)
         async with running(one):
             await one.apply(tick(every_s=1))
@@ -228,7 +228,7 @@ def test_lowering_keep_prunes_the_excess_promptly() -> None:
             assert len(times_ms) >= 4, "each holds the voters for some milliseconds only"
             assert times_ms[-1] - times_ms[0] < 1_000, "and the next one waits for no other cause"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_deleted_schedules_are_pruned_too() -> None:

@@ -1,4 +1,4 @@
-"""A worker that comes back to work that was given up, or handed over: what it watches goes on, for every owner."""
+"""A returning worker resumes attempts that were lost or handed over, under any owner."""
 
 import asyncio
 
@@ -28,7 +28,7 @@ def next_life(worker: FakeWorker, *, observable: bool = True) -> FakeWorker:
 def test_a_run_is_active_again_once_its_worker_returns_and_observes_it(*, restarted: bool) -> None:
     """It was cut off, stood still, or was killed and started again."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker, run_id = await launched(one)
@@ -42,11 +42,11 @@ def test_a_run_is_active_again_once_its_worker_returns_and_observes_it(*, restar
             await back.report(back.finish_of(run_id))
             assert one.states() == ["Succeeded"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_run_stays_unknown_if_its_returned_worker_cannot_observe_it() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker, _ = await launched(one)
@@ -54,11 +54,11 @@ def test_a_run_stays_unknown_if_its_returned_worker_cannot_observe_it() -> None:
             await next_life(worker, observable=False).poll()
             assert one.states() == ["Unknown"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_worker_that_dies_after_reattaching_is_lost_under_the_next_owner() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
         async with running(one, two):
             worker, run_id = await launched(one)
@@ -74,11 +74,11 @@ def test_a_worker_that_dies_after_reattaching_is_lost_under_the_next_owner() -> 
             await asyncio.sleep(3)
             assert two.states() == ["Unknown"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_stop_deadline_restarts_when_a_handed_over_worker_returns() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker, run_id = await launched(one)
@@ -95,4 +95,4 @@ def test_a_stop_deadline_restarts_when_a_handed_over_worker_returns() -> None:
             await back.report(back.stopped_of(run_id, 1))
             assert one.states() == ["Cancelled"]
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Copies of a program whose function takes other arguments: a run goes to one that can be called, and waits for one."""
+"""With several versions of a task, a run goes to a worker that accepts its arguments, or waits for one."""
 
 import asyncio
 
@@ -13,7 +13,7 @@ CALL = TaskTarget("close", {"month": "last"})
 
 
 def test_a_run_waits_for_the_new_instance_while_the_old_one_is_idle() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             old = FakeWorker(one, "web/old", tasks=[QUARTER])
@@ -28,11 +28,11 @@ def test_a_run_waits_for_the_new_instance_while_the_old_one_is_idle() -> None:
             assert one.states() == ["Succeeded"]
             assert len(one.attempts()) == 1, "nobody was asked in vain"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_the_catch_up_window_limits_the_wait_for_a_compatible_worker() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             old = FakeWorker(one, "web/old", tasks=[QUARTER])
@@ -45,4 +45,4 @@ def test_the_catch_up_window_limits_the_wait_for_a_compatible_worker() -> None:
                 assert one.states() == states
             assert one.attempts() == []
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""An owner that stops: another voter takes over at once, or, if none could, what runs is observed to its end first."""
+"""A stopping owner transfers leadership at once or, if it cannot, first waits for running jobs."""
 
 import asyncio
 
@@ -20,7 +20,7 @@ async def stopped(one: Voter) -> float:
 
 
 def test_with_a_successor_leadership_moves_at_once_despite_running_jobs() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.others = HEALTHY
         async with running(one):
@@ -32,11 +32,11 @@ def test_with_a_successor_leadership_moves_at_once_despite_running_jobs() -> Non
             assert one.node.transfers == [2.0]
             assert (await worker.poll_non_owner()).owner == "node2", "it says who owns until it exits"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_without_a_successor_reports_are_accepted_and_nothing_new_starts() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600), tick("quick"), tick("waiting", 3_600))
@@ -64,11 +64,11 @@ def test_without_a_successor_reports_are_accepted_and_nothing_new_starts() -> No
             assert elapsed_s() - begun_s < 0.5, "it waits no longer than there is something to wait for"
             assert one.node.transfers == [2.0]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_earlier_claims_are_still_permitted_and_cancels_complete() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
@@ -90,11 +90,11 @@ def test_earlier_claims_are_still_permitted_and_cancels_complete() -> None:
                 await worker.report(worker.finish(claimed))
             assert sorted(one.states()) == ["Cancelled", "Succeeded"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_the_wait_ends_after_30_s_with_a_successor_or_on_lost_leadership() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         for after_s, ending in ((30.0, None), (7.0, "successor"), (3.0, "deposed")):
             one = voter()
             async with running(one):
@@ -112,11 +112,11 @@ def test_the_wait_ends_after_30_s_with_a_successor_or_on_lost_leadership() -> No
                         one.node.depose("node2")
                 assert stopping.result() == pytest.approx(after_s, abs=0.3)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_claim_that_was_committed_in_the_last_turn_is_waited_for() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -134,11 +134,11 @@ def test_a_claim_that_was_committed_in_the_last_turn_is_waited_for() -> None:
                 assert not stopping.done()
                 await worker.report(worker.finish(claim))
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_handed_over_attempts_are_not_waited_for() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -149,11 +149,11 @@ def test_handed_over_attempts_are_not_waited_for() -> None:
             assert await stopped(one) < 0.3
             assert one.states() == ["Active"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_owner_without_open_work_or_that_never_owned_stops_at_once() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one, two = voter(), voter(name="node2")
         two.node.others = [PeerStatus("node1", False, 1)]
         async with running(one, two):
@@ -162,4 +162,4 @@ def test_an_owner_without_open_work_or_that_never_owned_stops_at_once() -> None:
             assert await stopped(one) < 0.3
             assert await stopped(two) < 0.1
 
-    simulate(story)
+    simulate(scenario)

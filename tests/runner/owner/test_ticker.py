@@ -12,7 +12,7 @@ def test_the_wait_ends_at_the_target_time_or_after_one_pulse() -> None:
 
 
 def test_the_ticker_fires_every_pulse_and_at_requested_times() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         clock = VirtualClock(0)
         ticker = Ticker(clock=clock, pulse_s=1.0)
         beats: list[float] = []
@@ -30,4 +30,4 @@ def test_the_ticker_fires_every_pulse_and_at_requested_times() -> None:
             beating.cancel()
         assert beats == [1.0, 1.251, 2.251, 2.601, 3.601]
 
-    simulate(story)
+    simulate(scenario)

@@ -8,7 +8,7 @@ from tests.support.runner import operation, running, tick, voter
 
 
 def test_planning_resumes_with_the_occurrence_at_the_end_of_the_pause():
-    async def story():
+    async def scenario():
         one = voter()
         async with running(one):
             spec = tick(every_s=10, overlap="allow")
@@ -20,4 +20,4 @@ def test_planning_resumes_with_the_occurrence_at_the_end_of_the_pause():
             await asyncio.sleep(42)
             assert sorted(run.scheduled_for_ms - first_ms for run in one.runs()) == [0, 30_000, 40_000]
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""What an owner reads in each turn costs the same however much waits; counted in SQLite's steps, never timed."""
+"""The cost of the owner's turn is independent of the backlog. It is counted in SQLite steps, not timed."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""While some voters run an earlier program, the owner speaks as that one does, and says what has to wait."""
+"""During an upgrade, the owner proposes commands of the old cluster version and refuses newer operations."""
 
 from types import SimpleNamespace
 from typing import Final
@@ -33,7 +33,7 @@ def _is_later(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_an_owner_proposes_under_the_clusters_version_until_that_is_raised() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.cluster_version = ops.VERSION - 1
         async with running(one):
@@ -43,11 +43,11 @@ def test_an_owner_proposes_under_the_clusters_version_until_that_is_raised() -> 
             await one.apply(tick("other"), key="k2")
             assert one.log.commands[-1].version == ops.VERSION, "in the same epoch"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_operations_of_a_newer_version_are_rejected_until_the_upgrade() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         one.node.cluster_version = ops.VERSION - 1
         async with running(one):
@@ -59,7 +59,7 @@ def test_operations_of_a_newer_version_are_rejected_until_the_upgrade() -> None:
             one.node.cluster_version = ops.VERSION
             assert (await one.runner.submit(trigger)).kind == "done"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_required_version_finds_nested_new_types() -> None:

@@ -1,4 +1,4 @@
-"""A dead or wedged loop never leaves a living leader, and an answer that depended on ownership comes after the commit."""
+"""A crashed or stuck owner loop gives up leadership, and replies that depend on ownership follow the commit."""
 
 import asyncio
 import sqlite3
@@ -14,7 +14,7 @@ from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_r
 
 
 def test_an_exception_in_a_turn_stops_the_runner() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
 
         async def broken(_: Any) -> Any:
@@ -32,11 +32,11 @@ def test_an_exception_in_a_turn_stops_the_runner() -> None:
         assert ended.group_contains(sqlite3.OperationalError)
         assert not one.runner.is_owner
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_turn_that_hangs_outside_a_proposal_causes_a_step_down() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
 
         async def hung(_: Any) -> Any:
@@ -52,11 +52,11 @@ def test_a_turn_that_hangs_outside_a_proposal_causes_a_step_down() -> None:
             assert elapsed_s() - begun_s <= 1.5
             assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_turn_that_hangs_during_shutdown_causes_a_step_down() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
 
         async def hung(_: Any) -> Any:
@@ -70,7 +70,7 @@ def test_a_turn_that_hangs_during_shutdown_causes_a_step_down() -> None:
             assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
             standing_down.cancel()
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_owner_whose_ticker_is_dead_steps_down(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -79,7 +79,7 @@ def test_an_owner_whose_ticker_is_dead_steps_down(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr(Ticker, "run", dead)
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await asyncio.sleep(1.5)
@@ -87,11 +87,11 @@ def test_an_owner_whose_ticker_is_dead_steps_down(monkeypatch: pytest.MonkeyPatc
             await asyncio.sleep(1.0)
             assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_report_is_answered_only_after_its_commit() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -108,7 +108,7 @@ def test_a_report_is_answered_only_after_its_commit() -> None:
             assert asked.result()
             assert isinstance(await one.admission.reports(worker.principal, message), NotOwner)
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def unknown(asking: Any) -> bool:

@@ -1,4 +1,4 @@
-"""What a webhook's schedule plans: every instant that its deadline leaves time for, after whatever downtime."""
+"""A webhook schedule plans every occurrence that is still within its deadline, after any downtime."""
 
 from msgspec.structs import replace
 

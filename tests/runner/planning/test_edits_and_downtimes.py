@@ -1,4 +1,4 @@
-"""The calendar's cases of project/behaviour.md: what an edit, other time zone data, a downtime and jitter do to occurrences."""
+"""The calendar cases of project/behaviour.md: edits, tzdata changes, downtime and jitter."""
 
 import asyncio
 from typing import Literal
@@ -48,7 +48,7 @@ def later(log: FakeLog, at_ms: int) -> Voter:
 def test_c17a_a_zone_change_fires_nothing_and_the_next_occurrence_uses_the_new_zone() -> None:
     """Daily at 12:05 in UTC; at 12:00 it becomes 12:05 in Ho Chi Minh City (+07), which was at 05:05Z today."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(log := FakeLog())
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Cron("5 12 * * *")))
@@ -62,13 +62,13 @@ def test_c17a_a_zone_change_fires_nothing_and_the_next_occurrence_uses_the_new_z
             await asyncio.sleep(62)
             assert planned(two) == ["2026-03-30T05:05:00Z"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c17b_new_tzdata_moves_future_occurrences_and_repeats_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Daily at 14:01 in Berlin, which is 12:01Z; then Berlin has no summer time any more, and it is 13:01Z."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(log := FakeLog())
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Cron("1 14 * * *"), timezone="Europe/Berlin", overlap="allow"))
@@ -82,20 +82,20 @@ def test_c17b_new_tzdata_moves_future_occurrences_and_repeats_nothing(monkeypatc
             assert planned(two) == ["2026-03-29T12:01:00Z"]
             assert next_fire_time_of(stored(two)).next_ms == NOON_MS + DAY_MS + HOUR_MS + MINUTE_MS
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c17c_committed_occurrences_are_never_recomputed(monkeypatch: pytest.MonkeyPatch) -> None:
     log = FakeLog()
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(log)
         async with running(one):
             await one.apply(spec("tick", schedule_spec.Cron("* * * * *"), timezone="Europe/Berlin", exclude=("sat",)))
             await asyncio.sleep(150)
             assert len(one.runs()) == 2
 
-    simulate(story)
+    simulate(scenario)
 
     def unknown(name: str) -> ZoneInfo:
         raise AssertionError(f"a follower looked up {name}")
@@ -118,7 +118,7 @@ def test_c21_runs_after_downtime_follow_the_catch_up_policy(
 ) -> None:
     """Minutely until 12:04, down from 12:00:30 to 12:05:30."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter(log := FakeLog())
         async with running(one):
             minutely = spec(
@@ -140,7 +140,7 @@ def test_c21_runs_after_downtime_follow_the_catch_up_policy(
             skipped = [(row.count, row.reason) for row in two.runs() if isinstance(row, SkipRange)]
             assert skipped == ([(4 - len(minutes), "missed_window")] if len(minutes) < 4 else [])
 
-    simulate(story)
+    simulate(scenario)
 
 
 def starts_of(row: Schedule, count: int, step_ms: int, leaders: int) -> list[tuple[int, int]]:
@@ -182,7 +182,7 @@ def test_restored_daily_schedules_do_not_starve_a_frequent_one(monkeypatch):
     """A schedule with nothing due must not stay among the `MAX_DUE` that each turn plans."""
     monkeypatch.setattr("fencepost.runner.planning.next_fire_times.MAX_DUE", 2)
 
-    async def story():
+    async def scenario():
         one = voter(log := FakeLog())
         async with running(one):
             daily = [spec(f"daily{n}", schedule_spec.Cron("1 12 * * *")) for n in range(2)]
@@ -193,4 +193,4 @@ def test_restored_daily_schedules_do_not_starve_a_frequent_one(monkeypatch):
             await asyncio.sleep(10)
             assert planned(two) == ["2026-03-29T12:05:00Z"]
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""A thousand schedules never take the loop away: work per turn is counted, whatever the calendar costs."""
+"""Planning a thousand schedules does bounded work per turn, however expensive their calendars are."""
 
 import asyncio
 import heapq

@@ -1,4 +1,4 @@
-"""C29: a one-shot runs once, also when it is created late, and never again whatever comes after its end."""
+"""A one-shot schedule runs once, even if it is created late, and never again (C29)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -48,7 +48,7 @@ async def finished(one: Voter, *, succeeded: bool = True) -> None:
 
 @pytest.mark.parametrize("late_ms", [1, 3_000, 59_000, 61_000, WINDOW_MS - 1_000])
 def test_c29_created_late_within_its_window_it_runs_once(late_ms: int) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             at_ms = one.clock.wall_ms() - late_ms
@@ -61,11 +61,11 @@ def test_c29_created_late_within_its_window_it_runs_once(late_ms: int) -> None:
             assert [at for at, _ in told(one)] == [at_ms]
             assert len(one.attempts()) <= 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c29_a_late_one_shot_in_a_union_runs_but_its_recurring_trigger_does_not() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             late_ms = one.clock.wall_ms() - 150_000
@@ -78,12 +78,12 @@ def test_c29_a_late_one_shot_in_a_union_runs_but_its_recurring_trigger_does_not(
             await asyncio.sleep(120)
             assert [at - NOON_MS for at, _ in told(one)] == [late_ms - NOON_MS, 60_000, 90_000, 120_000]
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("late_ms", [WINDOW_MS + 1_000, 24 * WINDOW_MS])
 def test_c29_a_one_shot_created_after_its_window_is_rejected(late_ms: int) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             refused = await one.apply(once(NOON_MS - late_ms), spec("beside"))
@@ -93,7 +93,7 @@ def test_c29_a_one_shot_created_after_its_window_is_rejected(late_ms: int) -> No
             await asyncio.sleep(10)
             assert told(one) == []
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def _succeeded(one: Voter) -> str:
@@ -133,7 +133,7 @@ def test_c29_a_finished_one_shot_never_runs_again(at_ms: int, end: Callable[[Vot
     """Three restarts, a change of owners, a snapshot, the same definition again, and an edit of anything else."""
     definition = once(at_ms)
 
-    async def story() -> None:
+    async def scenario() -> None:
         log = FakeLog()
         one, two = voter(log), voter(log, name="node2")
         async with running(one, two):
@@ -167,11 +167,11 @@ def test_c29_a_finished_one_shot_never_runs_again(at_ms: int, end: Callable[[Vot
             await asyncio.sleep(61)
             assert told(last) == ended
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c29_a_one_shot_missed_in_downtime_is_recorded_and_stays_missed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         log = FakeLog()
         async with running(one := voter(log)):
             await one.apply(once(SOON_MS))
@@ -182,11 +182,11 @@ def test_c29_a_one_shot_missed_in_downtime_is_recorded_and_stays_missed() -> Non
                 await asyncio.sleep(5)
                 assert told(late) == [(SOON_MS, "skipped missed_window")]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c29_editing_a_one_shot_to_a_later_time_rearms_it() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(once(SOON_MS))
@@ -205,11 +205,11 @@ def test_c29_editing_a_one_shot_to_a_later_time_rearms_it() -> None:
             assert told(one) == [(SOON_MS, "Succeeded"), (later_ms, "Succeeded")]
             assert stored(one).spec.trigger == schedule_spec.At((later_ms,))
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c29_a_one_shot_moved_before_it_is_due_runs_only_at_the_new_time() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(once(SOON_MS))
@@ -217,13 +217,13 @@ def test_c29_a_one_shot_moved_before_it_is_due_runs_only_at_the_new_time() -> No
             await asyncio.sleep(60)
             assert told(one) == [(SOON_MS + 30_000, "Pending")]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c29_a_schedule_that_becomes_a_one_shot_runs_nothing_it_has_planned_already() -> None:
     """The watermark never goes back, whatever the trigger was before."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("once", schedule_spec.Every(9)))
@@ -236,11 +236,11 @@ def test_c29_a_schedule_that_becomes_a_one_shot_runs_nothing_it_has_planned_alre
             await asyncio.sleep(1)
             assert told(one) == [(SOON_MS, "Pending"), (late_ms, "skipped overlap")]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c29_a_deleted_and_reapplied_one_shot_runs_only_if_it_was_never_due() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         delete = Delete(operation("d1"), "demo", "once")
         async with running(one):
@@ -259,13 +259,13 @@ def test_c29_a_deleted_and_reapplied_one_shot_runs_only_if_it_was_never_due() ->
             await asyncio.sleep(1)
             assert told(one) == [(SOON_MS, "Succeeded"), (later_ms, "Pending")], "created anew, within its window"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_c29_a_one_shot_skipped_by_a_restore_never_runs() -> None:
     """Whether it ran in the old lineage, after the image was taken, nobody knows."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         log = FakeLog()
         async with running(one := voter(log)):
             await one.apply(once(SOON_MS))
@@ -284,4 +284,4 @@ def test_c29_a_one_shot_skipped_by_a_restore_never_runs() -> None:
             await asyncio.sleep(1)
             assert told(restored) == [(SOON_MS, "skipped restored"), (late_ms, "Pending")]
 
-    simulate(story)
+    simulate(scenario)

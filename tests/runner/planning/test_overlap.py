@@ -1,4 +1,4 @@
-"""C24 and C19: what overlap and an edit make of instants, on virtual time: the real runner, and a worker at its work."""
+"""Overlap policies and edits on virtual time, with the real runner and a busy worker (C19, C24)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -21,11 +21,11 @@ MINUTELY = schedule_spec.Cron("* * * * *")
 HOUR_MS = 60 * MINUTE_MS
 
 
-def story_of(story: Callable[[Voter], Any]) -> None:
+def story_of(scenario: Callable[[Voter], Any]) -> None:
     async def whole() -> None:
         one = voter()
         async with running(one):
-            await story(one)
+            await scenario(one)
 
     simulate(whole)
 
@@ -87,18 +87,18 @@ class AtWork(FakeWorker):
 
 
 def test_c24_skip_runs_when_the_slot_is_free_and_records_the_rest() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY))
         await AtWork(one).until(7.5 * 60)
         runs = [(minute, kept) for minute, kept in told(one) if kept != "skipped overlap"]
         assert runs == [(1, "Succeeded"), (4, "Succeeded"), (7, "Active")]
         assert [m for m, kept in told(one) if kept == "skipped overlap"] == [2, 3, 5, 6]
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c24_cancel_previous_starts_only_after_the_stop_is_confirmed() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="cancel_previous"))
         worker = AtWork(one)
         await worker.until(4.5 * 60)
@@ -108,13 +108,13 @@ def test_c24_cancel_previous_starts_only_after_the_stop_is_confirmed() -> None:
             assert ended_s <= began_s, "never side by side"
             assert minute * 60 + STOPS_S <= began_s < minute * 60 + STOPS_S + 10
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c24_cancel_previous_waits_for_an_unconfirmed_stop() -> None:
     """What waits is displaced by what comes after it; nothing starts beside work that may be alive."""
 
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="cancel_previous"))
         worker = FakeWorker(one)
         await asyncio.sleep(58)
@@ -126,7 +126,7 @@ def test_c24_cancel_previous_waits_for_an_unconfirmed_stop() -> None:
         assert told(one) == [(1, "Cancelling"), (2, "Skipped"), (3, "Skipped"), (4, "Pending")]
         assert [(each.state.value, each.unresolved) for each in one.attempts()] == [("Cancelling", True)]
 
-    story_of(story)
+    story_of(scenario)
 
 
 def assert_one_after_the_other(worker: AtWork, minutes: list[int]) -> None:
@@ -138,7 +138,7 @@ def assert_one_after_the_other(worker: AtWork, minutes: list[int]) -> None:
 
 @pytest.mark.slow
 def test_c24_queue_one_keeps_the_waiting_run_and_skips_later_ones() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="queue_one"))
         worker = AtWork(one)
         await worker.until(8.5 * 60)
@@ -147,12 +147,12 @@ def test_c24_queue_one_keeps_the_waiting_run_and_skips_later_ones() -> None:
         assert [m for m, kept in told(one) if kept == "skipped overlap"] == [3, 5, 7, 8]
         assert_one_after_the_other(worker, [1, 2, 4])
 
-    story_of(story)
+    story_of(scenario)
 
 
 @pytest.mark.slow
 def test_c24_queue_all_queues_up_to_its_limit_and_counts_the_overflow() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="queue_all", queue_limit=2))
         worker = AtWork(one)
         await worker.until(8.5 * 60)
@@ -162,13 +162,13 @@ def test_c24_queue_all_queues_up_to_its_limit_and_counts_the_overflow() -> None:
         assert [m for m, kept in told(one) if kept == "skipped queue_full"] == [5, 7, 8]
         assert_one_after_the_other(worker, [1, 2, 3])
 
-    story_of(story)
+    story_of(scenario)
 
 
 @pytest.mark.parametrize(("limit", "skipped"), [(10, []), (2, [3, 6])])
 @pytest.mark.slow
 def test_c24_allow_runs_concurrently_up_to_its_limit(limit: int, skipped: list[int]) -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="allow", max_concurrent=limit))
         worker = AtWork(one)
         await worker.until(6.5 * 60)
@@ -178,18 +178,18 @@ def test_c24_allow_runs_concurrently_up_to_its_limit(limit: int, skipped: list[i
         for minute, began_s, _ in worker.spans:
             assert minute * 60 <= began_s < minute * 60 + 6, "nobody waits for anybody"
 
-    story_of(story)
+    story_of(scenario)
 
 
 def test_c24_a_run_that_waits_past_its_window_is_missed() -> None:
-    async def story(one: Voter) -> None:
+    async def scenario(one: Voter) -> None:
         catch_up = schedule_spec.CatchUp(window_s=70)
         await one.apply(spec(trigger=MINUTELY, overlap="queue_one", catch_up=catch_up))
         await AtWork(one).until(4.5 * 60)
         assert told(one) == [(1, "Succeeded"), (2, "Skipped"), (3, "skipped overlap"), (4, "Active")]
         assert [row.reason for row in one.runs() if not isinstance(row, SkipRange)] == [None, "missed_window", None]
 
-    story_of(story)
+    story_of(scenario)
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])

@@ -1,4 +1,4 @@
-"""A schedule in shadow plans and launches nothing; once it leaves the shadow, it runs from its next instant on."""
+"""A shadow schedule launches nothing. After it leaves shadow mode, it runs from its next occurrence."""
 
 import asyncio
 
@@ -33,7 +33,7 @@ def ran(one: Voter) -> list[int]:
 
 
 def test_occurrences_are_recorded_but_not_run_until_shadow_mode_ends() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             worker = FakeWorker(one)
@@ -47,11 +47,11 @@ def test_occurrences_are_recorded_but_not_run_until_shadow_mode_ends() -> None:
             assert ran(one) == [50], "what was due in the shadow stays as it is"
             assert skipped(one) == [(10, 40, 4, "shadow")]
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_occurrences_due_without_an_owner_are_shadow_skips_too() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", Cron("*/10 * * * *"), shadow=True, catch_up=UNLIMITED))
@@ -63,11 +63,11 @@ def test_occurrences_due_without_an_owner_are_shadow_skips_too() -> None:
             await asyncio.sleep(1)
             assert (ran(two), skipped(two)) == ([], [(600, 7_200, 12, "shadow")])
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_disabled_time_in_shadow_mode_is_not_caught_up_as_runs() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", TENS, shadow=True, catch_up=UNLIMITED))
@@ -77,11 +77,11 @@ def test_disabled_time_in_shadow_mode_is_not_caught_up_as_runs() -> None:
             await asyncio.sleep(1)
             assert (ran(one), skipped(one)) == ([], [(10, 30, 3, "shadow")])
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_manual_trigger_runs_in_shadow_mode() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", TENS, shadow=True))
@@ -91,7 +91,7 @@ def test_a_manual_trigger_runs_in_shadow_mode() -> None:
             assert one.states() == ["Active"], claim
             assert skipped(one) == [(10, 10, 1, "shadow")], "not `overlap`: nothing would have run"
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize(

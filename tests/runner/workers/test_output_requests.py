@@ -1,4 +1,4 @@
-"""A person reads what a run wrote: the owner asks the run's worker through its poll, and hands the answer on."""
+"""Reading job output: the owner asks the worker through its poll and forwards the reply."""
 
 import asyncio
 from base64 import b64encode
@@ -16,7 +16,7 @@ def piece(of: OutputWanted, data: bytes = b"so far") -> OutputPiece:
 
 
 def test_an_output_request_wakes_the_held_poll_and_its_reply_reaches_the_reader() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             await one.apply(tick(every_s=3_600))
@@ -37,11 +37,11 @@ def test_an_output_request_wakes_the_held_poll_and_its_reply_reaches_the_reader(
                 await one.admission.outputs(speaker.principal, message)
             assert await reading == piece(wanted)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_unreachable_or_unresponsive_worker_is_reported() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         one = voter()
         async with running(one):
             with pytest.raises(OutputUnavailable, match="w1 is out of contact"):
@@ -52,11 +52,11 @@ def test_an_unreachable_or_unresponsive_worker_is_reported() -> None:
                 await one.runner.read_output("w1", ("r1", 1), "out", 0)
             assert elapsed_s() - asked_s == pytest.approx(RESPONSE_TIMEOUT_S, abs=0.1)
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_concurrent_readers_are_bounded() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         requests = OutputRequests()
         woken: list[str] = []
         reading = [
@@ -69,4 +69,4 @@ def test_concurrent_readers_are_bounded() -> None:
         assert len(await asyncio.gather(*reading)) == MAX_PENDING == len(woken)
         assert not requests.has_unsent("w1")
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""The last free place is kept for a namespace that has none, so that no namespace's hanging work keeps out another's."""
+"""The last free slot is kept for a namespace that has none, so that hung jobs cannot exclude another namespace."""
 
 from collections import Counter
 

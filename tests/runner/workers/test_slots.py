@@ -1,4 +1,4 @@
-"""Places for kinds of work and for pools: the owner fills them, and never takes one from whom it is for."""
+"""The owner fills the slots for each kind of work and each pool, and respects their reservations."""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -20,7 +20,7 @@ TASKS = [TaskForm("close", ())]
 
 
 def test_waiting_deliveries_do_not_hide_those_that_an_old_worker_supports():
-    async def story():
+    async def scenario():
         one = voter()
         async with running(one):
             put = tick("put", 3_600, target=WebhookTarget("shop", method="PUT"))
@@ -30,7 +30,7 @@ def test_waiting_deliveries_do_not_hide_those_that_an_old_worker_supports():
                 await asyncio.sleep(1)  # simulated time
             assert (await FakeWorker(one, extensions=frozenset()).claim()).schedule == "post"
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def poll_without_claims(worker):
@@ -52,7 +52,7 @@ async def poll_without_claims(worker):
 def test_a_run_waits_for_an_upgraded_worker_and_shows_why(monkeypatch, target, field, every_s):
     monkeypatch.setitem(targets._EXTENSION_FIELDS, kind_of(target), (field,))
 
-    async def story():
+    async def scenario():
         one = voter()
         async with running(one):
             old = FakeWorker(one, slots=9, tasks=TASKS, extensions=frozenset())
@@ -72,4 +72,4 @@ def test_a_run_waits_for_an_upgraded_worker_and_shows_why(monkeypatch, target, f
             assert one.runner.diagnose_target(target, "default", "demo", drained=()) is None
             assert one.runner.diagnose_target(target, "default", "demo", drained=["w2"]).waits
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""An owner never takes a listing for whole that lacks something: it would give up work that is alive."""
+"""The owner never treats an incomplete list of held attempts as complete, which would lose running work."""
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,4 +1,4 @@
-"""An owner that runs a later program than this worker: what cannot be read of its answer costs itself alone."""
+"""An unreadable item from a newer owner does not affect the rest of its reply."""
 
 import msgspec
 import pytest

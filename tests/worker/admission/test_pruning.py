@@ -1,4 +1,4 @@
-"""A row goes only once its last report was answered and the owner has forgotten its run."""
+"""A ledger row is pruned only after its last report was acknowledged and the owner has pruned its run."""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -90,13 +90,13 @@ class Place:
     deleted: list[tuple[str, int]]
 
     def pass_time(self, seconds: float) -> None:
-        async def story() -> None:
+        async def scenario() -> None:
             task = asyncio.ensure_future(self.forgetter.run())
             await asyncio.sleep(seconds)
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
 
-        self.loop.run_until_complete(story())
+        self.loop.run_until_complete(scenario())
 
     def put(self, run_id: str, *commands: Command, answer: str | None = "recorded") -> None:
         binding = replace(claim((run_id, 1), incarnation="i1", ledger="l1").binding)

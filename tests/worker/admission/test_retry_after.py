@@ -1,4 +1,4 @@
-"""A worker that is asked to come back later does not come back sooner, with whatever message."""
+"""A worker honours `Retry-After` for every kind of request."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any

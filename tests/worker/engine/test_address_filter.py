@@ -1,4 +1,4 @@
-"""Where webhooks may go: judged on the address that is dialled, whatever the URL calls it (case C68)."""
+"""Webhook destinations are checked by the dialled address, regardless of the name in the URL (C68)."""
 
 import asyncio
 import socket

@@ -1,4 +1,4 @@
-"""A life of the worker in a cgroup of its own, with real processes and the kernel's word; needs root, and no container."""
+"""A worker incarnation in its own cgroup, with real processes. Needs root, outside a container."""
 
 import subprocess
 import sys

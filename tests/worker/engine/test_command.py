@@ -1,4 +1,4 @@
-"""How a command starts, what it is given, and what is kept of it; real processes on this host."""
+"""A command's start, environment and stored output, with real processes."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""A command outlives its worker and loses nothing by it; real processes on this host."""
+"""A command survives its worker without losing output or its result, with real processes."""
 
 import asyncio
 import errno

@@ -1,4 +1,4 @@
-"""The contract of `worker/engine/base.py`, asked of every engine: what a worker relies on, whatever runs the work."""
+"""Every engine satisfies the contract in `worker/engine/base.py`."""
 
 import asyncio
 from collections.abc import AsyncIterator

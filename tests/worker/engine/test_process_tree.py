@@ -1,4 +1,4 @@
-"""The whole tree of a command ends with it, whatever a part of it did to get away; real processes on this host."""
+"""A command's whole process tree is killed with it, however a process detached, with real processes."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Secrets are files that only the worker can read, and nothing else leads to them."""
+"""Secrets are read only from files that are private to the worker."""
 
 import os
 from pathlib import Path

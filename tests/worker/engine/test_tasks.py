@@ -1,4 +1,4 @@
-"""What becomes of a Python function that was called for a run; the contract of all engines is in `test_contract.py`."""
+"""Outcomes of Python tasks. `test_contract.py` covers the behavior common to all engines."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""How long an endpoint asks to wait, in each form in which HTTP can say it."""
+"""Every form in which an HTTP response can ask for a retry delay."""
 
 from datetime import UTC, datetime
 

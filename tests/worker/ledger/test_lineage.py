@@ -1,4 +1,4 @@
-"""A ledger belongs to one cluster, and to the newest generation of it that it heard of."""
+"""A ledger belongs to one cluster, and to the newest generation that it has seen."""
 
 import asyncio
 import sqlite3
@@ -91,7 +91,7 @@ def test_a_reservation_from_an_earlier_generation_is_fenced_and_never_launched(l
     world.owner.denial = "not_due"  # so that it keeps asking
     rows = []
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
@@ -104,7 +104,7 @@ def test_a_reservation_from_an_earlier_generation_is_fenced_and_never_launched(l
                 await world.wait_until(lambda: world.owner.attempts[RUN].state == "NotLaunched")
                 worker.drain()
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     (row,) = rows
     assert row is not None
     assert row.state is RowState.FENCED
@@ -116,7 +116,7 @@ def test_running_work_continues_and_its_outcome_is_reported(loop: VirtualLoop, w
     world.owner.ready = [RUN]
     world.work_s = 20.0
 
-    async def story() -> None:
+    async def scenario() -> None:
         with world.worker() as worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(worker.run())
@@ -125,7 +125,7 @@ def test_running_work_continues_and_its_outcome_is_reported(loop: VirtualLoop, w
                 await world.wait_until(lambda: any(isinstance(r, Finish) for r in world.owner.attempts[RUN].reports))
                 worker.drain()
 
-    loop.run_until_complete(story())
+    loop.run_until_complete(scenario())
     assert world.owner.attempts[RUN].state == "Succeeded"
 
 

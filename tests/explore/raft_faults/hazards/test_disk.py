@@ -1,4 +1,4 @@
-"""Hazards 4, 5, 8 and 9: what a death leaves on the disk, and what the next life makes of it."""
+"""Hazards 4, 5, 8 and 9: the state of the disk after a crash, and recovery from it."""
 
 import os
 import sqlite3

@@ -1,4 +1,4 @@
-"""Hazards 19 and 22: who wins an election, who is deposed for nothing, and who goes on believing that it leads."""
+"""Hazards 19 and 22: election results, needless elections and stale leaders."""
 
 from collections.abc import Callable
 

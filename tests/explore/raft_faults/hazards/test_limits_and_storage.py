@@ -1,4 +1,4 @@
-"""Hazard 24, the rest of the audit's list, as far as it can be shown in little (the table names how each is closed)."""
+"""Hazard 24: the remaining items of the PySyncObj audit that a small test can show."""
 
 from collections.abc import Callable
 from itertools import pairwise

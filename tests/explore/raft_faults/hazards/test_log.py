@@ -1,4 +1,4 @@
-"""Hazards 1, 2, 3 and 10: logs that agree stay as they are, and what counts as agreement."""
+"""Hazards 1, 2, 3 and 10: log matching, and no truncation of matching logs."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Hazards 16, 17 and 18: a voter that lags gets done, in bounds."""
+"""Hazards 16, 17 and 18: a lagging voter catches up with bounded work."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Hazards 6, 7, 15, 20 and 23: what callers are told, and what an exception or a strange command does to a state."""
+"""Hazards 6, 7, 15, 20 and 23: proposal outcomes, and the effect of exceptions and invalid commands on the state."""
 
 from collections.abc import Callable
 from typing import NoReturn

@@ -1,4 +1,4 @@
-"""Hazards 11 to 14: what a bad, half, old or late snapshot does to its receiver."""
+"""Hazards 11 to 14: corrupt, partial, stale and late snapshots."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Hazard 21: what a stranger who reaches the port can make a voter do."""
+"""Hazard 21: an unauthenticated caller on the Raft port cannot affect a voter."""
 
 import ast
 import pickle

@@ -1,4 +1,4 @@
-"""A schedule is called what a person calls its job: by what does the work, not by what starts it."""
+"""An imported schedule is named after the program that does the work, not after its wrapper."""
 
 import pytest
 
