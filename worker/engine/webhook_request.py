@@ -1,6 +1,7 @@
 """Builds requests to endpoints. Every attempt has the same body and key, but a new timestamp and signature."""
 
 import binascii
+import json
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
@@ -15,6 +16,7 @@ from standardwebhooks import Webhook
 from yarl import URL
 
 from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.proxy import host_matches
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.protocol import Claim, RemoteTarget, SecretName, WebhookTarget
 from fencepost.worker.protocol.http_rules import Unsendable, check_header, split_url
@@ -28,6 +30,8 @@ RESERVED_HEADERS: Final = (
 """The headers defined in `contracts/openapi/scheduler.yaml`, which an endpoint cannot override."""
 
 _NON_SECRET_HEADERS: Final = frozenset({"content-type", "accept", "user-agent"})
+_DISCORD_HOSTS: Final = ("discord.com", "*.discord.com", "discordapp.com", "*.discordapp.com")
+_DISCORD_USER_AGENT: Final = "DiscordBot (Fencepost, 1)"  # Discord may block requests with any other form
 _SEPARATORS: Final = re.compile(r"[/?&=;:,\s]+")
 _PLAIN_WORD: Final = re.compile(r"[a-z]{1,15}")
 _MIN_REDACTED_CHARS: Final = 6
@@ -73,7 +77,8 @@ def build_request(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_pat
         configured = {name: secrets.resolve(namespace, value) for name, value in endpoint.headers.items()}
         if credentials is not None and "authorization" not in {name.lower() for name in configured}:
             configured["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
-        headers = _endpoint_headers(configured, method)
+        is_read = method == "GET" or bool(status_path)
+        headers = _endpoint_headers(configured, url, has_body=method != "GET", is_cacheable=is_read)
     except Unsendable as fault:
         raise Refused(f"endpoint {target.endpoint}: {fault}") from None
     body = b"" if method == "GET" else target.body.encode(errors="surrogatepass")
@@ -92,7 +97,7 @@ def build_request(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_pat
     ]
     values = [configured[name] for name, value in endpoint.headers.items() if isinstance(value, SecretName)]
     values += [form for each in signing.values() for form in (each, each.removeprefix("whsec_"))]
-    values += fields.values()
+    values += [form for each in fields.values() for form in _json_forms(each)]
     from_files = _strings_to_redact(values, "").union(
         values, [url_text] if isinstance(endpoint.url, SecretName) else []
     )
@@ -109,6 +114,14 @@ def _with_fields(body: bytes, fields: Mapping[str, str]) -> bytes:
         return msgspec.json.encode({**msgspec.json.decode(body, type=dict[str, msgspec.Raw]), **fields})
     except (msgspec.DecodeError, UnicodeError):
         raise Refused("secret_fields requires a JSON object as the body, and UTF-8 secrets") from None
+
+
+def _json_forms(value: str) -> set[str]:
+    """Return a value as it is, as a JSON body contains it, and as a JSON response contains the value or that body."""
+    forms = {value}
+    for _ in range(2):
+        forms |= {json.dumps(each, ensure_ascii=is_ascii)[1:-1] for each in forms for is_ascii in (False, True)}
+    return forms
 
 
 def _build_url(text: str, status_path: str) -> tuple[URL, str | None]:
@@ -128,11 +141,14 @@ def _build_url(text: str, status_path: str) -> tuple[URL, str | None]:
     return url, unquote(userinfo if ":" in userinfo else f"{userinfo}:")  # RFC 7617 requires the colon
 
 
-def _endpoint_headers(configured: Mapping[str, str], method: str) -> CIMultiDict[str]:
+def _endpoint_headers(
+    configured: Mapping[str, str], url: URL, *, has_body: bool, is_cacheable: bool
+) -> CIMultiDict[str]:
     """Return the endpoint's headers on top of the defaults, without those the worker sets itself. Raises Unsendable."""
-    # A GET that is answered from a cache would succeed without running the job.
-    default = {"Cache-Control": "no-cache"} if method == "GET" else {"Content-Type": "application/json; charset=utf-8"}
-    headers = CIMultiDict({**default, "User-Agent": "Fencepost"})
+    headers = CIMultiDict({"Content-Type": "application/json; charset=utf-8"} if has_body else {})
+    if is_cacheable:  # a cached response would report a webhook that never arrived, or a remote job's old status
+        headers["Cache-Control"] = "no-cache"
+    headers["User-Agent"] = _DISCORD_USER_AGENT if host_matches(url.raw_host or "", _DISCORD_HOSTS) else "Fencepost"
     for name, value in configured.items():
         check_header(name, value)
         headers[name] = value

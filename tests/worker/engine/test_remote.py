@@ -229,3 +229,10 @@ async def test_waiting_jobs_need_no_connection_or_task_each(folder: Path) -> Non
         for each in observers:
             each.cancel()
         await asyncio.gather(*observers, return_exceptions=True)
+
+
+@pytest.mark.parametrize("submitted_answer", [accepted(), CUT])
+async def test_a_status_poll_is_never_answered_from_a_cache(folder, submitted_answer):
+    script = Script(POST=submitted_answer, GET=standing("succeeded"))
+    await end_of(folder, script)
+    assert [each["Cache-Control"] for each in script.received if each.line.startswith("GET")] == ["no-cache"]

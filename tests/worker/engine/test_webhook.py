@@ -1,6 +1,7 @@
 """What an endpoint gets, and what its answer makes of a delivery; real sockets on loopback."""
 
 import asyncio
+import json
 import resource
 from base64 import b64encode
 from collections.abc import Awaitable, Callable
@@ -8,10 +9,13 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 from standardwebhooks import Webhook
 
 from fencepost.worker.capability import MINT, CapabilityMisuse, LaunchCapability
 from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.webhook_request import build_request
 from fencepost.worker.protocol import MAX_TAIL_BYTES, SecretName
 from tests.support.receiver import (
     OK,
@@ -368,3 +372,40 @@ async def test_c84_no_secret_is_shown_however_an_endpoint_echoes_it(
     assert "127.0.0.1" in told
     out, err = capfd.readouterr()
     assert MARK not in out + err
+
+
+ECHOES = {
+    "body": lambda body: body,
+    "body_as_json_string": lambda body: json.dumps({"rejected": body}),
+    "body_as_utf8_json_string": lambda body: json.dumps({"rejected": body}, ensure_ascii=False),
+    "parsed_body": lambda body: json.dumps(json.loads(body)),
+    "value": lambda body: json.loads(body)["key"],
+}
+
+
+@pytest.mark.parametrize("echo", ECHOES)
+@pytest.mark.parametrize("special", ["\n", '"', "\\", "\t", "\x1b", "\x7f", 'é"', "\u2028", "😀"])
+async def test_a_secret_field_is_masked_in_its_json_encoding(tmp_path, special, echo):
+    async def reject(writer):
+        writer.write(b"HTTP/1.1 400 X\r\n\r\n" + ECHOES[echo](at.received[-1].body.decode()).encode())
+
+    write_secret(tmp_path, "key", f"QQ{special}ZZ")
+    async with receiver(reject) as at, webhook_engine(tmp_path) as engine:
+        made = delivery_claim(at.url)
+        target = replace(made.target, secret_fields={"key": SecretName("key")})
+        tail = (await run_delivery(engine, replace(made, target=target))).tail
+    assert ("[hidden]" in tail, "QQ" in tail, "ZZ" in tail) == (True, False, False), tail
+
+
+@pytest.mark.parametrize(
+    ("host", "headers", "expected"),
+    [
+        ("discord.com", {}, "DiscordBot (Fencepost, 1)"),
+        ("canary.discord.com", {}, "DiscordBot (Fencepost, 1)"),
+        ("discord.com", {"user-agent": "mine"}, "mine"),
+        ("notdiscord.com", {}, "Fencepost"),
+    ],
+)
+def test_a_request_for_discord_has_the_user_agent_that_it_requires(tmp_path, host, headers, expected):
+    request = build_request(delivery_claim(f"https://{host}/hook", headers=headers), SecretFiles(tmp_path), now_ms=0)
+    assert request.headers.getall("User-Agent") == [expected]

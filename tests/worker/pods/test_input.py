@@ -11,9 +11,11 @@ from fencepost.config.toml_file import InputError
 from fencepost.process.pod_engine import check_kubernetes_client
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.schedule_file import load_schedules
+from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.settings import KubernetesSettings
 from tests.support.commands import HostClock
 from tests.support.pods import MARKS
+from tests.support.receiver import receiver
 
 SPEC = 'spec.containers = [{ name = "a", image = "a" }]\n'
 ALLOW = 'allow = [{ namespace = "*", kubernetes_namespace = "jobs", service_accounts = ["default"] }]\n'
@@ -110,3 +112,21 @@ async def test_a_malformed_user_entry_is_not_quoted(tmp_path, caplog, user):
     with pytest.raises(Unfit, match=r"Expected key (user|value)") as error:
         await check_kubernetes_client(KubernetesSettings((), tmp_path / "config"), HostClock())
     assert "s3cret" not in str(error.value) + caplog.text
+
+
+@pytest.mark.host
+async def test_a_token_that_the_server_echoes_is_masked(tmp_path):
+    async def echo(writer):
+        writer.write(b'HTTP/1.1 403 X\r\n\r\n{"message": "%s"}' % at.received[-1]["Authorization"].encode())
+
+    async with receiver(echo) as at:
+        (tmp_path / "config").write_text(
+            "current-context: a\ncontexts: [{name: a, context: {cluster: a, user: a}}]\n"
+            "clusters: [{name: a, cluster: {server: 'https://127.0.0.1:1'}}]\nusers: [{name: a, user: {token: s3cret}}]"
+        )
+        api = PodApi(KubernetesSettings((), tmp_path / "config"), {}, HostClock())
+        await api.refresh_credentials()
+        api._host = at.url  # a kubeconfig must use HTTPS, which the receiver lacks
+        with pytest.raises(ApiError, match=r"403: Bearer \[hidden]$"):
+            await api.get("jobs", "a")
+        await api.close()

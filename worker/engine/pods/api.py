@@ -15,6 +15,7 @@ from typing import Any, Final
 import aiohttp
 import msgspec
 
+from fencepost.worker.engine.masking import mask_text
 from fencepost.worker.engine.outgoing import describe_error, read_limited
 from fencepost.worker.engine.pods.model import FINALIZER, GATE, Metadata, Pod, Resource
 from fencepost.worker.engine.pods.settings import KubernetesSettings
@@ -187,6 +188,7 @@ class PodApi:
             message = msgspec.json.decode(await read_limited(response.content, 1 << 16), type=_Failure).message
         except msgspec.MsgspecError:
             message = response.reason or ""
+        message = mask_text(message, [self._authorization.rpartition(" ")[2]])  # an authenticating proxy may echo it
         return ApiError(f"Kubernetes API status {response.status}: {message}", response.status)
 
     async def refresh_credentials(self) -> None:
