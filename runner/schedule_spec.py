@@ -9,6 +9,7 @@ from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap
 from fencepost.models.params import Param
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, is_job
 from fencepost.worker.protocol import Endpoint, Target
+from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.kinds import TARGET_KINDS, endpoint_of, kind_of
 
 DEFAULT_DEADLINE_S: Final = 86_400
@@ -257,7 +258,16 @@ def max_lateness_ms(spec: ScheduleSpec) -> int:
     return max(window_s * 1000, LATENESS_MS)
 
 
-def changed_keys(old: ScheduleSpec, new: ScheduleSpec) -> list[str]:
-    """Return the schedule file keys whose values differ between two definitions."""
-    keys = [key for key in new.__struct_fields__ if getattr(new, key) != getattr(old, key)]
+def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True) -> list[str]:
+    """Return the schedule file keys whose values differ between two definitions, ignoring their IDs.
+
+    Args:
+        exact: compare targets as encoded. Their arguments are untyped, and in Python `1 == 1.0 == True`.
+    """
+    keys = [
+        key
+        for key in new.__struct_fields__
+        if getattr(new, key) != getattr(old, key)
+        or (key == "target" and exact and target_bytes(new.target) != target_bytes(old.target))
+    ]
     return [_FILE_KEYS.get(key, key) for key in keys if key != "schedule_id"]

@@ -1,10 +1,9 @@
 """Identifies the operations that edit schedules, whose due occurrences must be planned first."""
 
-from msgspec import structs
-
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.schedule_spec import changed_keys
 
 
 def edited_schedules(op: Op) -> frozenset[tuple[str, str]]:
@@ -24,7 +23,7 @@ def is_noop_edit(op: Op, row: Schedule) -> bool:
         case Apply(schedules=specs):
             name = (row.spec.namespace, row.spec.name)
             named = [spec for spec in specs if (spec.namespace, spec.name) == name]
-            return all(structs.replace(spec, schedule_id=row.schedule_id) == row.spec for spec in named)
+            return not any(changed_keys(row.spec, spec) for spec in named)
         case SetEnabled(enabled=enabled):
             return enabled is row.enabled
         case _:

@@ -323,25 +323,27 @@ def _put_schedule(commit: Commit, edit: _Edit, principal: str) -> dict[str, Any]
     spec, stored = edit.spec, edit.stored
     if stored is not None:
         spec = msgspec.structs.replace(spec, schedule_id=stored.schedule_id)
-    outcome = _apply_outcome(spec, stored)
+    keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
+    outcome = _apply_outcome(stored, keys)
     if outcome != "unchanged":
         if stored is not None and stored.deleted_ms is None:
             skip_waiting_occurrences(commit, stored, spec)
         _write_schedule(commit, spec, stored, edit.target)
-        keys = changed_keys(stored.spec, spec) if stored is not None and outcome == "changed" else []
-        fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=tuple(keys) or None)
+        fact = Fact(
+            "schedule", namespace=spec.namespace, name=spec.name, keys=tuple(keys) if outcome == "changed" else None
+        )
         commit.audit(Cause(principal, "apply", fact=fact), to_state=outcome)
     identity = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id}
     return {**identity, "outcome": outcome}
 
 
-def _apply_outcome(spec: ScheduleSpec, stored: Schedule | None) -> str:
-    """Classify applying `spec` as "created", "revived", "changed" or "unchanged"."""
+def _apply_outcome(stored: Schedule | None, keys: Sequence[str]) -> str:
+    """Classify an edit as "created", "revived", "changed" or "unchanged"."""
     if stored is None:
         return "created"
     if stored.deleted_ms is not None:
         return "revived"
-    return "unchanged" if stored.spec == spec else "changed"
+    return "changed" if keys else "unchanged"
 
 
 def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None, target: bytes) -> None:

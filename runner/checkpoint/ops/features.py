@@ -77,3 +77,9 @@ class Feature(Enum):
     """Notification bodies in the formats of alerting and chat services."""
     GLOBAL_RULES = 2
     """Notification rules for all namespaces."""
+    EXACT_EDITS = 3
+    """An edit between target arguments that are equal in Python, such as `1`, `1.0` and `true`, is stored."""
+    STALE_SUBMISSIONS = 3
+    """A retried submission whose result is lost is not answered with a job that an earlier try may not have met."""
+    MAYBE_DELIVERED = 3
+    """The result of submitting or cancelling a webhook job reports that it may have been delivered."""

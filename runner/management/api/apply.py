@@ -369,7 +369,7 @@ def _preview_category(spec: ScheduleSpec, row: Schedule | None) -> str:
         return "creates"
     if row.deleted_ms is not None:
         return "revives"
-    return "unchanged" if replace(spec, schedule_id=row.schedule_id) == row.spec else "changes"
+    return "changes" if changed_keys(row.spec, spec) else "unchanged"
 
 
 def _stored_schedules(db: sqlite3.Connection, definitions: Definitions) -> list[Schedule | None]:
