@@ -4932,6 +4932,7 @@ components:
       - at
       - created
       - again
+      - maybe_delivered
       properties:
         namespace:
           type: string
@@ -4951,6 +4952,8 @@ components:
         again:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
           type: boolean
+        maybe_delivered:
+          type: boolean
     JobForm:
       description: A one-off job, without its arguments.
       type: object
@@ -4968,6 +4971,7 @@ components:
       - retention_s
       - submitted_at
       - ended_at
+      - maybe_delivered
       properties:
         namespace:
           type: string
@@ -5014,6 +5018,10 @@ components:
           type:
           - string
           - 'null'
+        maybe_delivered:
+          description: a webhook job is not Succeeded, but its receiver may have accepted it, because an attempt
+            got no response or the job was unfinished during a restore.
+          type: boolean
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -6628,6 +6636,7 @@ components:
       - waits_for
       - waiting
       - uncertainty
+      - maybe_delivered
       properties:
         namespace:
           type: string
@@ -6726,6 +6735,10 @@ components:
             type: string
         restored:
           description: present if its result comes from a backup, so that a later rerun may be missing.
+          type: boolean
+        maybe_delivered:
+          description: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt
+            got no response or the run was unfinished during a restore.
           type: boolean
         log_url:
           description: link to the run in an external log system; present if the voter has a `log_url` template.

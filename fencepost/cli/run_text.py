@@ -140,6 +140,8 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
         page += ["", f"Waiting for: {details.waits_for}"]
     if details.restored:
         page += ["", "This result comes from a backup; the job may have run between that backup and the restore."]
+    if details.maybe_delivered:
+        page += ["", "This webhook may have been delivered. Check the receiver for its idempotency key."]
     if details.unknown_because:
         first, *more = details.uncertainty or [details.unknown_because]
         page += ["", Bad(f"Unknown because: {first}") if details.state == "Unknown" else f"Unconfirmed: {first}", *more]

@@ -56,6 +56,8 @@ class JobForm(Struct, frozen=True, kw_only=True):
     Attributes:
         state: `Scheduled` until it is due, then the state of its run. `Skipped` means that it missed its deadline.
         reason: reason code for the state.
+        maybe_delivered: a webhook job is not Succeeded, but its receiver may have accepted it, because an attempt got no
+            response or the job was unfinished during a restore.
         run_id: null while it is Scheduled, and if it was cancelled then.
         at: due time.
         task: null for a webhook.
@@ -75,6 +77,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     retention_s: int
     submitted_at: str
     ended_at: str | None
+    maybe_delivered: bool = False
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):
@@ -92,6 +95,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     at: str
     created: bool
     again: bool
+    maybe_delivered: bool = False
 
 
 SUBMIT_JOB: Final = Mutation("/v1/jobs", JobBody, JobChanged)

@@ -221,6 +221,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         waiting: `waits_for` as a code and fields.
         uncertainty: `unknown_because` as paragraphs, without the attest command.
         restored: present if its result comes from a backup, so that a later rerun may be missing.
+        maybe_delivered: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt got no
+            response or the run was unfinished during a restore.
         log_url: link to the run in an external log system; present if the voter has a `log_url` template.
     """
 
@@ -237,6 +239,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     waiting: WaitingForm | None = None
     uncertainty: list[str] = []
     restored: bool | UnsetType = UNSET
+    maybe_delivered: bool = False
     log_url: str | UnsetType = UNSET
 
 

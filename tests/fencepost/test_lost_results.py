@@ -17,6 +17,12 @@ from tests.support.scripted_voter import ScriptedVoter, responds_json, write_ope
 STATUS = {"key_before_restore": 409, "key_too_old": 422}
 
 
+def restore_from_now(owner, live):
+    restore(owner.db, Restore(2, owner.clock.now_ms, "olga", "all voters are gone"))
+    owner.machine.clear_caches()
+    live.commit(Acquire("node1"))
+
+
 def lose_results(code):
     """Return two voters with the schedule demo/tick, for which the test keys predate a restore or were pruned."""
     owner, follower, live = live_cluster()
@@ -25,9 +31,7 @@ def lose_results(code):
     if code == "key_too_old":
         live.commit(ForgetOperations(owner.clock.now_ms, 100))
     else:
-        restore(owner.db, Restore(2, owner.clock.now_ms, "olga", "all voters are gone"))
-        owner.machine.clear_caches()
-        live.commit(Acquire("node1"))
+        restore_from_now(owner, live)
     return owner, follower
 
 
@@ -101,3 +105,23 @@ async def test_console_offers_no_retry(voters):
     assert "Outcome unknown." in page
     assert "a retry cannot tell" in page
     assert "Retry safely" not in page
+
+
+async def test_cancelled_webhook_job_from_a_backup_is_shown_as_possibly_delivered(tmp_path, capsys):
+    owner, follower, live = live_cluster()
+    endpoint = {"namespace": "demo", "name": "crm", "url": "https://crm.example.org/", "sign_with": ["crm"]}
+    assert (await change(owner, "/v1/apply", {"endpoints": [endpoint]}, 1)).status == 200
+    job = {"namespace": "demo", "id": "42"}
+    run_id = decoded(await change(owner, "/v1/jobs", job | {"webhook": {"endpoint": "crm"}}, 2))["run_id"]
+    restore_from_now(owner, live)
+    assert decoded(await change(owner, "/v1/jobs/cancel", job, 3))["maybe_delivered"]
+    async with console((owner, follower)) as site:
+        await site.sign_in()
+        assert "It may have been delivered." in await site.get(f"runs/{run_id}")
+    for command, reply, expected in (
+        (["show", run_id], await owner.ask("GET", f"/v1/runs/{run_id}"), "may have been delivered"),
+        (["job", "show", "demo/42"], await owner.ask("GET", "/v1/job", **job), "maybe_delivered"),
+    ):
+        with ScriptedVoter(responds_json(200, decoded(reply))) as voter:
+            assert main([*command, "--config", write_operator_config(tmp_path, voter.url)]) == 0
+        assert expected in capsys.readouterr().out

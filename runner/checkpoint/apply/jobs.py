@@ -14,14 +14,16 @@ from fencepost.models.jobs import SCHEDULED
 from fencepost.runner.checkpoint.apply import cancel, endpoints, prune
 from fencepost.runner.checkpoint.apply.expired import ExpiredRun
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
+from fencepost.runner.checkpoint.apply.idempotency import key_time_ms
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import jobs, payloads, queries
+from fencepost.runner.checkpoint.tables import deliveries, jobs, payloads, queries
 from fencepost.runner.checkpoint.tables.jobs import Job
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -88,9 +90,24 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
 def answer_stale_submission(commit: Commit, op: SubmitJob) -> OpResult:
     """Answer, without writing, a submission whose stored result may have been lost to a restore or pruned.
 
-    If its job is missing, the job may have run and been lost too, so the outcome is unknown.
+    An earlier try may have created a job that ran and is gone too. The outcome is then unknown, unless the job that has
+    the ID now rules that out or stands for the same work.
     """
-    return _find_duplicate(commit, op.spec) or OpResult("refused", OUTCOME_UNKNOWN)
+    found = _find_duplicate(commit, op.spec)
+    if found is None or (commit.has(Feature.STALE_SUBMISSIONS) and _may_have_been_another_job(commit, op, found)):
+        return OpResult("refused", OUTCOME_UNKNOWN)
+    return found
+
+
+def _may_have_been_another_job(commit: Commit, op: SubmitJob, duplicate: OpResult) -> bool:
+    """Return whether an earlier try may have been answered with another job than the one that has its ID now."""
+    job = jobs.by_name(commit.cache.db, op.spec.namespace, op.spec.name)
+    assert job is not None, "it is the duplicate"
+    first_try_ms, restored_ms = key_time_ms(op.operation.key, default_ms=commit.now_ms), commit.head.restored_ms or 0
+    if duplicate.kind != "done" and first_try_ms < job.submitted_ms:
+        return True  # the conflict arose after the first try
+    # In the history that the restore lost, the job may have finished or been cancelled at once, and been pruned.
+    return first_try_ms < restored_ms and job.submitted_ms + job.spec.retention_s * 1_000 <= restored_ms
 
 
 def start(commit: Commit, op: StartJobs) -> OpResult:
@@ -222,7 +239,14 @@ def _job_result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
     run = None if job.is_scheduled else commit.cache.run(job.run_id(commit.head.cluster_id))
     identity = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": format_timestamp(job.at_ms)}
     progress = {"state": job.state(run), "run_id": None if run is None else run.run_id, "created": created}
-    return OpResult("done", detail={**identity, **progress})
+    maybe_delivered = (
+        run is not None
+        and run.is_delivery
+        and not created
+        and commit.has(Feature.MAYBE_DELIVERED)
+        and deliveries.may_have_been_delivered(commit.tables, run)
+    )
+    return OpResult("done", detail={**identity, **progress, **({"maybe_delivered": True} if maybe_delivered else {})})
 
 
 CHANGES: Final[Handlers] = {SubmitJob: submit, CancelJob: cancel_job}

@@ -8,11 +8,12 @@ from heapq import nlargest
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.attempt import TERMINAL, was_launched
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
-from fencepost.runner.checkpoint.tables.schema import NOT_JOB, TARGET_ENDPOINT
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB, RESTORES, TARGET_ENDPOINT
 
 EndpointName = tuple[str, str]
 """Namespace and name."""
@@ -26,6 +27,9 @@ _SCHEDULES: Final = (
 )
 _SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips WHERE schedule_id = ?"
 _LAST_ID: Final = "~"
+_RESTORED: Final = f"SELECT 1 FROM events WHERE {RESTORES} AND at_ms >= ? AND at_ms <= IFNULL(?, at_ms) LIMIT 1"
+_NOT_ACCEPTED: Final = frozenset({"http", "refused"})
+"""Reasons of failed attempts that the receiver rejected, or that the worker refused to send."""
 
 
 def newest_page(
@@ -74,3 +78,17 @@ def missed_ranges(
         f"{_SKIPS} AND last_ms >= ? AND reason = ? ORDER BY {order}", (schedule_id, since_ms, MISSED_WINDOW)
     )
     return [SkipRange(*row) for row in rows]
+
+
+def may_have_been_delivered(db: sqlite3.Connection, run: Run) -> bool:
+    """Return whether a webhook run that is not Succeeded may have been accepted by its receiver all the same.
+
+    That is so if it was unfinished during a restore, which loses later attempts, or if one of its finished attempts
+    may have been sent and was not answered with an error.
+    """
+    if not run.is_delivery or run.state is RunState.SUCCEEDED:
+        return False
+    return db.execute(_RESTORED, (run.created_ms, run.ended_ms)).fetchone() is not None or any(
+        each.state in TERMINAL and was_launched(each) and each.reason not in _NOT_ACCEPTED
+        for each in queries.attempts(db, run.run_id)
+    )

@@ -206,6 +206,9 @@ CHANGES: Final = (
 REPLACEMENTS: Final = "op = 'replace_voter'"
 """SQL: the event records a disk replacement. `CHANGES` misses these, and is frozen because a released index uses it."""
 
+RESTORES: Final = "op = 'restore' AND run_id IS NULL"
+"""SQL: the event records a restore from backup."""
+
 LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
 """SQL: the digest of a schedule's target, also after it was deleted."""
 PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
@@ -301,6 +304,7 @@ _INDEXES: Final = (
     "CREATE INDEX events_of_freezes ON events (revision, ordinal) WHERE op = 'freeze'",
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",
+    f"CREATE INDEX events_of_restores ON events (at_ms) WHERE {RESTORES}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",
     "CREATE INDEX events_of_run ON events (run_id, revision, ordinal) WHERE run_id IS NOT NULL",
     # Half of the run ID is selective enough: it holds the millisecond and 12 hashed bits.

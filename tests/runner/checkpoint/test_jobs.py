@@ -302,3 +302,80 @@ def test_restored_webhook_does_not_remember_a_delivery_after_the_backup(driver):
     driver.now_ms = 70_000
     driver.do(CloseOp(job(driver, "expiring").run_id))
     assert job(driver, "expiring").state == "Skipped"
+
+
+def test_retry_after_a_restore_does_not_match_an_older_job_that_may_have_been_pruned(driver):
+    submit(driver)
+    driver.finish(launch(driver))
+    # After the backup, the job is pruned and its ID is submitted again. The restore brings the first job back.
+    driver.now_ms = 2 * HOUR_MS
+    lost = submission(driver, delay_ms=DAY_MS)
+    other_arguments = submission(driver, call=TaskTarget("charge", {"order": 43}))
+    driver.now_ms += 1_000
+    driver.restore()
+    assert [driver.do(each).reason for each in (lost, other_arguments)] == ["job_outcome_unknown"] * 2
+
+
+def test_retry_after_a_restore_is_answered_by_a_job_that_held_the_id_throughout(driver):
+    submit(driver)
+    driver.finish(launch(driver))
+    driver.now_ms = 1_000
+    same, other_arguments = submission(driver), submission(driver, call=TaskTarget("charge", {"order": 43}))
+    driver.now_ms = HOUR_MS - 1
+    driver.restore()
+    assert (driver.do(same).detail["state"], driver.do(other_arguments).reason) == ("Succeeded", "job_conflict")
+
+
+def test_retry_after_a_restore_does_not_conflict_with_a_newer_job(driver):
+    lost = submission(driver)
+    driver.now_ms = 1_000
+    driver.restore()
+    submit(driver, call=TaskTarget("charge", {"order": 43}))
+    assert driver.do(lost).reason == "job_outcome_unknown"
+
+
+@pytest.mark.parametrize("value", [True, 1.0])
+def test_resubmission_with_an_equal_value_of_another_type_conflicts(driver, value):
+    submit(driver, call=TaskTarget("charge", {"order": 1}))
+    assert submit(driver, call=TaskTarget("charge", {"order": value})).reason == "job_conflict"
+
+
+@pytest.mark.parametrize("state", ["Cancelled", "Skipped"])
+def test_webhook_job_that_was_due_during_a_restore_may_have_been_delivered(driver, state):
+    submit(driver, delay_ms=1_000, deadline_s=60, **HOOK)
+    submit(driver, "later", delay_ms=DAY_MS, **HOOK)
+    driver.now_ms = 2_000
+    driver.restore(freeze=True)
+    if state == "Cancelled":
+        assert cancel(driver).detail["maybe_delivered"]
+    else:
+        driver.now_ms = 63_000
+        driver.do(CloseOp(job(driver).run_id))
+    driver.now_ms = 100_000
+    driver.restore()  # a second restore does not erase the doubt
+    assert (job(driver).state, job(driver).maybe_delivered) == (state, True)
+    assert not job(driver, "later").maybe_delivered
+
+
+def test_webhook_job_cancelled_before_the_backup_was_not_delivered(driver):
+    submit(driver, **HOOK)
+    assert "maybe_delivered" not in cancel(driver).detail
+    driver.now_ms = 2_000
+    driver.restore()
+    assert not job(driver).maybe_delivered
+
+
+@pytest.mark.parametrize(
+    ("result", "expected"),
+    [
+        ({"succeeded": True, "http_status": 200}, False),
+        ({"succeeded": False, "reason": "http", "http_status": 503}, False),
+        ({"succeeded": False, "reason": "refused"}, False),
+        ({"succeeded": False, "reason": "timeout"}, True),
+        ({"succeeded": False, "reason": "no_answer"}, True),
+    ],
+)
+def test_webhook_job_may_have_been_delivered_if_an_attempt_got_no_response(driver, result, expected):
+    submit(driver, **HOOK)
+    driver.finish(launch(driver), **result)
+    assert job(driver).maybe_delivered is expected

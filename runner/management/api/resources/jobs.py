@@ -14,7 +14,7 @@ from fencepost.models.jobs import SCHEDULED, SUBMIT_JOB, JobBody, JobForm
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.permissions import may_access, require_access
@@ -118,6 +118,7 @@ def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm
         id=job_id(spec.name),
         state=job.state(run),
         reason=None if run is None else run.reason,
+        maybe_delivered=run is not None and deliveries.may_have_been_delivered(db, run),
         run_id=None if run is None else run.run_id,
         at=format_timestamp(job.at_ms),
         task=spec.target.task if isinstance(spec.target, TaskTarget) else None,

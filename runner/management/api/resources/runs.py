@@ -28,6 +28,7 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.history import count_buckets
 from fencepost.runner.checkpoint.tables.planned import scopes_with_work
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
@@ -212,6 +213,7 @@ def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, diagnose
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose), zones[run.schedule_id])
+    form = replace(form, maybe_delivered=may_have_been_delivered(db, run))
     return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
 
 

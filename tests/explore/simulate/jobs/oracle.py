@@ -21,9 +21,15 @@ class Job:
     due_s: float
     deadline_s: int | None
     retention_s: int
+    first_try_s: float = 0
     cancelled: bool = False
     in_doubt: bool = False
     ended_s: float | None = None
+
+    def may_hide_another(self, token, first_try_s, restored_s):
+        """Whether an earlier try of this submission can have created another job with the ID."""
+        is_newer_conflict = token != self.token and first_try_s <= self.first_try_s
+        return is_newer_conflict or self.first_try_s + self.retention_s <= restored_s
 
     def may_be_pruned(self, now_s):
         """Whether its retention can have ended."""
@@ -38,6 +44,7 @@ class Oracle:
     def __init__(self, now_s, report):
         self.counts, self.jobs, self._launched = Counter(), {}, Counter()
         self._now_s, self._report, self._restored_s = now_s, report, 0
+        self._created = set()
 
     def launches(self):
         return list(self._launched.elements())
@@ -54,15 +61,22 @@ class Oracle:
         outcome = reply.get("code") or ("created" if reply["created"] else "duplicate")
         self.counts[outcome] += 1
         if outcome in {"created", "job_outcome_unknown"}:
-            self.require(known is None or known.may_be_pruned(self._now_s()), f"{job_id} was forgotten too early")
+            is_doubtful = (
+                outcome != "created" and known and known.may_hide_another(token, first_try_s, self._restored_s)
+            )
+            is_free = known is None or known.may_be_pruned(self._now_s())
+            self.require(is_free or is_doubtful, f"{job_id} was forgotten too early")
             is_stale = first_try_s < max(self._restored_s, self._now_s() - KEY_KEPT_S)
             self.require(outcome == "created" or is_stale, f"{job_id} is unknown without cause")
         else:
             expected = known and ("duplicate" if known.token == token else "job_conflict")
             self.require(outcome == expected, f"{job_id} was answered {outcome}, not {expected}")
             self.require(known is None or due_s in {None, known.due_s}, f"{job_id} changed its due time")
+            is_lost = known and known.first_try_s < first_try_s and (job_id, token, first_try_s) in self._created
+            self.require(not is_lost, f"{job_id} was lost, but its retry was answered with an older job")
         if outcome == "created":
-            self.jobs[job_id] = Job(token, due_s, body["deadline_s"], body["retention_s"])
+            self.jobs[job_id] = Job(token, due_s, body["deadline_s"], body["retention_s"], first_try_s)
+            self._created.add((job_id, token, first_try_s))
 
     def cancelled(self, job_id):
         """Record that a job was reported Cancelled. The scripted worker never stops launched work."""
