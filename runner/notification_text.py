@@ -1,5 +1,6 @@
 """Renders notifications. The owner does this when it proposes a claim, so voters need not agree on the wording."""
 
+import hashlib
 import re
 from typing import Final
 
@@ -55,7 +56,12 @@ _TEXTS: Final = {
     "test": ("Test notification from {name}", "No action is needed."),
 }
 """Headline and advice, by kind or by `kind:variant`."""
+_NAME_CHARS: Final = 600
+"""A job's percent-encoded ID can be four times as long. This keeps a headline within PagerDuty's 1,024 characters, one
+event within a Discord message, and a whole notification within Slack's 40,000 characters."""
+_PAGERDUTY_KEY_CHARS: Final = 255
 _DISCORD_CHARS: Final = 2_000
+_TEAMS_CHARS: Final = 11_000  # of text: with the card's markup, below 28 KB even in UTF-16
 _CARD_SCHEMA: Final = "http://adaptivecards.io/schemas/adaptive-card.json"
 _encoder = msgspec.json.Encoder(order="deterministic")
 
@@ -91,11 +97,24 @@ def _event_lines(draft: Draft) -> list[str]:
     return [*map(event_text, draft.news), *_overflow_lines(draft)]
 
 
-def _discord_body(draft: Draft) -> dict[str, object]:
-    """Return a Discord message, with mentions disabled, that lists as many events as fit and counts the rest."""
-    while len(content := "\n".join(_event_lines(draft))) > _DISCORD_CHARS:
+def _lines_within(draft: Draft, max_chars: int) -> list[str]:
+    """Return the lines of as many events as fit, and one that counts the rest."""
+    while len("\n".join(lines := _event_lines(draft))) > max_chars:
         draft = msgspec.structs.replace(draft, news=draft.news[:-1])
-    return {"content": content, "allowed_mentions": {"parse": []}}
+    return lines
+
+
+def _shortened(name: str, max_chars: int) -> str:
+    """Return a name that fits unchanged. Otherwise end it with a hash of the whole, after a `#` that no name contains."""
+    if len(name) <= max_chars:
+        return name
+    suffix = f"#{hashlib.sha256(name.encode()).hexdigest()[:32]}"
+    return name[: max_chars - len(suffix)] + suffix
+
+
+def _discord_body(draft: Draft) -> dict[str, object]:
+    """Return a Discord message with mentions disabled."""
+    return {"content": "\n".join(_lines_within(draft, _DISCORD_CHARS)), "allowed_mentions": {"parse": []}}
 
 
 def _teams_body(draft: Draft) -> dict[str, object]:
@@ -103,7 +122,8 @@ def _teams_body(draft: Draft) -> dict[str, object]:
 
     A Workflows webhook may reject an attachment that omits `contentUrl`, although it must be null.
     """
-    blocks = [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in _event_lines(draft)]
+    lines = _lines_within(draft, _TEAMS_CHARS)
+    blocks = [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in lines]
     card = {"$schema": _CARD_SCHEMA, "type": "AdaptiveCard", "version": "1.2", "body": blocks}
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": None, "content": card}
     return {"type": "message", "attachments": [attachment]}
@@ -111,12 +131,12 @@ def _teams_body(draft: Draft) -> dict[str, object]:
 
 def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, object]:
     """Return an Events API v2 event that triggers an alert or, on recovery, resolves it. It lacks the routing key."""
-    key = f"fencepost/{cluster_id}/{subject_key(event)}"
+    key = _shortened(f"fencepost/{cluster_id}/{subject_key(event)}", _PAGERDUTY_KEY_CHARS)
     if event.is_over or event.kind in {"recovered", "endpoint_recovered"}:
         return {"event_action": "resolve", "dedup_key": key}
     payload = {
         "summary": _headline_and_advice(event)[0],
-        "source": event.subject,
+        "source": _shortened(event.subject, _PAGERDUTY_KEY_CHARS),
         "severity": "info" if event.kind == "test" else "error",
         "timestamp": format_timestamp(event.at_ms),
         "class": _ALL_TYPES[event.kind],
@@ -152,7 +172,8 @@ def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
     )
     variant = "over" if event.is_over else "job" if is_job(event.of) else event.reason
     headline, advice = _TEXTS.get(f"{event.kind}:{variant}", _TEXTS[event.kind])
-    fields = {"name": event.subject, "cause": _cause_suffix(event), "at": at, "runs": runs, "run_id": event.run_id}
+    name = _shortened(event.subject, _NAME_CHARS)
+    fields = {"name": name, "cause": _cause_suffix(event), "at": at, "runs": runs, "run_id": event.run_id}
     return headline.format_map(fields), advice.format_map(fields)
 
 

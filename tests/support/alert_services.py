@@ -1,7 +1,7 @@
 """Loopback stand-ins for Discord, Teams, PagerDuty and an SMTP server. They reject what the services document as invalid.
 
 Sources: Discord's "Execute Webhook", Microsoft's "Create Incoming Webhooks" and "Create and send messages", and
-PagerDuty's "Events API v2 Overview" and "Send an Alert Event".
+PagerDuty's "Events API v2 Overview" and "Send an Alert Event", and Slack's "Truncating really long messages".
 """
 
 import json
@@ -47,6 +47,7 @@ _ALERT = _object(
     severity={"enum": ["critical", "error", "warning", "info"]},
 )
 _SCHEMAS = {
+    "text": _object(text=_text(40_000)),
     "discord": _object(content=_text(2000)),
     "teams": _object(type={"const": "message"}, attachments=_array(_ATTACHMENT)),
     "pagerduty": {

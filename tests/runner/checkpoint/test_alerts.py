@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables import queries, schedule_health
 from fencepost.runner.checkpoint.tables.notifications import Draft, uncovered_namespaces
+from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.apply import check_request
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.definitions.notify import rule_spec
@@ -176,12 +177,13 @@ def test_pagerduty_events_are_ordered_per_subject_across_retries():
     assert driver.db.execute(unused).fetchall() == []
 
 
-@pytest.mark.parametrize("service", ["discord", "teams", "pagerduty"])
-def test_the_largest_notification_fits_and_carries_no_mention_or_header(service):
+@pytest.mark.parametrize("name", ["s" * 64, job_name("Ж" * 39), job_name("x" * 200), job_name("😀" * 200)], ids=len)
+@pytest.mark.parametrize("service", ["text", "discord", "teams", "pagerduty"])
+def test_the_largest_notification_fits_and_carries_no_mention_or_header(service, name):
     hostile = "@everyone <!here>\nBcc: x".ljust(64, "x")
     trigger = rule_spec(body(**(PAGERDUTY if service == "pagerduty" else {"body": service}))).trigger
     for kind in TYPES:
-        news = [NotificationEvent(kind, "n" * 64, "s" * 64, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
+        news = [NotificationEvent(kind, "n" * 64, name, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
         message = json.loads(
             render(Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)).body
         )
@@ -190,8 +192,23 @@ def test_the_largest_notification_fits_and_carries_no_mention_or_header(service)
         assert "\n" not in render(Draft("ops/all", trigger, False, news, 20)).env["FENCEPOST_SUBJECT"]
         if service == "discord":
             *listed, rest = message["content"].splitlines()
+            assert listed
             assert f"and {99 - len(listed)} more" in rest
             assert message["allowed_mentions"] == {"parse": []}
+
+
+def test_a_long_dedup_key_is_stable_and_distinct_and_one_that_fits_is_unchanged():
+    def key(kind, name):
+        draft = Draft(
+            "ops/all", rule_spec(body(**PAGERDUTY)).trigger, True, [NotificationEvent(kind, "a", name, 0)], 1, "c"
+        )
+        return json.loads(render(draft).body)["dedup_key"]
+
+    fits = "job:".ljust(255 - len("fencepost/c/schedule/a/"), "x")
+    assert key("failed", fits) == f"fencepost/c/schedule/a/{fits}"
+    # The digest is from `sha256sum`. Changing it would leave open alerts unresolved.
+    assert key("failed", fits + "1") == f"fencepost/c/schedule/a/{fits}"[:222] + "#82f64202bf4bb0cf995ef875e3ebbb81"
+    assert key("recovered", fits + "1") == key("failed", fits + "1") != key("failed", fits + "2")
 
 
 def test_the_last_duration_is_that_of_the_newest_finished_run():
