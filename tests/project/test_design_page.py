@@ -1,6 +1,7 @@
 """Generated tables, documented deadlines and the glossary match the code."""
 
 import re
+import tomllib
 from itertools import chain
 from pathlib import Path
 
@@ -34,3 +35,9 @@ def test_glossary_terms_are_unique_sorted_and_name_their_module() -> None:
     words = [[word.lower() for word, *_ in part] for part in rows]
     assert words == [sorted(part) for part in words]
     assert len(set(chain(*words))) == len(list(chain(*words))) > 50
+
+
+def test_the_drawn_layers_are_the_enforced_ones():
+    contract = tomllib.loads((DOCS.parent / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"][0]
+    drawing = (DOCS / "design" / "architecture.md").read_text().partition("## Layers")[2].split("```")[1]
+    assert ["__main__", *(line.partition("  ")[0] for line in drawing.splitlines()[1:])] == contract["layers"]
