@@ -3862,6 +3862,20 @@ components:
           type:
           - string
           - 'null'
+    BlockedPoolForm:
+      description: A full pool, its limit, and how many of its slots are held by attempts that await attestation.
+      type: object
+      required:
+      - name
+      - limit
+      - unresolved
+      properties:
+        name:
+          type: string
+        limit:
+          type: integer
+        unresolved:
+          type: integer
     CalendarBody:
       description: Dates and ranges of dates (`2026-12-24..2027-01-01`) that the schedules of the same body may
         name.
@@ -4921,6 +4935,15 @@ components:
           description: how long the finished job is kept and its `id` is deduplicated.
           type: integer
           default: 604800
+        on_unknown:
+          description: as in a schedule; null for `hold`. Not valid for webhooks.
+          anyOf:
+          - enum:
+            - hold
+            - prove
+            - release
+          - type: 'null'
+          default: null
     JobChanged:
       description: A job as of the commit of a submission or cancellation; see `JobForm`.
       type: object
@@ -4969,6 +4992,7 @@ components:
       - pool
       - deadline_s
       - retention_s
+      - on_unknown
       - submitted_at
       - ended_at
       - maybe_delivered
@@ -5012,6 +5036,11 @@ components:
           - 'null'
         retention_s:
           type: integer
+        on_unknown:
+          description: null for a webhook.
+          type:
+          - string
+          - 'null'
         submitted_at:
           type: string
         ended_at:
@@ -6798,6 +6827,7 @@ components:
       - overloaded
       - runs
       - waiting_pools
+      - blocked_pools
       - clock
       - now
       - tzdata
@@ -6889,6 +6919,12 @@ components:
           type: array
           items:
             type: string
+        blocked_pools:
+          description: full pools in which attempts await attestation; for a namespace-restricted caller, only those
+            among `waiting_pools`.
+          type: array
+          items:
+            $ref: '#/components/schemas/BlockedPoolForm'
         clock:
           description: '`ok`, `clock_stepped` or `clock_behind`; null unless this voter is the owner.'
           type:

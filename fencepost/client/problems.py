@@ -185,6 +185,13 @@ def _pool_problems(status: StatusForm) -> Iterator[HealthProblem]:
             denied.update(pools)
             message = f"{name} lists pools that its credential does not allow ({abbreviate(pools)})"
             yield HealthProblem("pool_denied", f"{message}: {ALLOW_POOL_HINT}.")
+    for full in status.blocked_pools:
+        impact = ", so no other run can start in it" if full.unresolved >= full.limit else ""
+        yield HealthProblem(
+            "pool_blocked",
+            f"Pool {full.name} is full (limit {full.limit}), and runs with an unknown outcome hold"
+            f" {plural(full.unresolved, 'slot')}{impact}. Resolve them with `fencepost unknown`, or raise the limit.",
+        )
     for pool in status.waiting_pools:
         if (problem := health.pool_problem(pool, status)) is None:
             continue

@@ -114,6 +114,14 @@ class HeldUpForm(Struct, frozen=True):
     says: str
 
 
+class BlockedPoolForm(Struct, frozen=True):
+    """A full pool, its limit, and how many of its slots are held by attempts that await attestation."""
+
+    name: str
+    limit: int
+    unresolved: int
+
+
 class UncalledForm(Struct, frozen=True):
     """An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run, and the reason."""
 
@@ -171,6 +179,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         overloaded: see `WorkersForm`; null unless this voter is the owner.
         runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
         waiting_pools: pools in which a run of the caller's namespaces waits for a worker or for capacity.
+        blocked_pools: full pools in which attempts await attestation; for a namespace-restricted caller, only those
+            among `waiting_pools`.
         tzdata: version of this voter's time zone database.
         clock: `ok`, `clock_stepped` or `clock_behind`; null unless this voter is the owner.
         now: timestamp of the latest command; never decreases.
@@ -205,6 +215,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     overloaded: dict[str, str] | None = None
     runs: dict[str, int]
     waiting_pools: list[str]
+    blocked_pools: list[BlockedPoolForm] = []
     clock: str | None
     now: str
     tzdata: str

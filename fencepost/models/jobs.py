@@ -1,6 +1,6 @@
 """Requests and responses for one-off jobs (docs/reference/jobs.md)."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
@@ -37,6 +37,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
         at: due time in RFC 3339, UTC unless it has an offset.
         delay_ms: time from the commit until the job is due.
         deadline_s: how long after its due time a task may start or a webhook is retried; null for no limit.
+        on_unknown: as in a schedule; null for `hold`. Not valid for webhooks.
         retention_s: how long the finished job is kept and its `id` is deduplicated.
     """
 
@@ -48,6 +49,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
     pool: Name = "default"
     retry: RetryBody = RetryBody()
     retention_s: int = DEFAULT_JOB_RETENTION_S
+    on_unknown: Literal["hold", "prove", "release"] | None = None
 
 
 class JobForm(Struct, frozen=True, kw_only=True):
@@ -62,6 +64,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         at: due time.
         task: null for a webhook.
         endpoint: null for a task.
+        on_unknown: null for a webhook.
     """
 
     namespace: str
@@ -75,6 +78,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     pool: str
     deadline_s: int | None
     retention_s: int
+    on_unknown: str | None = None
     submitted_at: str
     ended_at: str | None
     maybe_delivered: bool = False

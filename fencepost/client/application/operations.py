@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Final, NotRequired, TypedDict, TypeVar, Unpack
+from typing import Final, Literal, NotRequired, TypedDict, TypeVar, Unpack
 
 import msgspec
 
@@ -84,11 +84,14 @@ class Operations:
         *,
         args: Mapping[str, object] | None = None,
         run_timeout: Duration | None = None,
+        on_unknown: Literal["hold", "prove", "release"] | None = None,
         **options: Unpack[JobOptions],
     ) -> Steps[JobChanged]:
         """Call a task once, now or later. The same `id` returns the same job; a different call raises `Conflict`."""
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
-        return self._submit({"call": to_call(task, args) | {"timeout_ms": timeout_ms}}, options)
+        return self._submit(
+            {"call": to_call(task, args) | {"timeout_ms": timeout_ms}, "on_unknown": on_unknown}, options
+        )
 
     def submit_webhook(
         self, endpoint: str, *, body: object = "{}", method: str | None = None, **options: Unpack[JobOptions]

@@ -18,6 +18,10 @@ _AWAITED: Final = (
     " AND state != 'Claimed' AND unresolved = 0"
 )
 _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0"  # noqa: S608 -- the same
+_BY_POOL: Final = (
+    "SELECT authority, COUNT(*) FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- the same
+    f" WHERE {ATTESTABLE} AND released = 0 GROUP BY authority ORDER BY authority"
+)
 
 Cursor = tuple[str, str, str, int]
 """A pagination cursor: worker, incarnation, run and attempt."""
@@ -38,6 +42,11 @@ def count_unresolved(db: sqlite3.Connection) -> int:
     """Count the Unknown attempts and unresolved stops that are not released, and so still hold pool capacity."""
     count: int = db.execute(_UNRESOLVED).fetchone()[0]
     return count
+
+
+def unresolved_by_pool(db: sqlite3.Connection) -> dict[str, int]:
+    """Return `count_unresolved` for each pool that has any, ordered by name."""
+    return dict(db.execute(_BY_POOL).fetchall())
 
 
 def count_in_flight(db: sqlite3.Connection, worker: str, incarnation: str) -> int:

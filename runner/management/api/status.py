@@ -10,6 +10,7 @@ from fencepost import deprecated
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock, Status
 from fencepost.models.cluster import (
+    BlockedPoolForm,
     CallerForm,
     FreezeForm,
     HeldUpForm,
@@ -24,7 +25,7 @@ from fencepost.models.cluster import (
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import WorkScope, pending_task_jobs, task_schedules
 from fencepost.runner.ids import format_timestamp
@@ -99,6 +100,12 @@ def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator
         waiting, message = queries.count_pending_deliveries(db, row), describe_endpoint_problem(row)
         if message and (waiting or not row.off):
             yield HeldUpForm(f"{row.namespace}/{row.name}", waiting, message)
+
+
+def _blocked_pools(db: sqlite3.Connection) -> Iterator[BlockedPoolForm]:
+    for name, unresolved in attestable.unresolved_by_pool(db).items():
+        if (pool := queries.pool(db, name)) is not None and pool.held >= pool.limit:
+            yield BlockedPoolForm(name, pool.limit, unresolved)
 
 
 def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
@@ -203,6 +210,7 @@ def status_form(
         overloaded=None if owner_view is None else owner_view.overloaded,
         runs=totals.by_state,
         waiting_pools=totals.waiting_pools,
+        blocked_pools=[each for each in _blocked_pools(db) if namespaces is None or each.name in totals.waiting_pools],
         tzdata=zones.version(),
         clock=None if owner_view is None else owner_view.clock,
         now=format_timestamp(head.now_ms),

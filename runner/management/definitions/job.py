@@ -31,6 +31,8 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         raise InvalidDefinition(("id",), "contains a line break or another unprintable character; remove or encode it")
     if body.at is not None and body.delay_ms is not None:
         raise InvalidDefinition(("at",), "cannot be combined with delay_ms; set only one")
+    if body.webhook is not None and body.on_unknown is not None:
+        raise InvalidDefinition(("on_unknown",), "does not apply to webhooks, which are never Unknown; leave it out")
     for key, seconds in (("delay_ms", (body.delay_ms or 0) // 1_000), ("deadline_s", body.deadline_s or 0)):
         if seconds > MAX_RETENTION_S:
             raise InvalidDefinition((key,), f"is too long; the maximum is {MAX_RETENTION_S // 86_400} days")
@@ -46,7 +48,7 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         timezone="UTC",
         overlap="allow",
         pool=body.pool,
-        on_unknown="hold",
+        on_unknown=body.on_unknown or "hold",
         retry=retry,
         target=_checked_target(body),
         retention_s=checked_retention(body.retention_s),

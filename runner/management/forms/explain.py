@@ -39,7 +39,8 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
             for text in _describe_quiesced(attempt)
         ]
     if all(attempt.released for attempt in uncertain):
-        impact = "Its schedule releases Unknown runs, so it holds no slot and needs no action. It will not be retried."
+        source = "job" if run.is_job else "schedule"
+        impact = f"Its {source} releases Unknown runs, so it holds no slot and needs no action. It will not be retried."
     else:
         slot = " and the schedule's overlap slot" if run.holds_slot else ""
         impact = f"Until this is resolved, the run keeps its slot in pool {run.pool}{slot}, and is not retried."
@@ -141,7 +142,9 @@ def _describe_quiesced(attempt: Attempt) -> list[str]:
 def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     """Explain what can still resolve these attempts, and what to verify before attesting."""
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
-        later = "Set `on_unknown` in the schedule to release future runs automatically."
+        later = (
+            f"Set `on_unknown` in {'new jobs' if run.is_job else 'the schedule'} to release future runs automatically."
+        )
         return f"{later} Verify that any external work started by the task has stopped."
     verification = "verify on the worker's host that the job has stopped."
     if run.kind == "pod":

@@ -49,6 +49,8 @@ async def test_at_accepts_python_isoformat():
         ({"at": "soon"}, "not a valid timestamp"),
         ({"delay_ms": 10**30}, "3650 days"),
         ({"retention_s": 0}, "retention_s"),
+        ({"on_unknown": "retry"}, "on_unknown"),
+        ({"call": None, "webhook": {"endpoint": "e"}, "on_unknown": "release"}, "does not apply to webhooks"),
         ({"retry": {"backoff": "soon"}}, "retry.backoff"),
     ],
 )

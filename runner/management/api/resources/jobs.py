@@ -126,6 +126,7 @@ def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm
         pool=spec.pool,
         deadline_s=None if spec.deadline_s == NO_DEADLINE_S else spec.deadline_s,
         retention_s=spec.retention_s,
+        on_unknown=None if spec.is_delivery else spec.on_unknown,
         submitted_at=format_timestamp(job.submitted_ms),
         ended_at=None if ended_ms is None else format_timestamp(ended_ms),
     )

@@ -216,3 +216,10 @@ def test_an_expired_key_is_not_retried_or_recommended(status, code):
             script.run(script.operations.trigger("shop/export", key=key))
         assert "repeat the call" not in str(caught.value)
         assert (caught.value.code, script.addresses) == (code, addresses)
+
+
+def test_on_unknown_is_sent_only_if_given():
+    script = Script(ok())
+    script.submit()
+    script.submit(on_unknown="release")
+    assert [json.loads(each.body).get("on_unknown", "absent") for each in script.sent] == ["absent", "release"]
