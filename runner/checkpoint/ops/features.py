@@ -83,3 +83,7 @@ class Feature(Enum):
     """A retried submission whose result is lost is not answered with a job that an earlier try may not have met."""
     MAYBE_DELIVERED = 3
     """The result of submitting or cancelling a webhook job reports that it may have been delivered."""
+    DELIVERY_FAULTS = 3
+    """An unsent or rejected webhook does not open the circuit breaker, and Discord's 404 disables an endpoint."""
+    JOBS_RECOVER = 3
+    """A one-off job that succeeds after a notified problem raises `recovered`."""

@@ -33,7 +33,7 @@ SCHEDULE_COLUMNS: Final = (
     "spec, schedule_id, enabled, definition_revision, watermark_ms, anchor_ms, slot_run_id, revision,"
     " digest, tail_skip_ms, pruned_before_ms, deleted_ms, planned_runs, defined_ms, kept_runs, troubled_by, well_ms, overdue_ms,"
     " created_ms, retimed_ms, served_until_ms, paused_ms, resume_ms, forced_backfills,"
-    " zone_offsets"
+    " zone_offsets, job_troubled_by"
 )
 
 _spec_decoder = msgspec.json.Decoder(ScheduleSpec)
@@ -121,7 +121,10 @@ ENDPOINTS: Final = TableWriter(
     "endpoints",
     Endpoint,
     key=("namespace", "name"),
-    mutable=("failures", "failed_run", "failed_runs", "http_status", "off", "rests_until_ms", "back_revision"),
+    mutable=(
+        *("failures", "failed_run", "failed_runs", "http_status", "delivery_faults"),
+        *("off", "rests_until_ms", "back_revision"),
+    ),
 )
 EVENTS: Final = TableWriter("events", Event)
 SKIPS: Final = TableWriter("skips", SkipRange)

@@ -48,6 +48,7 @@ CREATE TABLE schedules (
     created_ms INTEGER, retimed_ms INTEGER, served_until_ms INTEGER, paused_ms INTEGER, resume_ms INTEGER,
     forced_backfills INTEGER, deleted_digest TEXT,
     job_due_ms INTEGER, job_check_ms INTEGER, job_cancelled_ms INTEGER, job_bytes INTEGER,
+    job_troubled_by TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -72,6 +73,7 @@ CREATE TABLE endpoints (
     namespace TEXT NOT NULL, name TEXT NOT NULL, spec BLOB NOT NULL, places INTEGER NOT NULL, revision INTEGER NOT NULL,
     failures INTEGER NOT NULL DEFAULT 0, failed_run TEXT, failed_runs INTEGER NOT NULL DEFAULT 0, http_status INTEGER,
     off INTEGER NOT NULL DEFAULT 0, rests_until_ms INTEGER, back_revision INTEGER NOT NULL DEFAULT 0,
+    delivery_faults INTEGER,
     PRIMARY KEY (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
