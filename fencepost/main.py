@@ -59,6 +59,5 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process:
 
 
 def _fail(line: str, code: int) -> int:
-    """Print the line on standard error and return `code`."""
     warn(line)
     return code

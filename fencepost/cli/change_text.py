@@ -88,14 +88,12 @@ def is_skipped(value: object) -> TypeGuard[Triggered]:
 
 
 def skip_reason(run: Triggered) -> str:
-    """Explain in one line why a triggered run was not launched."""
     reason = cell(run.reason or None)
     hint = f"; see `fencepost show {run.blocked_by}` for the blocking run" if run.blocked_by else ""
     return f"run {run.run_id} was recorded as Skipped ({_SKIPPED.get(reason, reason)}){hint}"
 
 
 def apply_preview(preview: PreviewForm) -> list[Part]:
-    """Format the result of `apply --dry-run`."""
     lines: list[Part] = [
         f"would {verb} {name}" + (f": {', '.join(keys)}" if (keys := preview.differences.get(name)) else "")
         for verb, names in (("create", preview.creates), ("change", preview.changes), ("revive", preview.revives))
@@ -110,7 +108,6 @@ def apply_preview(preview: PreviewForm) -> list[Part]:
 
 
 def backfill_preview(preview: BackfillForm) -> Page:
-    """Format the result of `backfill --dry-run`."""
     lines = [
         *(f"would create {at}" for at in preview.creates),
         *(f"would omit {_describe_item(item)}" for item in (*preview.left, *(preview.unresolved or ()))),
@@ -131,7 +128,6 @@ def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
 
 
 def redelivery_preview(preview: RedeliveryForm) -> Page:
-    """Format the result of `redeliver --dry-run`."""
     missed = sum(each.count for each in preview.missed)
     lines = [f"would send {preview.count}: {len(preview.runs)} finished, {missed} missed"]
     if preview.more_from:

@@ -28,7 +28,6 @@ class _Poller(Generic[T]):
     """Keeps the latest fetched value, and the error of the last fetch if it failed."""
 
     def __init__(self, fetch: Callable[[], T]) -> None:
-        """Start with no value and no error; nothing is fetched until `run`."""
         self._fetch = fetch
         self.stopped = Event()
         self.value: T | None = None

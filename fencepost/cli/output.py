@@ -115,7 +115,6 @@ def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- si
 
 
 def _render_plain_part(part: Part, *, local: bool) -> str:
-    """Render one part of a page as unstyled text, with timestamps in local time if `local`."""
     if isinstance(part, Verbatim):
         return part
     localize = _in_local_time if local else str
@@ -130,7 +129,6 @@ def _render_plain_part(part: Part, *, local: bool) -> str:
 
 
 def _in_local_time(text: str) -> str:
-    """Rewrite the timestamps in `text` in this host's time zone."""
     return replace_timestamps(text, lambda at: at.astimezone().isoformat())
 
 

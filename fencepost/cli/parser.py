@@ -98,7 +98,6 @@ class Parser(argparse.ArgumentParser):
 
     @property
     def options(self) -> list[str]:
-        """All option strings."""
         return [option for each in self._actions for option in each.option_strings]
 
     def print_help(self, file: object = None) -> NoReturn:
@@ -142,7 +141,6 @@ class Parser(argparse.ArgumentParser):
 
     @property
     def commands(self) -> list["Parser"]:
-        """The parsers of the subcommands."""
         found = [dict(each.choices) for each in self._actions if isinstance(each.choices, dict)]
         return [each for choices in found for each in choices.values()]
 
@@ -159,7 +157,6 @@ class Parser(argparse.ArgumentParser):
         }
 
     def _argument_schema(self, action: argparse.Action) -> dict[str, Any]:
-        """Return the JSON Schema of one argument."""
         metavar = str(action.metavar or "")
         description = ": ".join(part for part in (metavar if len(metavar) > 1 else "", action.help) if part)
         value: dict[str, Any] = {"type": "string"}

@@ -46,7 +46,6 @@ def run_row(row: AnyRun) -> tuple[object, ...]:
 
 
 def _styled_state(row: AnyRun) -> str:
-    """Return the run's state styled for the terminal, as stuck if the run is unresolved."""
     return state(row.state, stuck=row.reason == "unresolved")
 
 
@@ -176,7 +175,6 @@ def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
 
 
 def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:
-    """Return a table with one row per attempt."""
     cells = [
         (
             *(each.n, _attempt_state(each), each.worker, each.started_at, _duration(each)),

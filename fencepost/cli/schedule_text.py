@@ -45,7 +45,6 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
 
 
 def _full_name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:
-    """Return `namespace/name`."""
     return f"{row.namespace}/{row.name}"
 
 
@@ -113,7 +112,6 @@ def _problem_lines(rows: Sequence[EndpointForm | NotifyForm]) -> list[Part]:
 
 
 def deliveries(rows: Sequence[DeliveryOrRange]) -> Page:
-    """Format a table of deliveries and missed ranges."""
     cells = [
         (
             *(f"{row.namespace}/{row.schedule}", row.scheduled_for, row.endpoint, state(row.state), row.tries),

@@ -144,7 +144,6 @@ class Shell:
         return self.new_key() if arguments.key is None else parse_key(arguments.key)
 
     def new_key(self) -> str:
-        """Generate an idempotency key."""
         return uuid7(self.now_ms(), SystemRandom())
 
     def warn_if_stale(self, result: Result[object]) -> None:

@@ -68,7 +68,6 @@ class Terminal:
     local: bool
 
     def render(self, page: Page) -> str:
-        """Return a page with ANSI color codes."""
         if isinstance(page, str):
             return page
         styled = cache(lambda text, style: self._to_ansi([Text(text, style)]))

@@ -70,7 +70,6 @@ def register(commands: Commands) -> None:
 
 
 def add_attestation_options(command: Parser) -> None:
-    """Add `--attester`, `--statement` and `--evidence`."""
     for name, metavar, description in (
         ("--attester", "NAME", "name of the person who made the check"),
         ("--statement", "TEXT", "that person's statement of which work has stopped"),

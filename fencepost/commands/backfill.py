@@ -35,7 +35,6 @@ def register(commands: Commands) -> None:
 
 
 def _backfill(arguments: Namespace, shell: Shell) -> Exit:
-    """Submit a backfill and print the result, or only its preview with --dry-run."""
     name = schedule_name(arguments.schedule)
     body = BackfillBody(
         namespace=name.namespace,

@@ -19,6 +19,5 @@ def register(commands: Commands) -> None:
 
 
 def print_calendar(arguments: Namespace) -> Exit:
-    """Print a country's public holidays as a calendar file."""
     write_stdout(holidays_file_text(arguments.country, arguments.part, parse_years(arguments.years)))
     return Exit.DONE

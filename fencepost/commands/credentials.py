@@ -84,7 +84,6 @@ def register(commands: Commands) -> None:
 
 
 def _add_limits(parser: Parser, *, require_targets: bool) -> None:
-    """Add `--targets` and `--rate-limit`."""
     parser.add_argument(
         "--targets",
         metavar="TARGET,...",
@@ -104,26 +103,22 @@ def _targets_argument(text: str) -> list[str] | None:
 
 
 def _rate_limit_argument(text: str) -> int:
-    """Parse a rate limit argument, rejecting values out of range."""
     if not (text.isdecimal() and 1 <= int(text) <= MAX_RATE_LIMIT):
         raise ArgumentTypeError(f"{quoted(text)} is not an integer from 1 to {MAX_RATE_LIMIT}")
     return int(text)
 
 
 def _name_argument(text: str) -> str:
-    """Return an argument that is a valid name, or reject it."""
     if NAME.fullmatch(text) is None:
         raise ArgumentTypeError(f"{quoted(text)} is not a name: {NAME_FORM}")
     return text
 
 
 def names_argument(text: str) -> list[str]:
-    """Split a comma-separated argument, rejecting invalid names."""
     return [_name_argument(each) for each in text.split(",")]
 
 
 def _list_credentials(arguments: Namespace, shell: Shell) -> Exit:
-    """Fetch and print the credentials, without their tokens."""
     return shell.show(arguments, shell.client.read(api.credentials()), _credentials_table)
 
 
@@ -149,7 +144,6 @@ def add_credential(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _rotate(arguments: Namespace, shell: Shell) -> Exit:
-    """Request a new token for a credential and print the invitation that redeems it."""
     return _invite(
         arguments, shell, lambda digest: ROTATE_CREDENTIAL.call(RotateCredentialBody(arguments.name, digest))
     )

@@ -36,7 +36,6 @@ def register(commands: Commands) -> None:
 
 
 def _list_deliveries(arguments: Namespace, shell: Shell) -> Exit:
-    """Fetch and print one page of webhook deliveries, by default the undelivered ones."""
     endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
     return shell.show_page(
         arguments, api.deliveries(endpoint=endpoint, state=arguments.state), schedule_text.deliveries

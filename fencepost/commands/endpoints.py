@@ -22,5 +22,4 @@ def register(commands: Commands) -> None:
 
 
 def _list_endpoints(arguments: Namespace, shell: Shell) -> Exit:
-    """Fetch and print all webhook endpoints."""
     return shell.show_all(arguments, api.endpoints(), schedule_text.endpoints)

@@ -17,6 +17,5 @@ def register(commands: Commands) -> None:
 
 
 def _list_events(arguments: Namespace, shell: Shell) -> Exit:
-    """Fetch and print one page of the audit log, optionally for one run."""
     run_id = None if arguments.run is None else resolve_run_id(arguments.run, shell)
     return shell.show_page(arguments, api.events(run_id=run_id), run_text.events)

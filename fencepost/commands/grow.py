@@ -25,7 +25,6 @@ def register(commands: Commands) -> None:
 
 
 def grow_cluster(arguments: Namespace) -> Exit:
-    """Convert a stopped single voter into three, and print the next steps."""
     from fencepost.process.one_machine import is_port_free
     from fencepost.provisioning import grow
 

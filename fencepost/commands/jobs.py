@@ -31,19 +31,16 @@ def register(commands: Commands) -> None:
 
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
-    """Fetch and print all one-off jobs that match --namespace, --prefix and --state."""
     call = api.jobs(namespace=arguments.namespace, prefix=arguments.prefix, state=arguments.state, limit=1_000)
     return shell.show_all(arguments, call, _job_table)
 
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:
-    """Print the fields of one job."""
     name = parse_job_name(arguments.job)
     return shell.show(arguments, shell.client.read(api.job(name.namespace, name.id)), _job_fields)
 
 
 def _job_table(jobs: Sequence[JobForm]) -> output.Page:
-    """Format jobs as a table."""
     rows = [
         (job.at, output.state(job.state), job.task or job.endpoint, job.run_id, f"{job.namespace}/{job.id}")
         for job in jobs

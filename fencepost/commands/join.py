@@ -57,7 +57,6 @@ class JoinUncertain(Uncertain):
     """No voter confirmed whether the token was registered."""
 
     def retry_flags(self) -> str:
-        """Return the phrase "the same invitation", for the advice on how to retry."""
         return "the same invitation"
 
 

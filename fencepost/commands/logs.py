@@ -44,7 +44,6 @@ def register(commands: Commands) -> None:
 
 
 def finished_attempts(run_id: str, shell: Shell) -> Collection[int]:
-    """Fetch the run and return the numbers of its finished attempts."""
     attempts = shell.client.read(api.run(run_id)).value.attempts
     return [each.n for each in attempts if each.ended_at is not None]
 
@@ -223,7 +222,6 @@ class _Attempt:
     worker: str | None = None
 
     def write(self, text: str) -> None:
-        """Print on standard output."""
         self.shell.write(text, None)
 
 

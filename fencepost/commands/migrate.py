@@ -22,7 +22,6 @@ def register(commands: Commands) -> None:
 
 
 def migrate_cluster(arguments: Namespace) -> Exit:
-    """Convert the data directories of a stopped cluster from release 052dd86, and print a report."""
     from fencepost.process.one_machine import is_reachable
     from fencepost.provisioning.migrate import migrate
 

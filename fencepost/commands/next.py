@@ -57,7 +57,6 @@ def register(commands: Commands) -> None:
 
 
 def _list_next_occurrences(arguments: Namespace, shell: Shell) -> Exit:
-    """Print the next occurrences of a stored schedule or a cron expression."""
     return (_next_of_schedule if is_schedule(arguments.schedule) else _next_of_cron)(arguments, shell)
 
 

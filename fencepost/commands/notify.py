@@ -22,7 +22,6 @@ def register(commands: Commands) -> None:
 
 
 def _list_rules(arguments: Namespace, shell: Shell) -> Exit:
-    """Print all notification rules."""
     return shell.show(arguments, shell.client.read_all(api.notification_rules()), schedule_text.rules)
 
 

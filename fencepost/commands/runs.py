@@ -34,7 +34,6 @@ def register(commands: Commands) -> None:
 
 
 def _list_runs(arguments: Namespace, shell: Shell) -> Exit:
-    """Fetch and print one page of the runs that match the filters."""
     call = api.runs(
         schedule=None if arguments.schedule is None else schedule_or_job_name(arguments.schedule),
         exclude=[schedule_or_job_name(name) for name in arguments.without or ()],

@@ -25,5 +25,4 @@ def register(commands: Commands) -> None:
 
 
 def _list_schedules(arguments: Namespace, shell: Shell) -> Exit:
-    """Fetch and print all schedules."""
     return shell.show_all(arguments, api.schedules(), schedule_text.schedules)

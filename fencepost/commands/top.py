@@ -101,7 +101,6 @@ def _tables(snapshot: Snapshot, from_ms: int) -> Iterator[Table]:
 
 
 def _active_row(run: AnyRun) -> tuple[object, ...]:
-    """Return the table cells of an active run: schedule, start time, worker and run ID."""
     attempt = last_attempt(run)
     since = attempt and attempt.started_at and RelativeTime(attempt.started_at)
     return schedule_of(run), since, attempt and attempt.worker, run.run_id

@@ -29,7 +29,6 @@ def register(commands: Commands) -> None:
 
 
 def _trigger(arguments: Namespace, shell: Shell) -> Exit:
-    """Request a manual run and print the response; with --wait, follow the run until it finishes."""
     name = schedule_name(arguments.schedule)
     body = ManualBody(name.namespace, name.name, arguments.overlap, _parse_params(arguments.param or []))
     sleep = sleep_for_wait(arguments, shell)

@@ -39,7 +39,6 @@ def validate_files(arguments: Namespace) -> Exit:
 
 
 def print_schema(_: Namespace) -> Exit:
-    """Print the JSON Schema of schedule files."""
     write_stdout(as_json(schedule_file_schema()))
     return Exit.DONE
 

@@ -58,7 +58,6 @@ class _TemporarySecret(SecretFiles):
     """A temporary signing secret, because the real ones exist only on workers."""
 
     def __init__(self) -> None:
-        """Generate a random signing secret, held only in memory."""
         super().__init__(Path())
         self.text = f"whsec_{b64encode(token_bytes(32)).decode()}"
 

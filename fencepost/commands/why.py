@@ -25,7 +25,6 @@ def register(commands: Commands) -> None:
 
 
 def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
-    """Print why each occurrence of a schedule in the time range did or did not run."""
     now_ms = shell.now_ms()
     call = api.why(
         full_name(arguments.schedule),

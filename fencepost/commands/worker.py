@@ -41,7 +41,6 @@ def register(commands: Commands) -> None:
 
 
 def _add_actions(worker: Parser) -> None:
-    """Add `worker add`."""
     actions = worker.add_subparsers(dest="action", metavar="ACTION")
     description = "Invite a worker host. Redeem the invitation there with `fencepost join`."
     new = add_change(actions, "add", description, add_credential)
@@ -63,7 +62,6 @@ def _add_actions(worker: Parser) -> None:
 
 
 def add_tasks_option(command: Parser) -> None:
-    """Add the repeatable `--tasks MODULE` option."""
     description = "import this module to register its @task functions; repeatable"
     command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
 

@@ -54,7 +54,6 @@ class Dispatcher:
         self._pager = ResultPager()
 
     def has_tool(self, name: str) -> bool:
-        """Return whether this server offers the tool."""
         return name in self._tools
 
     def call(self, name: str, arguments: Mapping[str, Any]) -> ToolResult:
@@ -106,7 +105,6 @@ def _argument_error(schema: Mapping[str, Any], arguments: Mapping[str, Any]) -> 
 
 
 def _not_done_result(detail: str) -> ToolResult:
-    """Return a tool result reporting that the call was definitely not performed."""
     return {"certainty": "not_done", "problem": {"detail": detail}}
 
 

@@ -71,7 +71,6 @@ def run(parser: Parser, config: Path, recovery: Path | None, *, allow_changes: b
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # a thread waits for input, and Python would wait for that thread
 
     def client(path: Path | None) -> Client:
-        """Return a retrying HTTP client for the configuration file `path`, or for the default one."""
         settings = load_client(path or config)
         return http_client(settings, RetryPolicy(mono_s=time.monotonic, sleep=time.sleep), settings.tls)
 
@@ -118,7 +117,6 @@ def create_server(dispatcher: Dispatcher) -> Server[Any]:
 
 
 async def _list_resources(_: ServerRequestContext[Any], __: PaginatedRequestParams | None) -> ListResourcesResult:
-    """List the only MCP resource, the recovery runbook."""
     description = "Runbook for Unknown runs, stuck cancellations and lost worker hosts."
     page = Resource(uri=RECOVERY, name="recovery.md", description=description, mime_type="text/markdown")
     return ListResourcesResult(resources=[page])

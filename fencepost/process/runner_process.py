@@ -283,7 +283,6 @@ async def _run_components(
 
 
 def _addresses(config: NodeConfig) -> dict[str, str]:
-    """Return the configured `host:port` of each listener, by name."""
     return {name: str(address) for name, address in config.listen.addresses.items()}
 
 

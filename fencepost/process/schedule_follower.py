@@ -163,7 +163,6 @@ class ScheduleFollower:
         return []
 
     def _send_change(self, call: Change[T]) -> Result[T]:
-        """Send a change under a new idempotency key."""
         return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
     def report_runs(self) -> None:

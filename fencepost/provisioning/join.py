@@ -155,7 +155,6 @@ def _derive_token(folder: Path, invitation: Invitation) -> str:
 
 
 def _sha256_hex(value: str) -> str:
-    """Return the SHA-256 of the text, in hex."""
     return hashlib.sha256(value.encode()).hexdigest()
 
 

@@ -39,7 +39,6 @@ class TargetDigests:
     """Maps old target digests to new ones. Every digest changes, because the hashed JSON has gained fields."""
 
     def __init__(self) -> None:
-        """Start the map from old to new digests with only `NO_DIGEST`, which maps to itself."""
         self._digests = {NO_DIGEST: NO_DIGEST}
 
     def add(self, target: CommandTarget) -> None:

@@ -114,7 +114,6 @@ class LineCommands:
             arguments.json = True  # pass the owner's response through unchanged
 
         def write(text: str, content: object) -> None:
-            """Capture a command's text and structured result instead of printing them."""
             printed.append(text)
             reply.answer = content
 

@@ -117,7 +117,6 @@ class AsyncClient(BaseClient[SessionPool]):
         await self._pool.close()
 
     async def __aenter__(self) -> Self:
-        """Return the client without connecting."""
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -115,7 +115,6 @@ class Client(BaseClient[ConnectionPool]):
         self._pool.close()
 
     def __enter__(self) -> Self:
-        """Return the client without connecting."""
         return self
 
     def __exit__(self, *_: object) -> None:

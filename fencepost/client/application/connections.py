@@ -80,7 +80,6 @@ class ConnectionPool:
         return None
 
     def close(self) -> None:
-        """Close the idle connections."""
         _close_all(self._idle)
 
 

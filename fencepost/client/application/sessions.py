@@ -58,6 +58,5 @@ class SessionPool:
                 del self._sessions[owner]
 
     async def close(self) -> None:
-        """Close the running event loop's connections."""
         if found := self._sessions.get((os.getpid(), asyncio.get_running_loop())):
             await found[1].aclose()

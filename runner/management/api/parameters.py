@@ -140,7 +140,6 @@ def bool_param(request: Request, name: str) -> bool:
 
 
 def bad_request(detail: str) -> Problem:
-    """Return a 400 with this message."""
     return Problem(400, "Bad Request", detail, "not_done")
 
 

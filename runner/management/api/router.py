@@ -64,6 +64,5 @@ class Router:
         return lambda parse: self._add(Endpoint("POST", path, parse, responses, body, precondition, known_refusal))
 
     def _add(self, endpoint: Endpoint) -> Parse:
-        """Register an endpoint and return its parser unchanged."""
         self.endpoints.append(endpoint)
         return endpoint.parse

@@ -51,7 +51,6 @@ def get_workers(request: Request) -> ParsedRequest:
     reject_unknown_params(request, set())
 
     async def answer(voter: Voter) -> Reply:
-        """Reply with the owner's list of workers, as the caller may see it."""
         valid_workers = voter.bearers.names_with_role("worker")
         return json_reply(
             await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, valid_workers))
@@ -62,7 +61,6 @@ def get_workers(request: Request) -> ParsedRequest:
 
 @router.post(REPLACE_VOTER)
 def post_replace_voter(request: Request) -> ParsedRequest:
-    """Parse a request to accept a voter's replacement disk. The set of voters does not change."""
     body = body_without_query(request, ReplaceBody)
     return OwnerRequest(
         lambda voter: replace_disk(voter.node, voter.owner, body, request.principal.name), is_change=True

@@ -67,7 +67,6 @@ def get_credentials(request: Request) -> ParsedRequest:
     reject_unknown_params(request, set())
 
     async def answer(voter: Voter) -> Reply:
-        """Reply with the replicated credentials and those in this voter's configuration."""
         return json_reply(await voter.node.read(partial(credential_forms, configured=voter.bearers.local_principals)))
 
     return OwnerRequest(answer)
@@ -99,7 +98,6 @@ def post_add_credential(request: Request) -> ParsedRequest:
 
 @router.post(ROTATE_CREDENTIAL)
 def post_rotate_credential(request: Request) -> ParsedRequest:
-    """Parse a request to open a new invitation for an existing credential."""
     body, principal = body_without_query(request, RotateCredentialBody), request.principal
     return Change(
         lambda operation, _: RotateCredential(operation, body.name, body.invitation, GRANTABLE_ROLES[principal.role]),

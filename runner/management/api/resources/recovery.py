@@ -57,7 +57,6 @@ def get_unknown(request: Request) -> ParsedRequest:
 
 @router.post(ATTEST, precondition=require_visible_runs)
 def post_attest(request: Request) -> ParsedRequest:
-    """Parse an attestation that one attempt has stopped."""
     body = body_without_query(request, AttestBody)
     check_statement(body)
     return Change(lambda operation, _: attest_op(body, operation), ATTESTING)
@@ -65,7 +64,6 @@ def post_attest(request: Request) -> ParsedRequest:
 
 @router.post(ATTEST_INCARNATION)
 def post_attest_incarnation(request: Request) -> ParsedRequest:
-    """Parse an attestation that the listed attempts of one worker incarnation have stopped."""
     body = body_without_query(request, AttestIncarnationBody)
     check_statement(body)
     return Change(lambda operation, _: attest_incarnation_op(body, operation), ATTESTING)
@@ -121,7 +119,6 @@ def parse_cursor(text: str | None) -> Cursor:
 
 
 def attest_op(body: AttestBody, operation: Operation) -> AttestOp:
-    """Convert a request body to the operation which attests that one attempt has stopped."""
     return AttestOp(
         operation=operation,
         run_id=body.run_id,
