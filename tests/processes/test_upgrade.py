@@ -1,27 +1,43 @@
-"""Upgrade a real cluster of the previous release under load, and roll it back, as docs/how-to/upgrade.md describes."""
+"""Upgrade a real cluster of each release under load, and roll it back, as docs/how-to/upgrade.md describes."""
 
 import json
 import re
+import shutil
 import sqlite3
-from contextlib import ExitStack, closing, contextmanager
+import subprocess
+import sys
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 
 import pytest
 
-from tests.support.processes import HANG_S, ROOT, Cluster, events, running_cluster, wait_for
-from tests.support.releases import release_build
+from fencepost import Client
+from fencepost.runner.checkpoint.ops import VERSION
+from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, events, running_cluster, wait_for
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches, timestamps_between
 from tests.upgrades.replay import rows_of
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
+each_release = pytest.mark.parametrize("release", CLUSTER_VERSIONS)
+
+CLIENT, TASKS = (ROOT / "tests" / "upgrades" / name for name in ("shop_client.py", "shop_tasks.py"))
 PAGE = (ROOT / "docs" / "how-to" / "upgrade.md").read_text()
 CORRUPTION = ("checkpoint.db is corrupt", "bytes of checkpoint.db have changed on this disk")  # now, and in 3f39708
 ATTESTATION = ("--attester", "operator", "--statement", "Nothing is running", "--evidence", "checked on the host")
 
 TICK = command_schedule("tick", RECORD_LAUNCH, more='overlap = "allow"\ncatch_up = { policy = "all", limit = 100 }')
-WEBHOOKS = """
+TASK_AND_WEBHOOK = """
+[[schedule]]
+namespace = "test"
+name = "task"
+every = "1s"
+overlap = "allow"
+catch_up = {{ policy = "all", limit = 100 }}
+call.task = "shop.tick"
+
 [[endpoint]]
 namespace = "test"
 name = "receiver"
@@ -72,14 +88,16 @@ class Receiver(BaseHTTPRequestHandler):
 
 
 class MixedCluster(Cluster):
-    """Three voters and a worker, initialized by the previous release. Each process runs the old or the new build."""
+    """Three voters and two workers, initialized by a release. Each process runs the old or the new build."""
 
-    def __init__(self, folder, requests):
-        self.old, self.requests, self.restarts = release_build(), requests, 0
-        self.corrupted = set()
-        super().__init__(folder, init_with=self.old)
-        config = self.dir / "worker.toml"
-        config.write_text('networks = ["127.0.0.0/8"]\n' + config.read_text())
+    def __init__(self, folder, release, requests):
+        self.old, self.old_version = release_build(release), CLUSTER_VERSIONS[release]
+        self.has_jobs = self.old_version >= 2
+        self.requests, self.restarts, self.corrupted = requests, 0, set()
+        super().__init__(folder, workers=2, init_with=self.old)
+        shutil.copy(TASKS, folder / "shop.py")
+        for config in self.dir.glob("worker*.toml"):
+            config.write_text('networks = ["127.0.0.0/8"]\n' + config.read_text())
 
     def run(self, *words):
         done = self.cli(*words, retry_for_s=HANG_S)
@@ -91,10 +109,10 @@ class MixedCluster(Cluster):
         del self.processes[name]
 
     def launch(self, name, build):
-        self.start(name, program=build, options=["--hand-over"] if name == "worker" else [])
+        self.start(name, program=build, options=[] if name in self.voters else ["--hand-over", "--tasks", "shop"])
 
     def restart(self, name, build, *, from_snapshot=False):
-        """Replace one process while a command runs. The command fails afterwards, and its notification must arrive."""
+        """Replace one process while a command and an isolated task run. The command then fails, and notifies."""
         self.restarts += 1
         job = f"spans-restart-{self.restarts}"
         running = self.folder / f"{job}.running"
@@ -103,6 +121,10 @@ class MixedCluster(Cluster):
         self.apply(FAILING.format(name=job, target=f'command.argv = ["sh", "-c", "{script}"]'))
         self.run("trigger", f"test/{job}")
         wait_for("the command to start", lambda: launches(self.folder, job))
+        if self.has_jobs:
+            with Client.from_config(self.dir / "operator.toml") as client:
+                client.submit("shop.render", namespace="test", id=job, args={"name": job})
+            wait_for("the task to start", lambda: self.lines(job))
 
         self.terminate(name)
         if from_snapshot:  # a voter discards a checkpoint that was modified, and receives the leader's
@@ -121,8 +143,32 @@ class MixedCluster(Cluster):
         text = f"test/{job} failed (exit code 7)"
         wait_for("the notification", lambda: any(text in body for _, _, body in self.requests))
         assert list(launches(self.folder, job).values()) == [1]
+        if self.has_jobs:
+            wait_for("the task's result", lambda: (self.json("job", "show", f"test/{job}") or {}).get("ended_at"))
+            assert (self.json("job", "show", f"test/{job}")["state"], self.lines(job)) == ("Succeeded", ["started"])
         ticks = len(launches(self.folder, "tick"))
         wait_for("the next scheduled command", lambda: len(launches(self.folder, "tick")) > ticks)
+
+    def lines(self, name):
+        """Return what the tasks have written to a log."""
+        return self.log(name).read_text().split() if self.log(name).exists() else []
+
+    def run_beside(self, build):
+        """Run a second worker until both have completed tasks."""
+
+        def workers():
+            runs = self.runs("--schedule", "test/task", "--state", "Succeeded")
+            return {run["attempts"][-1]["worker"] for run in runs if run["run_id"] not in earlier}
+
+        earlier = {run["run_id"] for run in self.runs("--schedule", "test/task")}
+        self.launch("worker2", build)
+        wait_for("tasks on both workers", lambda: workers() == {"worker1", "worker2"})
+        self.terminate("worker2")
+
+    def wait_for_versions(self, upgraded):
+        """Wait until this many voters are upgraded. The cluster version rises only with the last."""
+        voters = [self.old_version] * (3 - upgraded) + [VERSION] * upgraded
+        wait_for(f"versions {voters}", lambda: self.versions() == (min(voters), voters))
 
     def versions(self):
         """Wait for an owner and all voters; return the cluster version and each voter's."""
@@ -152,26 +198,43 @@ class MixedCluster(Cluster):
 
 
 @contextmanager
-def under_load(folder):
-    """Run the previous release with a command and a webhook each second; afterwards, account for every occurrence."""
+def submitting_jobs(cluster):
+    """Submit jobs with the old release's Python client; afterwards, check that each ran exactly once."""
+    command = [sys.executable, "-P", CLIENT, "submit_orders", cluster.dir / "operator.toml"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, env={**ENVIRON, "PYTHONPATH": str(cluster.old)}, **pipes) as client:
+        try:
+            yield
+            submitted, _ = client.communicate(timeout=HANG_S)
+        finally:
+            client.kill()
+    assert client.returncode == 0
+    assert sorted(map(int, cluster.lines("charges"))) == list(range(int(submitted)))
+
+
+@contextmanager
+def under_load(folder, release):
+    """Run a release with a command, a task, a webhook and any jobs each second; afterwards, account for them all."""
     with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server, ExitStack() as cleanup:
         server.requests = []
         Thread(target=server.serve_forever).start()
         cleanup.callback(server.shutdown)
-        cluster = MixedCluster(folder, server.requests)
+        cluster = MixedCluster(folder, release, server.requests)
         cleanup.callback(cluster.stop)
         cleanup.callback(lambda: [path.unlink() for path in folder.glob("*.running")])
         for name in (*cluster.voters, "worker"):
             cluster.launch(name, cluster.old)
-        assert cluster.versions() == (1, [1, 1, 1])
-        cluster.apply(TICK + WEBHOOKS.format(port=server.server_port))
-        yield cluster
-        ticks, hooks = cluster.finish("test/tick"), cluster.finish("test/hook")
+        cluster.wait_for_versions(upgraded=0)
+        cluster.apply(TICK + TASK_AND_WEBHOOK.format(port=server.server_port))
+        with submitting_jobs(cluster) if cluster.has_jobs else nullcontext():
+            yield cluster
+        ticks, tasks, hooks = (cluster.finish(f"test/{name}") for name in ("tick", "task", "hook"))
         assert [name for name, process in cluster.processes.items() if process.poll() is not None] == []
 
     logged = [line for name in cluster.voters for line in cluster.log(name).read_text().splitlines()]
     assert [line for line in logged if "differs from" in line] == [], "the voters' digests diverged"
     assert sorted(at for at, _, _ in launches(folder, "tick").elements()) == ticks
+    assert sorted(cluster.lines("ticks")) == tasks
     keys = [key for method, key, body in server.requests if (method, body) == ("POST", "{}")]
     assert len(keys) == len(set(keys)) == len(hooks)
     assert sum("failed" in body for _, _, body in server.requests) == cluster.restarts
@@ -188,9 +251,9 @@ def under_load(folder):
 
 
 def upgrade_voters(cluster):
-    for name, versions in zip(cluster.voters, [(1, [1, 1, 2]), (1, [1, 2, 2]), (2, [2, 2, 2])], strict=True):
+    for upgraded, name in enumerate(cluster.voters, 1):
         cluster.restart(name, ROOT)
-        wait_for(f"versions {versions}", lambda versions=versions: cluster.versions() == versions)
+        cluster.wait_for_versions(upgraded)
 
 
 def use_existing_features(cluster, name):
@@ -208,21 +271,35 @@ def use_existing_features(cluster, name):
     cluster.run("delete", schedule)
 
 
-def test_rolling_upgrade_with_the_worker_first(tmp_path):
-    with under_load(tmp_path) as cluster:
+@pytest.mark.gate
+@each_release
+def test_rolling_upgrade_with_the_worker_first(tmp_path, release):
+    with under_load(tmp_path, release) as cluster:
         cluster.restart("worker", ROOT)
+        cluster.restart("node1", ROOT)
+        cluster.restart("node1", cluster.old)
         upgrade_voters(cluster)
+        cluster.run_beside(cluster.old)
 
         cluster.terminate("node1")
         refused = cluster.call("runner", "--config", str(cluster.dir / "node1.toml"), program=cluster.old)
         (documented,) = re.findall(r"^checkpoint\.db: .*", PAGE, re.MULTILINE)
-        assert (refused.returncode, documented in refused.stderr) == (1, True), refused.stderr
+        expected = documented if release == PREVIOUS else f"version {VERSION}"
+        assert (refused.returncode, expected in refused.stderr) == (1, True), refused.stderr
         cluster.launch("node1", ROOT)
-        assert cluster.versions() == (2, [2, 2, 2])
+        cluster.wait_for_versions(upgraded=3)
 
 
 def test_rolling_upgrade_with_the_voters_first(tmp_path):
-    with under_load(tmp_path) as cluster:
+    with under_load(tmp_path, PREVIOUS) as cluster:
+        cluster.run_beside(ROOT)
+        upgrade_voters(cluster)
+        cluster.restart("worker", ROOT)
+        cluster.restart("worker", cluster.old)
+
+
+def test_a_run_waits_for_a_worker_that_supports_its_target(tmp_path):
+    with under_load(tmp_path, "3f39708") as cluster:
         upgrade_voters(cluster)
 
         cluster.apply(NEW_FEATURE)
@@ -236,36 +313,56 @@ def test_rolling_upgrade_with_the_voters_first(tmp_path):
         assert [method for method, _, _ in cluster.requests].count("PUT") == 1
 
 
-def test_rollback_before_the_last_voter(tmp_path):
-    with under_load(tmp_path) as cluster:
+@each_release
+def test_rollback_before_the_last_voter(tmp_path, release):
+    with under_load(tmp_path, release) as cluster:
         cluster.restart("node1", ROOT, from_snapshot=True)  # sent by an old leader
         use_existing_features(cluster, "old-owner")
         cluster.restart("node2", ROOT)
         cluster.restart("worker", ROOT)
         cluster.restart("node3", cluster.old, from_snapshot=True)  # sent by a new leader
-        assert cluster.versions() == (1, [1, 2, 2])
+        cluster.wait_for_versions(upgraded=2)
         assert "Upgrade in progress" in cluster.cli("status").stdout
         use_existing_features(cluster, "new-owner")
 
-        (tmp_path / "put.toml").write_text(NEW_FEATURE)
-        refused = cluster.cli("apply", "-f", str(tmp_path / "put.toml"), retry_for_s=2)
-        assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
+        if cluster.old_version == 1:
+            (tmp_path / "put.toml").write_text(NEW_FEATURE)
+            refused = cluster.cli("apply", "-f", str(tmp_path / "put.toml"), retry_for_s=2)
+            assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
         cluster.run("backup", "--into", str(tmp_path / "backups"))
 
         for name in ("node2", "node1", "worker"):
             cluster.restart(name, cluster.old)
-        assert cluster.versions() == (1, [1, 1, 1])
+        cluster.wait_for_versions(upgraded=0)
 
     (backup,) = (tmp_path / "backups").iterdir()
     restored = cluster.call("restore", str(backup), str(cluster.dir), *ATTESTATION, program=cluster.old)
     assert restored.returncode == 0, restored.stderr
 
 
-def test_the_old_cli_works_against_a_new_cluster(tmp_path):
+@pytest.mark.parametrize(
+    ("client", "server"), [pytest.param("old", "new", marks=pytest.mark.gate), ("new", "new"), ("new", "old")]
+)
+def test_a_program_for_the_released_python_client_keeps_working(tmp_path, client, server):
+    builds = {"old": release_build("bd6db154"), "new": ROOT}
+    cluster = Cluster(tmp_path, voters=1, init_with=builds[server])
+    shutil.copy(TASKS, tmp_path / "shop.py")
+    try:
+        cluster.start("node1", program=builds[server])
+        cluster.start("worker", program=builds[server], options=["--tasks", "shop"])
+        done = run_python(builds[client], CLIENT, "use_everything", cluster.dir / "operator.toml")
+    finally:
+        cluster.stop()
+    assert done.returncode == 0, done.stderr
+    assert (tmp_path / "charges.log").read_text().split() == ["1", "-1", "-1", "4", "5"]
+
+
+@each_release
+def test_the_old_cli_works_against_a_new_cluster(tmp_path, release):
     with running_cluster(tmp_path, voters=1) as cluster:
 
         def old_cli(*words, config="operator.toml"):
-            done = cluster.call(*words, config=config, program=release_build())
+            done = cluster.call(*words, config=config, program=release_build(release))
             assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
             return done.stdout
 
@@ -274,7 +371,7 @@ def test_the_old_cli_works_against_a_new_cluster(tmp_path):
             + MANUAL.format(name="lost", target='command.argv = ["sh", "-c", "sleep 1; kill -KILL $PPID"]')
         )
         old_cli("apply", "-f", "jobs.toml")
-        assert json.loads(old_cli("status", "--json"))["cluster_version"] == 2
+        assert json.loads(old_cli("status", "--json"))["cluster_version"] == VERSION
         old_cli("trigger", "test/lost")
         old_cli("trigger", "test/hello", "--wait")
         (run,) = json.loads(old_cli("runs", "--schedule", "test/hello", "--json"))
@@ -288,7 +385,7 @@ def test_the_old_cli_works_against_a_new_cluster(tmp_path):
             (["logs", run["run_id"]], "hello world"),
             (["events"], "trigger"),
             (["next", "test/hello"], "02-29"),
-            (["why", "test/hello"], "nothing is planned"),
+            (["why", "test/hello"], "nothing is planned" if release == "3f39708" else "no occurrences"),
             (["unknown"], "test/lost"),
             (["show", unknown["run_id"]], "fencepost attest"),
             (["backup", "--into", "backups"], ".backup"),

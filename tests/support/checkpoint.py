@@ -233,7 +233,3 @@ def rendered_events(db, **query):
     """Return audit events with the `why` and `evidence` that the API shows."""
     described = ((event, describe_event(event)) for event in queries.events(db, **query))
     return [replace(event, why=why, evidence=evidence) for event, (_, why, evidence) in described]
-
-
-# For tests/upgrades/record.py, which must also run with the fixtures of earlier releases.
-owned_book = owned_checkpoint

@@ -143,8 +143,6 @@ class Cluster:
             code = main(args)
         return subprocess.CompletedProcess(args, code, out.getvalue(), err.getvalue())
 
-    told = cli  # for tests/upgrades/record.py, which must also run with the fixtures of earlier releases
-
     def call(self, *args: str, config: str = "operator.toml", program: Path = ROOT) -> subprocess.CompletedProcess[str]:
         """Run a CLI command in a subprocess, using the build at `program`."""
         env = {**ENVIRON, "PYTHONPATH": str(program), "FENCEPOST_CONFIG": str(self.dir / config)}

@@ -8,8 +8,9 @@ from pathlib import Path
 
 from tests.support.processes import ENVIRON, HANG_S, ROOT
 
-PREVIOUS = "3f39708"
-"""The release from which a rolling upgrade is supported."""
+CLUSTER_VERSIONS = {"3f39708": 1, "bd6db154": 2}
+"""The releases from which a rolling upgrade is supported, oldest first, and the highest cluster version of each."""
+PREVIOUS = [*CLUSTER_VERSIONS][-1]
 CACHE = ROOT / ".venv" / "releases"
 
 

@@ -57,7 +57,3 @@ def timestamps_between(first: str, last: str, every_s: int = 1) -> list[str]:
         found.append(at.strftime("%Y-%m-%dT%H:%M:%SZ"))
         at += timedelta(seconds=every_s)
     return found
-
-
-# For tests/upgrades/record.py, which must also run with the fixtures of earlier releases.
-let_go, UNTIL_LET_GO = release_jobs, WAIT_FOR_RELEASE

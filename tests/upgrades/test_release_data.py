@@ -7,9 +7,11 @@ import tarfile
 
 import pytest
 
+from fencepost import Client, Refused
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.releases import CLUSTER_VERSIONS
 from tests.upgrades.freeze import RELEASES
 
 pytestmark = [
@@ -51,6 +53,36 @@ def assert_history_kept_and_work_resumes(cluster, saved):
     assert done.returncode == 0, done.stderr
 
 
+def assert_version_2_features_kept(cluster, release, saved):
+    """Check jobs, parameters, pods, the timed pause and the scoped credential."""
+    listed = json.loads((RELEASES / release / "listings.json").read_text())
+
+    def assert_same(listing, key, name, fields):
+        then, now = (next(row for row in rows if row[key] == name) for rows in (listed[listing], cluster.json(listing)))
+        fields = fields or then
+        assert {field: now[field] for field in fields} == {field: then[field] for field in fields}
+
+    for job_id in ("Charged", "Scheduled", "Cancelled"):
+        assert_same("jobs", "id", job_id, None)
+    assert_same("schedules", "name", "paused", ("enabled", "disabled_until"))
+    assert_same("schedules", "name", "export", ("manual", "params"))
+    assert_same("credentials", "name", "app", ("namespaces", "targets", "rate_limit"))
+    assert cluster.json("show", "demo/pod")["schedules"][0]["pod"]["image"] == "registry.example.org/report:4"
+
+    export = saved["export"]["run_id"]
+    assert cluster.cli("rerun", export, "--force").returncode == 0
+    wait_for("the rerun", lambda: [each["exit_code"] for each in cluster.json("show", export)["attempts"]] == [4, 4])
+    assert cluster.json("show", export)["attempts"][-1]["tail"].strip() == "42 as csv"
+
+    urls = [f"http://127.0.0.1:{cluster.base + 200 + n}" for n in (1, 2, 3)]
+    with Client(urls, (RELEASES / release / "app.token").read_text()) as client:
+        assert not client.submit("shop.charge", namespace="demo", id="Charged", args={"order": 1}).created
+        assert client.job("Scheduled", namespace="demo").cancel().state == "Cancelled"
+        with pytest.raises(Refused) as refused:
+            client.submit("other.task", namespace="demo", id="Other")
+        assert refused.value.status == 403
+
+
 def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
     cluster, saved = saved_cluster(tmp_path, release)
     with running_cluster(tmp_path, made=cluster):
@@ -60,6 +92,13 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
         assert [(each["exit_code"], each["tail"].strip()) for each in cluster.json("show", run_id)["attempts"]] == [
             (7, "started")
         ]
+        if CLUSTER_VERSIONS[release] >= 2:
+            assert_version_2_features_kept(cluster, release, saved)
+            assert cluster.json("show", saved["pod"]["run_id"])["state"] == "Pending"
+            isolated = cluster.json("job", "show", "demo/Isolated")["run_id"]
+            wait_for("the isolated task's result", lambda: cluster.json("show", isolated)["state"] == "Succeeded")
+            (attempt,) = cluster.json("show", isolated)["attempts"]
+            assert attempt["evidence"].endswith("returned 'rendered'")
 
 
 def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
@@ -72,3 +111,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
         assert cluster.json("status")["generation"] == 2
         pending = cluster.json("show", saved["pending"]["run_id"])
         assert (pending["state"], pending["reason"]) == ("Unknown", "restored")
+        if CLUSTER_VERSIONS[release] >= 2:
+            assert_version_2_features_kept(cluster, release, saved)

@@ -1,4 +1,4 @@
-"""Until the cluster version rises, the previous release and this build can take turns on the same checkpoint."""
+"""Until the cluster version rises, an earlier release and this build can take turns on the same checkpoint."""
 
 import json
 
@@ -6,16 +6,16 @@ import pytest
 
 from fencepost.cluster.entry import REGULAR
 from tests.support.processes import ROOT
-from tests.support.releases import PREVIOUS, release_build, run_python
+from tests.support.releases import CLUSTER_VERSIONS, release_build, run_python
 from tests.upgrades.freeze import HERE, RELEASES
 from tests.upgrades.replay import load_logs
 
 pytestmark = pytest.mark.host
 
 
-def covering_logs():
+def covering_logs(release):
     """Return a few logs that together use every operation type and fill every column that any log fills."""
-    logs = [log for log in load_logs(RELEASES / PREVIOUS).values() if all(kind == "command" for kind, _ in log.steps)]
+    logs = [log for log in load_logs(RELEASES / release).values() if all(kind == "command" for kind, _ in log.steps)]
     features = [
         log.operations() | {(table, column) for table, rows in log.rows.items() for row in rows for column in row}
         for log in logs
@@ -52,18 +52,18 @@ def take_turns(folder, logs, builds, *, by_snapshot=False):
     return digests
 
 
-@pytest.fixture(scope="module")
-def reference(tmp_path_factory):
-    """The logs, and the digests that the previous release computes on its own."""
-    logs = covering_logs()
-    digests = take_turns(tmp_path_factory.mktemp("reference"), logs, [release_build()] * 3)
+@pytest.fixture(scope="module", params=CLUSTER_VERSIONS)
+def reference(request, tmp_path_factory):
+    """A release's build and logs, and the digests that it computes on its own."""
+    old, logs = release_build(request.param), covering_logs(request.param)
+    digests = take_turns(tmp_path_factory.mktemp("reference"), logs, [old] * 3)
     assert len({contents for _, contents in digests[-1]}) == len(logs) > 5
-    return logs, digests
+    return old, logs, digests
 
 
 @pytest.mark.parametrize("by_snapshot", [False, True], ids=["same files", "snapshots"])
 @pytest.mark.parametrize("order", ["old new old", "new old new"])
-def test_both_builds_reach_the_digests_of_the_previous_release(tmp_path, reference, order, by_snapshot):
-    logs, expected = reference
-    builds = [{"old": release_build(), "new": ROOT}[name] for name in order.split()]
+def test_both_builds_reach_the_digests_of_the_release(tmp_path, reference, order, by_snapshot):
+    old, logs, expected = reference
+    builds = [{"old": old, "new": ROOT}[name] for name in order.split()]
     assert take_turns(tmp_path, logs, builds, by_snapshot=by_snapshot) == expected

@@ -1,0 +1,100 @@
+"""Programs written against the Python client of release bd6db154: `python shop_client.py PROGRAM CONFIG`.
+
+They run under that release and every later one, so they must never be adapted to a newer client.
+"""
+
+import asyncio
+import itertools
+import select
+import sys
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import fencepost
+
+SHOP = {"namespace": "shop"}
+WAIT_S = 60
+
+
+def use_jobs(client):
+    job = client.submit("shop.charge", id="Order-1", args={"order": 1}, run_timeout=WAIT_S, **SHOP)
+    done = job.wait(WAIT_S)
+    assert (job.created, done.state, done.task) == (True, "Succeeded", "shop.charge")
+    assert [each.state for each in client.get_run(done.run_id).attempts] == ["Succeeded"]
+    assert not client.submit("shop.charge", id="Order-1", args={"order": 1}, run_timeout=WAIT_S, **SHOP).created
+    with pytest.raises(fencepost.Conflict) as conflict:
+        client.submit("shop.charge", id="Order-1", args={"order": 2}, **SHOP)
+    assert (conflict.value.code, conflict.value.status) == ("job_conflict", 409)
+    with pytest.raises(fencepost.Conflict):
+        job.cancel()
+    with pytest.raises(fencepost.NotFound):
+        client.job("absent", **SHOP).status()
+
+    retry = {"attempts": 2, "backoff_ms": 1}
+    declined = client.submit("shop.charge", id="Declined", args={"order": -1}, retry=retry, **SHOP).wait(WAIT_S)
+    assert (declined.state, len(client.get_run(declined.run_id).attempts)) == ("Failed", 2)
+
+    later = client.submit("shop.charge", id="Later", args={"order": 3}, delay=timedelta(days=1), **SHOP)
+    with pytest.raises(fencepost.WaitTimeout):
+        later.wait(0.1)
+    assert (later.status().state, later.cancel().state, later.wait().state) == ("Scheduled", "Cancelled", "Cancelled")
+
+    # No worker has this task, which newer servers report in the response.
+    unserved = client.submit("shop.absent", id="Unserved", **SHOP).status()
+    assert client.get_run(unserved.run_id).state == "Pending"
+    assert client.cancel(unserved.run_id).state == client.wait(unserved.run_id).state == "Cancelled"
+
+    client.apply({"endpoints": [{"name": "crm", "url": {"secret": "address"}, "sign_with": [], **SHOP}]})
+    hook = client.submit_webhook("crm", id="Hook", body={"order": 1}, method="PUT", delay=3_600, **SHOP)
+    assert (hook.status().endpoint, hook.cancel().state) == ("crm", "Cancelled")
+
+
+def use_schedules(client):
+    client.put_schedule("shop/charge", task="shop.charge", manual=True, params={"order": {"type": "integer"}})
+    key = fencepost.new_key()
+    first, repeated = (client.trigger("shop/charge", params={"order": 4}, key=key) for _ in range(2))
+    assert (repeated.run_id, client.wait(first.run_id, WAIT_S).state) == (first.run_id, "Succeeded")
+    assert [run.run_id for run in client.runs("shop/charge", state="Succeeded")] == [first.run_id]
+    assert {run.state for run in client.runs()} == {"Succeeded", "Failed", "Cancelled"}
+    with pytest.raises(fencepost.Refused):
+        client.trigger("shop/charge", params={"order": "x"})
+
+    client.put_schedule("shop/yearly", task="shop.absent", every=timedelta(days=365))
+    paused = client.pause("shop/yearly", until=datetime.now(UTC) + timedelta(days=1))
+    assert (paused.enabled, paused.open_runs, bool(paused.until)) == (False, 0, True)
+    assert client.resume("shop/yearly").enabled
+    assert client.delete("shop/yearly").open_runs == 0
+
+
+async def use_asyncio(config):
+    async with fencepost.AsyncClient.from_config(config) as client:
+        job = await client.submit("shop.charge", id="Order-5", args={"order": 5}, **SHOP)
+        assert (await job.wait(WAIT_S)).state == "Succeeded"
+        assert len([run async for run in client.runs("shop/charge")]) == 1
+
+
+def use_everything(config):
+    """Call every method, on a new cluster whose worker has the tasks of `shop_tasks.py`."""
+    with fencepost.Client.from_config(config) as client:
+        use_jobs(client)
+        use_schedules(client)
+    asyncio.run(use_asyncio(config))
+
+
+def submit_orders(config):
+    """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
+    with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
+        jobs = []
+        for order in itertools.count():
+            jobs.append(
+                client.submit("shop.charge", id=f"Order-{order}", args={"order": order}, delay=order % 2, **SHOP)
+            )
+            if select.select([sys.stdin], [], [], 0.3)[0]:
+                break
+        assert {job.wait(WAIT_S).state for job in jobs} == {"Succeeded"}
+    sys.stdout.write(str(len(jobs)))
+
+
+if __name__ == "__main__":
+    {"use_everything": use_everything, "submit_orders": submit_orders}[sys.argv[1]](sys.argv[2])
