@@ -9,6 +9,7 @@ from pathlib import Path
 
 from bench.peers import comparison, etcd
 from bench.scenarios import (
+    backlog,
     cold_start,
     commands,
     consoles,
@@ -44,6 +45,7 @@ DEFAULT_SCENARIOS = ("throughput", "failover", "restart", "calendar")
 OPTIONAL_SCENARIOS = (
     "path",
     "overload",
+    "backlog",
     "tls",
     "consoles",
     "commands",
@@ -98,6 +100,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
     parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods: seconds to measure")
     parser.add_argument("--pending", type=int, default=100_000, help="submissions: jobs to submit")
+    parser.add_argument("--due", type=int, default=10_000, help="backlog: jobs due at once")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
     parser.add_argument("--pods", type=int, default=1_000, help="pods: running pods")
     parser.add_argument("--budget", type=int, default=590, help="overall timeout in seconds; 0 for none")
@@ -136,6 +139,9 @@ def measure(options: Namespace, folder: Path) -> None:
     if "calendar" in scenarios:
         print_line("\n## Computing the next occurrence")
         next_run.run(options.questions)
+    if "backlog" in scenarios:
+        print_line(f"\n## A schedule beside a batch of jobs, on {backlog.SLOTS} slots\n")
+        backlog.run(folder, options.due)
     _measure_end_to_end(options, folder)
     _measure_components(options, folder)
 

@@ -25,12 +25,10 @@ def run(folder: Path, jobs: int) -> None:
     """Submit jobs due in a day to a new cluster; print rate, latency and memory per fifth, then CPU per voter."""
     with runners.running(folder / "submissions", rate_limit=100_000) as voters:
         rows, owner = [], leader_of(voters)
-        port = voters.ports[owner]
-        token = (voters.cluster / "credentials" / "operator.token").read_text("ascii").strip()
         for stage in range(STAGES):
             orders = range(jobs * stage // STAGES, jobs * (stage + 1) // STAGES)
             start_s = time.perf_counter()
-            elapsed_ms = asyncio.run(_submit_concurrently(port, token, iter(orders)))
+            elapsed_ms = submit_jobs(voters, map(_job_due_tomorrow, orders))
             rate = len(elapsed_ms) / (time.perf_counter() - start_s)
             figures = (orders.stop, rate, quantile(elapsed_ms, 0.5), quantile(elapsed_ms, 0.99), voters.peak_rss_mib())
             rows.append([f"{each:,.0f}" for each in figures])
@@ -40,14 +38,24 @@ def run(folder: Path, jobs: int) -> None:
         table(("voter", "role", "CPU ms per job"), roles)
 
 
-async def _submit_concurrently(port: int, token: str, orders: Iterator[int]) -> list[float]:
-    """Submit a one-off job per number in `orders`, shared by `CLIENTS` clients; return all latencies in ms."""
-    by_client = await asyncio.gather(*(_submit_in_sequence(port, token, orders) for _ in range(CLIENTS)))
+def _job_due_tomorrow(order: int) -> JobBody:
+    return JobBody("bench", f"Order-{order}", call=TaskTarget("billing.charge", {"order": order}), delay_ms=86_400_000)
+
+
+def submit_jobs(voters: runners.Runners, jobs: Iterator[JobBody]) -> list[float]:
+    """Submit the jobs to the owner, shared by `CLIENTS` clients; return all latencies in ms."""
+    port = voters.ports[leader_of(voters)]
+    token = (voters.cluster / "credentials" / "operator.token").read_text("ascii").strip()
+    return asyncio.run(_submit_concurrently(port, token, jobs))
+
+
+async def _submit_concurrently(port: int, token: str, jobs: Iterator[JobBody]) -> list[float]:
+    by_client = await asyncio.gather(*(_submit_in_sequence(port, token, jobs) for _ in range(CLIENTS)))
     return [ms for elapsed_ms in by_client for ms in elapsed_ms]
 
 
-async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> list[float]:
-    """Submit a job, due in a day, per number in `orders` over one connection; return the latencies in milliseconds.
+async def _submit_in_sequence(port: int, token: str, jobs: Iterator[JobBody]) -> list[float]:
+    """Submit jobs over one connection; return the latencies in milliseconds.
 
     Raises `Failed` if a job is not created.
     """
@@ -55,13 +63,12 @@ async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> l
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     with closing(writer):
-        for order in orders:
+        for job in jobs:
             sent_s, key = time.perf_counter(), runners.operation_key(time.time_ns())
-            target = TaskTarget("billing.charge", {"order": order})
-            call = SUBMIT_JOB.call(JobBody("bench", f"Order-{order}", call=target, delay_ms=86_400_000))
+            call = SUBMIT_JOB.call(job)
             writer.write(wire.request(call.target, call.body, {**headers, "Idempotency-Key": key}))
             reply = json.loads((await wire.read_response(reader)).body)
             if not reply.get("created"):
-                raise Failed(f"job {order} was not created: {reply}")
+                raise Failed(f"job {job.id} was not created: {reply}")
             elapsed_ms.append(MS * (time.perf_counter() - sent_s))
     return elapsed_ms

@@ -1,5 +1,6 @@
 """The tasks of the end-to-end scenarios."""
 
+import asyncio
 import time
 from pathlib import Path
 from typing import Final
@@ -14,6 +15,12 @@ CANARY_LOG: Final = "canary-starts.txt"
 @task("bench.noop")
 async def noop(_: Run) -> None:
     """Return at once."""
+
+
+@task("bench.brief")
+async def brief(_: Run) -> None:
+    """Hold a slot for 50 ms."""
+    await asyncio.sleep(0.05)
 
 
 @task("bench.canary")
