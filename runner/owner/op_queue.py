@@ -109,12 +109,7 @@ class OpQueue:
             raise NotApplied(NotAppliedReason.NOT_LEADER, "this voter does not own the checkpoint")
         if self._ordinary_closed is not None and any(type(op) in _ORDINARY for op in ops):
             raise NotApplied(self._ordinary_closed.why, self._ordinary_closed.detail)
-        try:
-            sizes = [len(_encoder.encode(op)) for op in ops]
-        except OverflowError as error:
-            raise NotApplied(NotAppliedReason.TOO_LARGE, "an integer in one operation is out of range") from error
-        if any(size > MAX_OP_BYTES for size in sizes):
-            raise NotApplied(NotAppliedReason.TOO_LARGE, f"one operation is over {MAX_OP_BYTES} bytes")
+        sizes = list(map(checked_size, ops))
         if len(self) + len(ops) > MAX_WAITING or self._bytes + sum(sizes) > MAX_WAITING_BYTES:
             raise NotApplied(NotAppliedReason.QUEUE_FULL, "the owner's queue is full")
         loop = asyncio.get_running_loop()
@@ -167,6 +162,17 @@ class OpQueue:
             answer_all(entries, error)
             self._bytes -= sum(entry.size for entry in entries)
             self._length -= len(entries)
+
+
+def checked_size(op: Op) -> int:
+    """Return an operation's encoded size in bytes; raise `NotApplied` if it does not fit in a command."""
+    try:
+        size = len(_encoder.encode(op))
+    except OverflowError as error:
+        raise NotApplied(NotAppliedReason.TOO_LARGE, "an integer in one operation is out of range") from error
+    if size > MAX_OP_BYTES:
+        raise NotApplied(NotAppliedReason.TOO_LARGE, f"one operation is over {MAX_OP_BYTES} bytes")
+    return size
 
 
 def answer_all(entries: Iterable[QueuedOp], outcome: Outcome) -> None:

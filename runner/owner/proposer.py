@@ -126,11 +126,20 @@ def _supported_ops(items: Sequence[BatchItem], version: int) -> list[BatchItem]:
     """
     if version == ops.VERSION:
         return list(items)
-    items = [BatchItem(downgrade(item.op, version), item.entry, item.needs) for item in items]
-    unsupported = [item for item in items if required_version(item.op) > version]
-    for item in unsupported:
-        _refuse(item, NotApplied(NotAppliedReason.NOT_YET, _UPGRADING))
-    return [item for item in items if item not in unsupported]
+    supported = []
+    for item in items:
+        op = downgrade(item.op, version)
+        if (error := version_error(op, version)) is None:
+            supported.append(BatchItem(op, item.entry, item.needs))
+        else:
+            _refuse(item, error)
+    return supported
+
+
+def version_error(op: Op, version: int) -> NotApplied | None:
+    """Return the error for an operation that needs a later cluster version, or None."""
+    is_supported = version == ops.VERSION or required_version(op) <= version
+    return None if is_supported else NotApplied(NotAppliedReason.NOT_YET, _UPGRADING)
 
 
 def _without_blocked_edits(items: Sequence[BatchItem], unrecorded: set[str]) -> list[BatchItem]:

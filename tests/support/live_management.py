@@ -4,10 +4,13 @@ from typing import Any
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.ops import VERSION, Acquire, Command, Op, encode
+from fencepost.runner.checkpoint.ops import Acquire, Command, Op, encode
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.owner.op_queue import checked_size
+from fencepost.runner.owner.proposer import version_error
 from tests.support.management import CLUSTER, FakeOwner, Voter, cluster, decoded
 
 TICK: dict[str, Any] = {"namespace": "demo", "name": "tick", "every_s": 60, "command": {"argv": ["true"]}}
@@ -17,7 +20,14 @@ NAME = {"namespace": "demo", "name": "tick"}
 class LiveOwner(FakeOwner):
     """An owner that applies each operation directly to the checkpoint."""
 
-    version = VERSION
+    @property
+    def version(self) -> int:
+        """The cluster version."""
+        return self.voter.node.cluster_version
+
+    @version.setter
+    def version(self, version: int) -> None:
+        self.voter.node.cluster_version = version
 
     def live(self, voter: Voter) -> None:
         """Attach to a voter, reset its head and pools to a new cluster's, and acquire ownership as node1."""
@@ -39,6 +49,9 @@ class LiveOwner(FakeOwner):
         return result.results[0]
 
     async def submit(self, op: Op) -> OpResult:
+        checked_size(op)
+        if (error := version_error(downgrade(op, self.version), self.version)) is not None:
+            raise error
         return self.commit(op)
 
 

@@ -24,7 +24,7 @@ from fencepost.cluster.ports import Leadership, PeerClock, PeerStatus, Status
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops import VERSION, Op
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.schema import STATEMENTS
 from fencepost.runner.management.api.ports import JoinConfig
@@ -96,6 +96,7 @@ class FakeNode:
         self.trouble: str | None = None
         self.no_tables: str | None = None
         self.disks_low = False
+        self.cluster_version = VERSION
         self.barrier_raises: BaseException | None = None
         self.barrier_hangs = False
         self.barriers = 0
@@ -162,7 +163,20 @@ class FakeNode:
             PeerStatus("node1", True, 40, "d" * 32, "voter", low=self.disks_low),
             PeerStatus("node2", disk != "", 38, disk, "not_accepted" if disk else ""),
         )
-        return Status(self.name, role, 4, self.leader, 41, 40, 42, "d1", voters, self.trouble, no_tables=self.no_tables)
+        return Status(
+            self.name,
+            role,
+            4,
+            self.leader,
+            41,
+            40,
+            42,
+            "d1",
+            voters,
+            self.trouble,
+            no_tables=self.no_tables,
+            cluster_version=self.cluster_version,
+        )
 
     def clocks(self) -> tuple[PeerClock, ...]:
         return ()

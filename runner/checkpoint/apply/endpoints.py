@@ -1,16 +1,16 @@
 """Applies changes to webhook endpoints, and updates their circuit breakers."""
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Sequence
 from typing import Final
 
 import msgspec
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notifications, quota
+from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, DeleteEndpoint, EnableEndpoint
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Endpoint, Run
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB, TARGET_ENDPOINT
@@ -57,27 +57,21 @@ def names_unknown_endpoint(commit: Commit, spec: ScheduleSpec, applied: Containe
     return name not in applied and queries.endpoint(commit.tables, *name) is None
 
 
-def usage_deltas(commit: Commit, op: Apply) -> Iterator[quota.UsageDelta]:
-    """Yield the quota usage that each endpoint of an apply adds."""
-    for spec in op.endpoints:
-        yield quota.endpoint_usage_delta(spec, queries.endpoint(commit.tables, spec.namespace, spec.name))
+def changed(commit: Commit, op: Apply) -> list[tuple[EndpointSpec, Endpoint | None]]:
+    """Return an apply's new and changed endpoints, each with its stored row."""
+    found = ((spec, queries.endpoint(commit.tables, spec.namespace, spec.name)) for spec in op.endpoints)
+    return [(spec, row) for spec, row in found if row is None or (row.spec, row.places) != (spec.spec, spec.places)]
 
 
-def store_changed(commit: Commit, op: Apply) -> list[str]:
-    """Store and audit new and changed endpoints; return their names. Attempts in flight keep the old settings."""
-    changed = []
-    for spec in op.endpoints:
-        stored = queries.endpoint(commit.tables, spec.namespace, spec.name)
-        if stored is not None and (stored.spec, stored.places) == (spec.spec, spec.places):
-            continue
-        name = f"{spec.namespace}/{spec.name}"
-        written = (spec.namespace, spec.name, _encoder.encode(spec.spec), spec.places, commit.revision)
-        commit.db.execute(_PUT, written)
-        commit.mark_changed(f"endpoint:{name}")
-        outcome = "created" if stored is None else "changed"
-        commit.audit(Cause(op.operation.principal, "apply", fact=_endpoint_fact(spec)), to_state=outcome)
-        changed.append(name)
-    return changed
+def store(commit: Commit, spec: EndpointSpec, stored: Endpoint | None, principal: str) -> str:
+    """Store and audit an endpoint, and return its name. Attempts in flight keep the old settings."""
+    name = f"{spec.namespace}/{spec.name}"
+    commit.db.execute(_PUT, (spec.namespace, spec.name, _encoder.encode(spec.spec), spec.places, commit.revision))
+    commit.mark_changed(f"endpoint:{name}")
+    commit.audit(
+        Cause(principal, "apply", fact=_endpoint_fact(spec)), to_state="created" if stored is None else "changed"
+    )
+    return name
 
 
 def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:

@@ -1,7 +1,7 @@
 """Operators' changes of schedules and pools: apply, trigger, delete."""
 
 import sqlite3
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
-from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, delete_unused, store
@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
-from fencepost.runner.schedule_spec import PoolSpec, ScheduleSpec, changed_keys
+from fencepost.runner.schedule_spec import EndpointSpec, PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
@@ -58,6 +58,7 @@ HAS_DEPENDANTS: Final = "has_dependants"
 ALREADY_RAN: Final = "already_ran"
 RUNS_AFTER: Final = "runs_after"
 
+_PUT_POOL: Final = "INSERT OR REPLACE INTO pools (name, capacity, revision) VALUES (?, ?, ?)"
 _INSERT_SCHEDULE: Final = (
     "INSERT INTO schedules (schedule_id, namespace, name, spec, digest,"
     " beside_limit, listens, well_ms, overdue_ms, definition_revision, watermark_ms, anchor_ms, defined_ms, revision,"
@@ -106,16 +107,33 @@ def delete(commit: Commit, op: Delete) -> OpResult:
 
 
 @dataclass(frozen=True, slots=True)
-class _Edit:
-    """A definition with its stored row and its encoded target."""
+class Edit:
+    """A definition with its stored row, its encoded target and the keys in which it differs from that row."""
 
     spec: ScheduleSpec
     stored: Schedule | None
     target: bytes
+    keys: list[str]
+
+    @property
+    def outcome(self) -> str:
+        """One of "created", "revived", "changed" and "unchanged"."""
+        if self.stored is None:
+            return "created"
+        return "revived" if self.stored.deleted_ms is not None else "changed" if self.keys else "unchanged"
 
 
-def apply(commit: Commit, op: Apply) -> OpResult:
-    """Validate, store and audit schedules, pools and endpoints. One invalid or over-quota item refuses them all."""
+@dataclass(frozen=True, slots=True)
+class ApplyPlan:
+    """What a valid apply does: its new and changed pools and endpoints, and an edit for each of its schedules."""
+
+    pools: list[PoolSpec]
+    endpoints: list[tuple[EndpointSpec, Endpoint | None]]
+    edits: list[Edit]
+
+
+def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
+    """Return an apply's plan, or the refusal of its first invalid or over-quota item. Writes nothing."""
     if len(op.pools) > MAX_POOLS or len(op.schedules) > MAX_SCHEDULES or len(op.endpoints) > MAX_ENDPOINTS:
         return _refused("too_many")
     error = _check_pool_names(op.pools) or endpoints.check_names(op.endpoints)
@@ -125,21 +143,35 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     edits = _validate_edits(commit, op, limits.keys() | {pool.name for pool in op.pools})
     if isinstance(edits, OpResult):
         return edits
+    changed_endpoints = endpoints.changed(commit, op)
     if op.bounded:
         deltas = [quota.schedule_usage_delta(edit.spec, edit.stored) for edit in edits]
-        over_quota = quota.check_quota(commit.tables, (*deltas, *endpoints.usage_deltas(commit, op)), commit.version)
+        deltas += [
+            quota.endpoint_usage_delta(spec, queries.endpoint(commit.tables, spec.namespace, spec.name))
+            for spec in op.endpoints
+        ]
+        over_quota = quota.check_quota(commit.tables, deltas, commit.version)
         if over_quota is not None:
             return over_quota
     dependency_error = dependencies.find_invalid_dependency(commit.tables, [(edit.spec, edit.stored) for edit in edits])
     if dependency_error is not None:
         return _refused(dependency_error[0], schedule=dependency_error[1])
-    pools = [name for name in (_put_pool(commit, pool, limits) for pool in op.pools) if name is not None]
-    if pools:
-        fact = Fact("pools", limits={pool.name: pool.limit for pool in op.pools if pool.name in pools})
-        commit.audit(Cause(op.operation.principal, "apply", fact=fact), to_state="changed")
-    endpoint_names = endpoints.store_changed(commit, op)
-    outcomes = [_put_schedule(commit, edit, op.operation.principal) for edit in edits]
-    return OpResult("done", detail={"pools": pools, "endpoints": endpoint_names, "schedules": outcomes})
+    return ApplyPlan([pool for pool in op.pools if limits.get(pool.name) != pool.limit], changed_endpoints, edits)
+
+
+def apply(commit: Commit, op: Apply) -> OpResult:
+    """Store and audit schedules, pools and endpoints: all of them, or none if `check_apply` refuses one."""
+    plan, principal = check_apply(commit, op), op.operation.principal
+    if isinstance(plan, OpResult):
+        return plan
+    for pool in plan.pools:
+        commit.db.execute(_PUT_POOL, (pool.name, pool.limit, commit.revision))
+        commit.mark_changed(f"pool:{pool.name}")
+    if limits := {pool.name: pool.limit for pool in plan.pools}:
+        commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits)), to_state="changed")
+    endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
+    outcomes = [_put_schedule(commit, edit, principal) for edit in plan.edits]
+    return OpResult("done", detail={"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes})
 
 
 def trigger(commit: Commit, op: Trigger) -> OpResult:
@@ -219,15 +251,17 @@ def _check_pool_names(pools: Sequence[PoolSpec]) -> OpResult | None:
     return None
 
 
-def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResult | list[_Edit]:
+def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResult | list[Edit]:
     """Validate every schedule against its stored row; return the edits or the first refusal."""
-    edits: list[_Edit] = []
+    edits: list[Edit] = []
     names: set[tuple[str, str]] = set()
     ids: set[str] = set()
     endpoint_names = {(each.namespace, each.name) for each in op.endpoints}
     for spec in op.schedules:
         name = (spec.namespace, spec.name)
-        edit = _Edit(spec, queries.schedule_named(commit.tables, *name), target_bytes(default_target(spec)))
+        stored = queries.schedule_named(commit.tables, *name)
+        keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
+        edit = Edit(spec, stored, target_bytes(default_target(spec)), keys)
         reason = _check_names(spec, name in names, pools) or _check_edit(commit, edit, ids)
         if reason is not None:
             identity = {"pool": spec.pool} if reason == UNKNOWN_POOL else {}
@@ -269,7 +303,7 @@ def _check_names(spec: ScheduleSpec, is_duplicate: bool, pools: Container[str]) 
     return None if spec.pool in pools else UNKNOWN_POOL
 
 
-def _check_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | None:
+def _check_edit(commit: Commit, edit: Edit, ids: Container[str]) -> str | None:
     """Return a reason code if the edit exceeds a limit, changes kind, reuses an id or has only past times."""
     if len(edit.target) > MAX_TARGET_BYTES:
         return "target_too_large"
@@ -306,44 +340,19 @@ def _refused(reason: str, **detail: str) -> OpResult:
     return OpResult("refused", reason, detail=dict(detail))
 
 
-def _put_pool(commit: Commit, pool: PoolSpec, limits: Mapping[str, int]) -> str | None:
-    """Create or resize the pool and return its name, or return None if its limit is unchanged."""
-    if limits.get(pool.name) == pool.limit:
-        return None
-    commit.db.execute(
-        "INSERT OR REPLACE INTO pools (name, capacity, revision) VALUES (?, ?, ?)",
-        (pool.name, pool.limit, commit.revision),
-    )
-    commit.mark_changed(f"pool:{pool.name}")
-    return pool.name
-
-
-def _put_schedule(commit: Commit, edit: _Edit, principal: str) -> dict[str, Any]:
+def _put_schedule(commit: Commit, edit: Edit, principal: str) -> dict[str, Any]:
     """Store and audit a changed or new schedule, skipping occurrences it no longer awaits; return name and outcome."""
-    spec, stored = edit.spec, edit.stored
+    spec, stored, outcome = edit.spec, edit.stored, edit.outcome
     if stored is not None:
         spec = msgspec.structs.replace(spec, schedule_id=stored.schedule_id)
-    keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
-    outcome = _apply_outcome(stored, keys)
     if outcome != "unchanged":
         if stored is not None and stored.deleted_ms is None:
             skip_waiting_occurrences(commit, stored, spec)
         _write_schedule(commit, spec, stored, edit.target)
-        fact = Fact(
-            "schedule", namespace=spec.namespace, name=spec.name, keys=tuple(keys) if outcome == "changed" else None
-        )
+        keys = tuple(edit.keys) if outcome == "changed" else None
+        fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=keys)
         commit.audit(Cause(principal, "apply", fact=fact), to_state=outcome)
-    identity = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id}
-    return {**identity, "outcome": outcome}
-
-
-def _apply_outcome(stored: Schedule | None, keys: Sequence[str]) -> str:
-    """Classify an edit as "created", "revived", "changed" or "unchanged"."""
-    if stored is None:
-        return "created"
-    if stored.deleted_ms is not None:
-        return "revived"
-    return "changed" if keys else "unchanged"
+    return {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id, "outcome": outcome}
 
 
 def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None, target: bytes) -> None:

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -16,6 +16,8 @@ from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.events import encode_fact
+from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
+from fencepost.runner.checkpoint.tables.run_counts import RunCounts
 
 MAX_DISPLACED: Final = 1_200
 """How many occurrences one command may supersede, including those of dependent schedules.
@@ -72,6 +74,12 @@ class Commit:
     def __post_init__(self) -> None:
         """Copy the commit's time and revision from its head."""
         self.now_ms, self.revision = self.head.now_ms, self.head.revision
+
+    @classmethod
+    def read_only(cls, db: sqlite3.Connection, now_ms: int, version: int) -> Self:
+        """Return the context of a command proposed at `now_ms`, for checks that write nothing."""
+        cache = Cache(db, OpenAttempts(), RunCounts())
+        return cls(cache, replace(cache.head(), now_ms=max(cache.head().now_ms, now_ms)), "", version)
 
     @property
     def db(self) -> sqlite3.Connection:

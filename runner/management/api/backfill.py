@@ -4,11 +4,12 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from msgspec import UNSET, convert
 from msgspec.structs import replace
 
+from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.schedules import BackfillBody, BackfillForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
@@ -17,23 +18,23 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     DELETED,
     backfill_unsupported_reason,
     backfillable_until_ms,
+    check_backfill,
     select_occurrences,
     select_occurrences_v1,
 )
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
-from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Unplanned
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.calendar_evidence import STEP
+from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
-
-_UNSENT: Final = Operation("", "", "")
-"""Stands in for the caller until the operation is submitted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,14 +67,14 @@ def parse_range(namespace: str, name: str, first: str, last: str) -> ScheduleRan
     return span
 
 
-def parse(body: BackfillBody) -> ParsedRequest:
+def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     """Return the dry run or the change that a backfill request asks for.
 
     Raises:
         Problem: 400 for an invalid timestamp or a reversed range.
     """
     span = parse_range(body.namespace, body.name, body.first, body.last)
-    query = partial(_read_recorded_times, body=body, span=span)
+    query = partial(_read_recorded_times, body=body, span=span, principal=principal)
     if body.dry_run:
         return Read(query)
     empty_change = Change(
@@ -83,11 +84,13 @@ def parse(body: BackfillBody) -> ParsedRequest:
     return DeferredChange(query, retry=empty_change)
 
 
-def _read_recorded_times(db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange) -> Steps[Read]:
+def _read_recorded_times(
+    db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange, principal: Principal
+) -> Steps[Read]:
     """Read the schedule and, for a replay, its recorded occurrences; return a generator to plan the backfill."""
     schedule, now_ms = _backfillable_schedule(db, body), queries.head(db).now_ms
     if not (body.include_skipped or body.force):
-        return _build_op(body, span, schedule, now_ms, (), set())
+        return _build_op(body, principal, span, schedule, now_ms, (), set())
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
     skips = coverage.skips_within(db, schedule.schedule_id, *within)
     recorded = {at_ms for skip in skips for at_ms in (skip.first_ms, skip.last_ms)}
@@ -95,12 +98,13 @@ def _read_recorded_times(db: sqlite3.Connection, body: BackfillBody, span: Sched
     if (upstream := coverage.upstream_of(db, schedule)) is not None:
         recorded.update(coverage.run_times_within(db, upstream.schedule_id, RunState.SUCCEEDED, *within))
     return _build_op(
-        body, span, schedule, now_ms, skips, {at for at in recorded if span.first_ms <= at <= span.last_ms}
+        body, principal, span, schedule, now_ms, skips, {at for at in recorded if span.first_ms <= at <= span.last_ms}
     )
 
 
 def _build_op(
     body: BackfillBody,
+    principal: Principal,
     span: ScheduleRange,
     schedule: Schedule,
     now_ms: int,
@@ -119,7 +123,7 @@ def _build_op(
     if len(everything) > MAX_WAITING:
         raise too_many_occurrences(span, everything[MAX_WAITING])
     op = Backfill(
-        _UNSENT,
+        UNSENT,
         span.namespace,
         span.name,
         schedule.definition_revision,
@@ -129,35 +133,42 @@ def _build_op(
         force=body.force or UNSET,
         slices=slices or UNSET,
     )
-    return Read(partial(_change_or_preview, body=body, op=op, planned=planned))
+    return Read(partial(_change_or_preview, op=op, planned=planned, body=body, principal=principal), needs_commit=True)
 
 
 def _change_or_preview(
-    db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: Sequence[int]
+    db: sqlite3.Connection,
+    op: Backfill,
+    planned: Sequence[int],
+    body: BackfillBody,
+    principal: Principal,
+    commit: Commit,
 ) -> BackfillForm | Change:
     """Return the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built.
 
     Both take account of `planned` times that an earlier calendar recorded at a shifted time.
     """
-    schedule, head = _backfillable_schedule(db, body), queries.head(db)
+    schedule = _backfillable_schedule(db, body)
     if schedule.definition_revision != op.schedule_revision:
         raise refusal_problem("stale_plan")
-    shifted = calendar_evidence.shifted_occurrences(db, schedule, planned)
-    op = replace(op, shifted=tuple(sorted(shifted)))
-    selection = select_occurrences(db, head, schedule, op)
-    if body.dry_run:
-        creates = [format_timestamp(at_ms) for at_ms in selection.chosen]
-        return convert(
-            {"creates": creates, **selection.report, **_before_creation_warnings(selection.report)}, BackfillForm
+    op = replace(op, shifted=tuple(sorted(calendar_evidence.shifted_occurrences(db, schedule, planned))))
+    warnings: Mapping[str, object] = {}
+    if not commit.has(Feature.COVERAGE):
+        selection = select_occurrences(db, commit.head, schedule, op)
+        warnings = _before_creation_warnings(selection.report)
+        # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
+        if (
+            not op.shifted
+            and select_occurrences_v1(db, commit.head, schedule, op).chosen.keys() <= selection.chosen.keys()
+        ):
+            op = replace(op, shifted=UNSET)
+    if not body.dry_run:
+        return Change(
+            lambda operation, _: replace(op, operation=operation), warnings, result_fields=_before_creation_warnings
         )
-    # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
-    if not shifted and select_occurrences_v1(db, head, schedule, op).chosen.keys() <= selection.chosen.keys():
-        op = replace(op, shifted=UNSET)
-    return Change(
-        lambda operation, _: replace(op, operation=operation),
-        _before_creation_warnings(selection.report),
-        result_fields=_before_creation_warnings,
-    )
+    _, selection = dry_run(commit, op, principal, check_backfill)
+    fields = {**selection.report, **warnings, **_before_creation_warnings(selection.report)}
+    return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)
 
 
 def _before_creation_warnings(report: Mapping[str, Any]) -> Mapping[str, object]:

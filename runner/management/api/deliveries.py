@@ -3,6 +3,7 @@
 import sqlite3
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import Final
 from uuid import UUID
@@ -15,16 +16,19 @@ from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.apply.new_runs import redeliver
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import deliveries, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.permissions import may_access, require_visible_runs
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, NewId, Page, Steps
+from fencepost.runner.management.api.request_kinds import Change, NewId, Page, Read, Steps
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
 from fencepost.runner.schedule_spec import Missed
 
@@ -104,13 +108,9 @@ def list_deliveries(
     return Page(forms, str(RunCursor.of(rows[-1])) if len(rows) == limit else None)
 
 
-def preview(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[RedeliveryForm]:
-    """Return a generator whose result lists the webhooks that a redelivery would resend.
-
-    Raises:
-        Problem: 404 for an unknown or hidden endpoint, 409 for a disabled one.
-    """
-    return _preview_form(_select_redeliveries(db, request, principal))
+def preview(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Read]:
+    """Return a generator whose result is the read that lists the webhooks that `prepare` would resend."""
+    return _check_selection(_select_redeliveries(db, request, principal), request, principal)
 
 
 def prepare(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Change]:
@@ -142,9 +142,21 @@ def empty_op(operation: Operation, _: NewId) -> Redeliver:
     return Redeliver(operation, ())
 
 
-def _preview_form(steps: Steps[Selection]) -> Steps[RedeliveryForm]:
-    """Finish selecting the deliveries to resend, and return the selection as the dry-run response."""
+def _check_selection(steps: Steps[Selection], request: RedeliveryRequest, principal: Principal) -> Steps[Read]:
     selection = yield from steps
+    return Read(partial(_preview_form, selection=selection, request=request, principal=principal), needs_commit=True)
+
+
+def _preview_form(
+    _: sqlite3.Connection, selection: Selection, request: RedeliveryRequest, principal: Principal, commit: Commit
+) -> RedeliveryForm:
+    """Return the part of a selection that the state machine would resend, or raise its refusal."""
+    op, accepted = (
+        Redeliver(UNSENT, selection.run_ids, selection.missed, request.delivered),
+        list[str | MissedInstants](),
+    )
+    dry_run(commit, op, principal, partial(redeliver.check_redelivery, accept=accepted.append))
+    run_ids = [each for each in accepted if isinstance(each, str)]
     missed = [
         MissedForm(
             each.schedule_id,
@@ -152,12 +164,13 @@ def _preview_form(steps: Steps[Selection]) -> Steps[RedeliveryForm]:
             format_timestamp(each.instants[-1]),
             len(each.instants),
         )
-        for each in selection.missed
+        for each in accepted
+        if isinstance(each, MissedInstants)
     ]
     return RedeliveryForm(
-        runs=list(selection.run_ids),
+        runs=run_ids,
         missed=missed,
-        count=len(selection.run_ids) + sum(each.count for each in missed),
+        count=len(run_ids) + sum(each.count for each in missed),
         more_from=None if selection.more_from_ms is None else format_timestamp(selection.more_from_ms),
         unclear=[missed_form(each) for each in selection.unclear],
         cursor=selection.cursor,

@@ -98,7 +98,7 @@ def require_visible_runs(
 
 
 def protect_global_rules(
-    db: sqlite3.Connection, _: Voter, principal: Principal, op: Apply | Delete | SetEnabled
+    db: sqlite3.Connection, _: Voter | None, principal: Principal, op: Apply | Delete | SetEnabled
 ) -> None:
     """Raise a 403 if a restricted credential would change a rule for all namespaces, or redirect its endpoint."""
     if principal.namespaces is None:

@@ -15,6 +15,7 @@ from fencepost.cluster.http.load_limits import LoopBudget
 from fencepost.cluster.ports import Clock
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import (
     json_reply,
@@ -60,7 +61,7 @@ class Reader:
         """Follow nested reads and steps to their final value, yielding to the event loop in between."""
         while isinstance(value, Read | Generator):
             if isinstance(value, Read):
-                value = await self.read(self._bind_query(value))
+                value = await self.read(partial(self._query, value))
                 continue
             result = await self.run_budgeted(partial(_advance, value))
             if result is None:
@@ -69,15 +70,14 @@ class Reader:
                 (value,) = result
         return value
 
-    def _bind_query(self, read: Read) -> Callable[[sqlite3.Connection], object]:
-        """Return the read's query with the `now_ms` and `diagnose` arguments bound, if it asks for them."""
-        query = partial(read.query, now_ms=self.clock.wall_ms()) if read.needs_clock else read.query
-
-        def with_diagnosis(db: sqlite3.Connection) -> object:
-            """Run the query with `diagnose`, a function that reports why no undrained worker can run a target."""
-            return query(db, diagnose=partial(self.owner.diagnose_target, drained=queries.drained_workers(db)))
-
-        return with_diagnosis if read.needs_diagnosis else query
+    def _query(self, read: Read, db: sqlite3.Connection) -> object:
+        """Run a read's query with the arguments that it asks for."""
+        arguments: dict[str, object] = {"now_ms": self.clock.wall_ms()} if read.needs_clock else {}
+        if read.needs_diagnosis:
+            arguments["diagnose"] = partial(self.owner.diagnose_target, drained=queries.drained_workers(db))
+        if read.needs_commit:
+            arguments["commit"] = Commit.read_only(db, self.clock.wall_ms(), self.node.status().cluster_version)
+        return read.query(db, **arguments)
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Wait for this credential's time budget, run a query and charge its duration.

@@ -50,11 +50,13 @@ class Read:
     Attributes:
         needs_diagnosis: the query is also given `DiagnoseTarget`, as `diagnose`.
         needs_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
+        needs_commit: it is also given a read-only `Commit` with that time and the cluster version, as `commit`.
     """
 
     query: Callable[..., object]
     needs_diagnosis: bool = False
     needs_clock: bool = False
+    needs_commit: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -172,7 +172,12 @@ _VIOLATIONS: Final = {
     "unfinished_run": "an unfinished run of the schedule has a target that is not allowed",
 }
 _SUBJECTS: Final = ("schedule", "endpoint", "pool", "run_id", "state", "scheduled_for", "ran_as")
-_NOTES: Final = {"heard": "last report: {}", "after": "the permit expires at {}", "holds": "{}"}
+_NOTES: Final = {
+    "heard": "last report: {}",
+    "after": "the permit expires at {}",
+    "holds": "{}",
+    "defined": "defined: {}",
+}
 
 
 def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:

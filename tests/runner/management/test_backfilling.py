@@ -1,18 +1,21 @@
 """Backfill, `clock accept`, concurrent triggers and enabling with catch-up, on the real state machine."""
 
+from functools import partial
 from typing import Any
 
 import pytest
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.schedules import BackfillBody
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api import backfill
 from fencepost.runner.management.api.request_kinds import Read, Steps
 from fencepost.runner.schedule_spec import Missed
 from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster
-from tests.support.management import NOW_MS, RECOVERY, TENANT, Voter, decoded
+from tests.support.management import NOW_MS, OPERATOR, RECOVERY, TENANT, Voter, decoded
 
 HOUR_MS = 3_600_000
 HOURLY: dict[str, Any] = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", "command": {"argv": ["true"]}}
@@ -120,14 +123,15 @@ async def test_a_dry_run_fails_if_the_definition_changes_midway() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [HOURLY]}, 1)
     span = {"first": SPAN["from"], "last": SPAN["to"]}
-    rehearsal = backfill.parse(BackfillBody(**NAME, **span, dry_run=True))
+    rehearsal = backfill.parse(BackfillBody(**NAME, **span, dry_run=True), OPERATOR)
     assert isinstance(rehearsal, Read)
     verdicts = _worked_out(rehearsal.query(owner.db))
     assert isinstance(verdicts, Read)
-    assert verdicts.query(owner.db)
+    commit = partial(Commit.read_only, owner.db, NOW_MS, VERSION)
+    assert verdicts.query(owner.db, commit=commit())
     await change(owner, "/v1/apply", {"schedules": [HOURLY | {"cron": "30 * * * *"}]}, 2)
     with pytest.raises(Problem, match="schedule changed while"):
-        verdicts.query(owner.db)
+        verdicts.query(owner.db, commit=commit())
 
 
 async def test_backfill_rejects_a_deleted_schedule_and_stops_where_one_was_disabled() -> None:

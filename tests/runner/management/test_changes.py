@@ -347,7 +347,7 @@ async def test_a_dry_run_refuses_an_unknown_pool_and_names_the_known_ones() -> N
     voter, _ = cluster()
     reply = await voter.ask("POST", "/v1/apply", changed(pool="bgi"), dry_run="true")
     assert reply.status == 422
-    assert "use one of: default" in decoded(reply)["detail"]
+    assert "defined: default" in decoded(reply)["detail"]
     assert (await voter.ask("POST", "/v1/apply", changed(), dry_run="yes")).status == 400
 
 

@@ -64,14 +64,10 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
     Selected occurrences are removed from their skip ranges, and Skipped runs are reopened.
     The result lists the runs and the omitted occurrences. A stale or invalid request, or a freeze, refuses them all.
     """
-    schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
-    reason = NO_SUCH_SCHEDULE if schedule is None else _refusal_reason(commit, schedule, op)
-    if schedule is None or reason is not None:
-        return OpResult("refused", reason)
-    has_coverage = commit.has(Feature.COVERAGE)
-    selection = (select_occurrences if has_coverage else select_occurrences_v1)(
-        commit.tables, commit.head, schedule, op
-    )
+    checked = check_backfill(commit, op)
+    if isinstance(checked, OpResult):
+        return checked
+    (schedule, selection), has_coverage = checked, commit.has(Feature.COVERAGE)
     chosen, cause = selection.chosen, Cause(op.operation.principal, "backfill")
     skip_ranges.remove_occurrences(commit, schedule, chosen, op.slices or (), cause)
     _update_skipped_definitions(commit, schedule, chosen)
@@ -88,6 +84,16 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
         if is_pruned(schedule, min(chosen)):
             commit.db.execute(_COUNT_FORCED, (schedule.schedule_id,))
     return OpResult("done", detail={"schedule_id": schedule.schedule_id, "runs": created, **selection.report})
+
+
+def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] | OpResult:
+    """Return a backfill's schedule and occurrences, or its refusal. Writes nothing."""
+    schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
+    reason = NO_SUCH_SCHEDULE if schedule is None else _refusal_reason(commit, schedule, op)
+    if schedule is None or reason is not None:
+        return OpResult("refused", reason)
+    select = select_occurrences if commit.has(Feature.COVERAGE) else select_occurrences_v1
+    return schedule, select(commit.tables, commit.head, schedule, op)
 
 
 def select_occurrences(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:

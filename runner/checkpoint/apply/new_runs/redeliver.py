@@ -1,6 +1,9 @@
 """Redelivers finished and missed webhooks."""
 
+from collections.abc import Callable
 from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
@@ -25,76 +28,88 @@ def redeliver(commit: Commit, op: Redeliver) -> OpResult:
 
     The result lists the items that cannot be sent. If none can, the operation is refused.
     """
+    runs, cause = list[str](), Cause(op.operation.principal, "redeliver")
+
+    def send(item: str | MissedInstants) -> None:
+        runs.extend([_reopen(commit, item, cause)] if isinstance(item, str) else _create_runs(commit, item, cause))
+
+    omitted = check_redelivery(commit, op, send)
+    return omitted if isinstance(omitted, OpResult) else OpResult("done", detail={"runs": runs, "left": omitted})
+
+
+def check_redelivery(
+    commit: Commit, op: Redeliver, accept: Callable[[str | MissedInstants], None]
+) -> list[dict[str, str]] | OpResult:
+    """Pass each run ID and missed range that can be sent to `accept`; return the others, or the refusal if none can."""
     if len(op.run_ids) + sum(len(each.instants) for each in op.missed) > MAX_WAITING:
         return OpResult("refused", "too_many")
-    runs: list[str] = []
+    items: list[str | MissedInstants] = [*op.run_ids, *op.missed]
     omitted: list[dict[str, str]] = []
-    for run_id in op.run_ids:
-        refused = _reopen_delivery(commit, op, run_id)
-        if refused is None:
-            runs.append(run_id)
+    for item in items:
+        refusal = _reopen_refusal(commit, op, item) if isinstance(item, str) else _range_refusal(commit, item)
+        if refusal is None:
+            accept(item)
         else:
-            omitted.append(refused)
-    for each in op.missed:
-        created = _create_missed_runs(commit, op, each)
-        runs += created
-        omitted += [] if created else [{"schedule_id": each.schedule_id, "why": "stale_plan"}]
-    if omitted and not runs:
-        why, detail = omitted[0]["why"], {key: value for key, value in omitted[0].items() if key != "why"}
-        return OpResult("refused", why, detail=detail)
-    return OpResult("done", detail={"runs": runs, "left": omitted})
+            omitted.append(refusal)
+    if omitted and len(omitted) == len(items):
+        return OpResult("refused", omitted[0].pop("why"), detail=omitted[0])
+    return omitted
 
 
-def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
-    """Reopen a delivery with a new deadline and retry budget and return None, or return why that is impossible."""
-    found = run_with_history(commit, run_id)
-    if found is None:
+def _reopen_refusal(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
+    """Return why a run cannot be redelivered, or None."""
+    run = commit.cache.run(run_id)
+    if run is None:
         return {"run_id": run_id, "why": "no_such_run"}
-    run, history = found
     endpoint = commit.cache.endpoint(run.namespace, run.endpoint or "")
-    if endpoint is not None and endpoint.off and commit.has(Feature.REDELIVERY_CHECKS_ENDPOINT):
-        return {"run_id": run_id, "state": run.state.value, "why": "endpoint_disabled"}
     violations = {
+        "endpoint_disabled": endpoint is not None and endpoint.off and commit.has(Feature.REDELIVERY_CHECKS_ENDPOINT),
         "no_delivery": not run.is_delivery,
         "not_ended": run.ended_ms is None,
         "has_succeeded": run.state is RunState.SUCCEEDED and not op.succeeded,
         NO_SUCH_ENDPOINT: endpoint is None,
     }
     why = next((why for why, applies in violations.items() if applies), None)
-    if why is not None:
-        return {"run_id": run_id, "state": run.state.value, "why": why}
-    schedule = commit.cache.schedule(run.schedule_id)
+    return None if why is None else {"run_id": run_id, "state": run.state.value, "why": why}
+
+
+def _reopen(commit: Commit, run_id: str, cause: Cause) -> str:
+    """Give a finished delivery a new deadline and retry budget, and return its ID."""
+    found = run_with_history(commit, run_id)
+    assert found is not None, "it was checked"
+    schedule = commit.cache.schedule(found[0].schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     until_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1
-    cause = Cause(op.operation.principal, "redeliver", fact=Fact("redelivered", until=format_timestamp(until_ms - 1)))
-    result = reopen_run(commit, run, history, run_states.Reopen(until_ms), cause)
+    cause = replace(cause, fact=Fact("redelivered", until=format_timestamp(until_ms - 1)))
+    result = reopen_run(commit, *found, run_states.Reopen(until_ms), cause)
     assert result.kind == "done", "a delivery that has ended can be opened again"
-    return None
+    return run_id
 
 
-def _create_missed_runs(commit: Commit, op: Redeliver, missed: MissedInstants) -> list[str]:
-    """Replace missed occurrences in a skip range with runs; return their IDs, or none if the plan is stale."""
+def _range_refusal(commit: Commit, missed: MissedInstants) -> dict[str, str] | None:
+    """Return a refusal if the schedule or its skip range has changed, for example by a forced backfill; else None."""
     schedule, skip = commit.cache.schedule(missed.schedule_id), _missed_range(commit, missed)
-    if (
-        schedule is None
-        or skip is None
-        or not _can_redeliver(schedule, missed)
-        or not _accounts_for_range(skip, missed)
-    ):
-        return []
-    if any(commit.cache.has_run(missed.schedule_id, at_ms) for at_ms in missed.instants):
-        return []  # a forced backfill put a run inside the range
-    cause = Cause(op.operation.principal, "redeliver")
+    is_current = (
+        schedule is not None
+        and skip is not None
+        and _can_redeliver(schedule, missed)
+        and _accounts_for_range(skip, missed)
+        and not any(commit.cache.has_run(missed.schedule_id, at_ms) for at_ms in missed.instants)
+    )
+    return None if is_current else {"schedule_id": missed.schedule_id, "why": "stale_plan"}
+
+
+def _create_runs(commit: Commit, missed: MissedInstants, cause: Cause) -> list[str]:
+    """Replace missed occurrences in a skip range with runs, and return their IDs."""
+    schedule, skip = commit.cache.schedule(missed.schedule_id), _missed_range(commit, missed)
+    assert schedule is not None, "it was checked"
+    assert skip is not None, "it was checked"
     skip_ranges.replace_range(commit, skip, _remainder(missed), cause)
-    created = []
-    for at_ms in missed.instants:
-        placement = NewRunPlacement(
-            skipped=None, holds_slot=False, beside=True, apart=True, counts_from_ms=commit.now_ms
-        )
-        run = planned_run(commit, schedule, at_ms, placement)
+    placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, counts_from_ms=commit.now_ms)
+    runs = [planned_run(commit, schedule, at_ms, placement) for at_ms in missed.instants]
+    for run in runs:
         insert_run(commit, run, cause)
-        created.append(run.run_id)
-    return created
+    return [run.run_id for run in runs]
 
 
 def _missed_range(commit: Commit, missed: MissedInstants) -> SkipRange | None:

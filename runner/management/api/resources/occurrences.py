@@ -98,7 +98,7 @@ def get_why(request: Request) -> ParsedRequest:
 @router.post(BACKFILL_SCHEDULE, preview=BackfillForm)
 def post_backfill(request: Request) -> ParsedRequest:
     """Parse a request to backfill a schedule's past occurrences, or to preview that."""
-    return backfill.parse(namespaced_body(request, BackfillBody))
+    return backfill.parse(namespaced_body(request, BackfillBody), request.principal)
 
 
 def list_next_occurrences(

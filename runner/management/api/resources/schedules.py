@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.apply import check_request, empty_op, prepare, preview
+from fencepost.runner.management.api.apply import check_request, empty_op, prepare
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
     int_param,
@@ -89,11 +89,9 @@ def post_apply(request: Request) -> ParsedRequest:
     reject_unknown_params(request, {"dry_run", "force"})
     body = parameters.decode_body(request, ApplyBody, decode_apply)
     check_request(body, request.principal)
-    bounded = request.principal.namespaces is not None
-    force = parameters.bool_param(request, "force")
-    if parameters.bool_param(request, "dry_run"):
-        return Read(partial(preview, body=body, bounded=bounded, force=force, targets=request.principal.targets))
-    return DeferredChange(partial(prepare, body=body, bounded=bounded, force=force), retry=Change(empty_op))
+    force, is_dry_run = parameters.bool_param(request, "force"), parameters.bool_param(request, "dry_run")
+    query = partial(prepare, body=body, principal=request.principal, force=force, is_dry_run=is_dry_run)
+    return Read(query) if is_dry_run else DeferredChange(query, retry=Change(empty_op))
 
 
 @router.post(TRIGGER_SCHEDULE)
