@@ -3,12 +3,14 @@
 import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
+from typing import cast
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import (
     Engine,
+    InProcessWork,
     Refused,
     SubmissionUnknown,
     TemporarilyRefused,
@@ -121,9 +123,9 @@ class Invocation:
             self._context.changed()
 
     def interrupt(self) -> None:
-        """At shutdown, stop work that would die with this process. Its outcome is reported as a normal result."""
+        """At shutdown, stop work that would die with this process."""
         if self._work is not None and not self.outlives_worker:
-            self._work.stop()
+            cast("InProcessWork", self._work).interrupt()
 
     async def stop(self) -> None:
         """Record a committed cancellation, withdraw any permit request and stop the work, if launched.

@@ -35,7 +35,7 @@ class LostWorkMonitor:
 
     async def check(self) -> None:
         """Recheck acknowledged lost rows; store and report new findings. Runs one slow process scan, in rotation."""
-        lost = [row for row in self._ledger.lost() if row.answer is not None]
+        lost = [row for row in self._ledger.lost() if row.answer is not None and row.outcome is None]
         alive = [row for row in lost if row.alive]
         searched = alive[self._checks % len(alive)] if alive else None
         self._checks += 1

@@ -7,7 +7,7 @@ from typing import Protocol
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import OutcomeUnknown, Work
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.row import LedgerRow, MarkLost, RecordStop, StoreOutcome, StoreReceipt
+from fencepost.worker.ledger.row import LedgerRow, MarkLost, RecordStop, StoreOutcome, StoreReceipt, outcome_command
 from fencepost.worker.outcome import Receipt
 
 _log = get_logger("worker.observation")
@@ -68,10 +68,10 @@ async def await_result(
 
 
 async def _observe_once(work: Work, key: Key) -> StoreOutcome | MarkLost | Receipt:
-    """Await `work.observe()` and return its receipt, `StoreOutcome` for an outcome, or `MarkLost` for an error, which is logged."""
+    """Await `work.observe()` and return its receipt, or the command that stores its outcome or its logged error."""
     try:
         result = await work.observe()
-        return result if isinstance(result, Receipt) else StoreOutcome(result)
+        return result if isinstance(result, Receipt) else outcome_command(result)
     except OutcomeUnknown as fault:
         _log.error("outcome_unknown", run_id=key[0], attempt=key[1], why=str(fault))
         return MarkLost(f"outcome_unknown: {fault}", fault.alive)

@@ -2,7 +2,7 @@
 
 from msgspec import Struct
 
-from fencepost.worker.protocol import MAX_TAIL_BYTES
+from fencepost.worker.protocol import INTERRUPTED, MAX_TAIL_BYTES
 
 
 class Receipt(Struct, frozen=True):
@@ -19,13 +19,14 @@ class Receipt(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """The definite result of work that has fully stopped. Fields not listed here are as in `protocol.Finish`.
+    """The outcome of work that has fully stopped (`engine.outcome_table`). Other fields are as in `protocol.Finish`.
 
     Attributes:
         reason: None on success. A newer release may have stored a reason that this one does not know.
         exit_code: a command's exit status, or -N for signal N; None if it never started.
         evidence: further details for the operator.
-        before_stop: the result, or its cause, preceded any stop request.
+        before_stop: a cancellation did not decide the outcome, so it stands even if one was recorded.
+        result: what the work itself reported, a `protocol.WorkResult`; None if an earlier release stored the outcome.
     """
 
     succeeded: bool
@@ -37,6 +38,12 @@ class Outcome(Struct, frozen=True):
     before_stop: bool = False
     http_status: int | None = None
     retry_after_ms: int | None = None
+    result: str | None = None
+
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether the work may or may not have finished, so that it is neither a success nor a failure."""
+        return self.reason == INTERRUPTED
 
 
 def refused_outcome(why: str, now_ms: int, *, job_at_fault: bool = True, retry_after_ms: int | None = None) -> Outcome:
@@ -49,4 +56,5 @@ def refused_outcome(why: str, now_ms: int, *, job_at_fault: bool = True, retry_a
         tail=why.encode(errors="replace")[:MAX_TAIL_BYTES].decode(errors="ignore"),
         evidence="the engine refused the job; it was not started",
         retry_after_ms=retry_after_ms,
+        result="not_started",
     )

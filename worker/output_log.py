@@ -112,7 +112,7 @@ class OutputLog:
             return
         if row is not None and (outcome := row.outcome) is not None:
             entry.result = {
-                "outcome": "succeeded" if outcome.succeeded else "failed",
+                "outcome": "succeeded" if outcome.succeeded else "unknown" if outcome.is_interrupted else "failed",
                 "reason": outcome.reason,
                 "exit_code": outcome.exit_code,
                 "http_status": outcome.http_status,

@@ -16,10 +16,23 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class _Flag:
-    """A mutable boolean. Nothing waits for it, and a `threading.Event` is far more expensive to create."""
+class StopRequest:
+    """Whether an attempt was asked to stop, and whether its task found out. The latter decides what a return means.
+
+    Nothing waits for it, and a `threading.Event` is far more expensive to create.
+
+    Attributes:
+        was_seen: the task read `Run.cancelled` as true, or the request reached it in another way.
+        has_returned: the function has finished; only its hooks and tracked work can still be running.
+    """
 
     is_set = False
+    was_seen = False
+    has_returned = False
+
+
+IN_HOOK_EXIT: Final = ContextVar("fencepost_in_hook_exit", default=False)
+"""Set while hooks exit. They cannot cut the function short, so their reads of `Run.cancelled` do not count."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,19 +56,40 @@ class Run:
     attempt: int = 1
     deadline: datetime | None = None
     task: str = ""
-    _cancelled: _Flag = field(default_factory=_Flag, repr=False)
+    _cancelled: StopRequest = field(default_factory=StopRequest, repr=False)
 
     @property
     def cancelled(self) -> bool:
         """Whether the task should stop: the run was cancelled, it timed out, or the worker is shutting down.
 
-        An `async def` also receives `asyncio.CancelledError`. A blocking function must check this regularly.
+        A task that reads this as true and then returns may or may not have finished, so it does not succeed and is not
+        retried. To give up, call `raise_if_cancelled`.
         """
-        return self._cancelled.is_set
+        request = self._cancelled
+        if not request.is_set:
+            return False
+        if not IN_HOOK_EXIT.get():
+            request.was_seen = True
+        return True
+
+    def raise_if_cancelled(self) -> None:
+        """Raise `asyncio.CancelledError` if the task should stop. A blocking function must call this regularly.
+
+        The attempt is then Cancelled or, after a timeout or shutdown, Failed and subject to `retry`.
+        """
+        if self.cancelled:
+            from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and blocking tasks rarely need it
+
+            raise CancelledError
 
     def cancel(self) -> None:
         """Set `cancelled`. For the worker, and for tests of a task."""
         self._cancelled.is_set = True
+
+
+def stop_request(run: Run) -> StopRequest:
+    """Return a run's stop request, which the worker can inspect without marking it as seen."""
+    return run._cancelled  # noqa: SLF001 - hidden from task authors
 
 
 Function = Callable[..., object]

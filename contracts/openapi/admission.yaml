@@ -837,6 +837,10 @@ components:
           - $ref: '#/components/schemas/Acceptance'
           - type: 'null'
           default: null
+        result:
+          description: 'what the work reported: `succeeded`, `failed`, `not_started` or `unknown`.'
+          type: string
+          maxLength: 64
     Endpoint:
       description: The destination of a webhook or remote job, as configured at the time of this attempt.
       type: object
@@ -1090,6 +1094,21 @@ components:
         observable:
           description: this process can still observe the work or its recorded result.
           type: boolean
+    Interruption:
+      description: A timeout or shutdown stopped the work, which may or may not have finished.
+      type: object
+      required:
+      - result
+      - ended_ms
+      properties:
+        result:
+          description: what the work reported, as in `ConfirmStopped`.
+          type: string
+          maxLength: 64
+        ended_ms:
+          type: integer
+          minimum: -9007199254740991
+          maximum: 9007199254740991
     NotOwner:
       description: 'Body of a 421 response: the owner, if known, and all known admission URLs.'
       type: object
@@ -1605,6 +1624,9 @@ components:
           type: string
           maxLength: 1024
           default: ''
+        interrupted:
+          description: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
+          $ref: '#/components/schemas/Interruption'
     RemoteTarget:
       description: 'A job for a remote engine: a service that runs jobs and reports their status.'
       type: object

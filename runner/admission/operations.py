@@ -3,10 +3,14 @@
 from collections.abc import Iterable
 from typing import Final, Literal, get_args
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.worker.protocol import Answer, Answers, FenceRequest, PermitRequest
+from fencepost.runner.checkpoint.states.stop_result import result_from_evidence
+from fencepost.worker.protocol import Answer, Answers, AnyReport, ConfirmStopped, FenceRequest, PermitRequest
 
 AnswerKind = Literal["granted", "denied", "permit_exists", "fenced", "recorded", "evidence", "no_such_run"]
 
@@ -35,6 +39,13 @@ def _sorted_names(names: frozenset[str] | None) -> tuple[str, ...] | None:
 def fence_op(worker: str, request: FenceRequest) -> FenceOp:
     """Build the op that fences an attempt at its worker's request."""
     return FenceOp(request.binding.run_id, request.binding.attempt, "worker_asked", worker=worker)
+
+
+def report_op(worker: str, report: AnyReport) -> ReportOp:
+    """Build the op that records a report, adding the result to a stop that a worker before 0.3 confirmed."""
+    if isinstance(report, ConfirmStopped) and report.result is UNSET:
+        report = replace(report, result=result_from_evidence(report.evidence, report.exit_code))
+    return ReportOp(worker, report)
 
 
 def to_answers(results: Iterable[OpResult], *, refused: AnswerKind) -> Answers:

@@ -12,8 +12,8 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Clock
 from fencepost.runner.admission.lineage import LineageRefused, WorkerMessage, check_lineage
 from fencepost.runner.admission.listing import Listing, poll_hold_s, read_listing
-from fencepost.runner.admission.operations import fence_op, permit_op, to_answers
-from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp, ResumeOp
+from fencepost.runner.admission.operations import fence_op, permit_op, report_op, to_answers
+from fencepost.runner.checkpoint.ops.attempt_ops import ResumeOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.quarantine import next_claim_key
@@ -173,7 +173,7 @@ class Admission:
             return self._not_owner()
         await self._check_lineage(message)
         with self._reserve_queue(principal, len(message.items)):
-            results = await self._runner.submit_all([ReportOp(principal.name, item) for item in message.items])
+            results = await self._runner.submit_all([report_op(principal.name, item) for item in message.items])
         return to_answers(results, refused="evidence")
 
     async def outputs(self, principal: Principal, message: Outputs) -> Answers | NotOwner:

@@ -308,6 +308,8 @@ class FakeWork:
         if self.world.addressable:
             self.world.stopping.add(self.key)  # the stop request survives a worker restart
 
+    interrupt = stop
+
     def release(self) -> None:
         pass
 

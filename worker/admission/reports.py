@@ -2,6 +2,7 @@
 
 from typing import Final, TypedDict
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.worker.ledger.row import (
@@ -24,6 +25,7 @@ from fencepost.worker.protocol import (
     Finish,
     Forfeit,
     Held,
+    Interruption,
     Phase,
     Quiet,
 )
@@ -48,8 +50,8 @@ def pending_reports(row: LedgerRow) -> tuple[PendingReport, ...]:
     """Return a row's unacknowledged reports, in sending order.
 
     A fenced row first requests a fence, which proves that no permit exists; if one does, the row forfeits it. After a
-    stop request the permit is known to exist, and completion is reported as a confirmed stop, unless the work finished
-    before the stop reached it. A final report includes any unacknowledged acceptance.
+    stop request the permit is known to exist, and the outcome is reported as a confirmed stop, unless the stop did
+    not decide it. A final report includes any unacknowledged acceptance.
     """
     if row.answer is not None:
         return ()
@@ -65,7 +67,7 @@ def pending_reports(row: LedgerRow) -> tuple[PendingReport, ...]:
             return (_fenced_report(row),)
         case RowState.LOST:
             if row.quiet:
-                lost: AnyReport = Quiet(**_report_identity(row), evidence=row.evidence)
+                lost: AnyReport = _quiet_report(row)
             else:
                 lost = CannotTell(**_report_identity(row), evidence=row.evidence, alive=row.alive)
             return (*_accept_reports(row), lost)
@@ -113,8 +115,8 @@ def poll_entry(row: LedgerRow, incarnation: str, *, resumed: bool = False) -> He
     Args:
         resumed: this incarnation has reattached to work that an earlier one launched.
     """
-    phase: Phase = "ended" if row.state is RowState.ENDED else _launch_phase(row)
-    observable = row.state in {RowState.ENDED, RowState.FENCED} or (
+    phase: Phase = _launch_phase(row) if row.outcome is None else "ended"
+    observable = (phase == "ended" or row.state is RowState.FENCED) or (
         row.state is not RowState.LOST and (resumed or row.binding.incarnation == incarnation)
     )
     return Held(run_id=row.binding.run_id, attempt=row.binding.attempt, phase=phase, observable=observable)
@@ -182,7 +184,7 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
     if outcome is None:
         evidence = f"fenced in the ledger before its permit was consumed: {row.evidence}"
     else:
-        result = "success" if outcome.succeeded else f"failure ({outcome.reason})"
+        result = "success" if outcome.succeeded or outcome.result == "succeeded" else f"failure ({outcome.reason})"
         evidence = f"finished after the stop request; its own result was {result}. {outcome.evidence}"
     return ConfirmStopped(
         **_report_identity(row),
@@ -191,7 +193,16 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
         exit_code=outcome.exit_code if outcome is not None else None,
         ended_ms=outcome.ended_ms if outcome is not None else noted_ms,
         accepted=_pending_acceptance(row),
+        result=UNSET if outcome is None or outcome.result is None else outcome.result,
     )
+
+
+def _quiet_report(row: LedgerRow) -> Quiet:
+    """Build the report of work that has stopped without a definite result: it was interrupted, or lost."""
+    report, outcome = Quiet(**_report_identity(row), evidence=row.evidence), row.outcome
+    if outcome is None:
+        return report
+    return replace(report, interrupted=Interruption(outcome.result or "unknown", outcome.ended_ms))
 
 
 def _fenced_report(row: LedgerRow) -> PendingReport:

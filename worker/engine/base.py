@@ -100,6 +100,14 @@ class Work(Protocol):
         ...
 
 
+class InProcessWork(Work, Protocol):
+    """Work that would die with the worker process."""
+
+    def interrupt(self) -> None:
+        """Like `Work.stop`, because the worker is shutting down and not because the run was cancelled."""
+        ...
+
+
 class Liveness(Struct, frozen=True):
     """Evidence on whether lost work is still running.
 

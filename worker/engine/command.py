@@ -25,6 +25,7 @@ from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.command_tree import leftover_warning
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.keeper_pool import Keeper, KeeperPool
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
@@ -38,6 +39,8 @@ _IDENTITY: Final = ("HOME", "USER", "LOGNAME")
 _SCAN_INTERVAL_S: Final = 0.25
 _START_TIMEOUT_S: Final = 10.0  # how long to retry a start while the host is out of resources
 _RETRY_S: Final = 0.25
+STOP_CAUSES: Final[Mapping[str | None, StopCause]] = {"stopped": StopCause.CANCEL, "timed_out": StopCause.TIMEOUT}
+"""The meaning of a keeper's `Record.cause`."""
 
 _log = get_logger("worker.engine")
 
@@ -178,8 +181,13 @@ class CommandEngine:
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the outcome of an attempt that was reported as unknown, if its supervisor has since recorded one."""
+        record = self.late_record(ref)
+        return None if record is None else command_outcome(record)
+
+    def late_record(self, ref: WorkRef) -> Record | None:
+        """Return the final record behind `late_outcome`, if there is one."""
         record = self._keepers.detached_record(ref.run_id, ref.attempt)
-        return _outcome_from_record(record) if record is not None and record.is_final else None
+        return record if record is not None and record.is_final else None
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether an earlier incarnation's cgroup provably has no processes."""
@@ -236,7 +244,11 @@ class CommandWork:
             asyncio.get_running_loop().call_later(_RETRY_S, self.stop)
 
     async def observe(self) -> Outcome:
-        """Wait for the outcome; raise OutcomeUnknown if the keeper dies or cannot confirm termination.
+        """Wait for the outcome; raises as `final_record`."""
+        return command_outcome(await self.final_record())
+
+    async def final_record(self) -> Record:
+        """Wait for the keeper's final record; raise OutcomeUnknown if the keeper dies or cannot confirm termination.
 
         If the keeper dies, the job's processes are killed first.
         """
@@ -249,7 +261,7 @@ class CommandWork:
             )
         if record.trouble:
             raise OutcomeUnknown(record.trouble, alive=record.alive)
-        return _outcome_from_record(record)
+        return record
 
     def release(self) -> None:
         """Release the supervisor process for reuse or cleanup; later `stop` calls do nothing."""
@@ -274,20 +286,21 @@ async def _kill_orphans(run_id: str, attempt: int, limits: Limits) -> None:
             host.send_signal(each.key, SIGKILL)
 
 
-def _outcome_from_record(record: Record) -> Outcome:
-    """Convert a keeper's final record, possibly a refusal. Only exiting with 0 before any stop or timeout succeeds."""
+def command_outcome(record: Record) -> Outcome:
+    """Convert a keeper's final record, possibly a refusal."""
     if record.state == "refused":
         return refused_outcome(record.why, record.started_ms, job_at_fault=not record.not_now)
-    succeeded = (record.cause, record.exit_code) == ("exited", 0)
-    return Outcome(
-        succeeded=succeeded,
-        reason=None if succeeded else "timeout" if record.cause == "timed_out" else "exit",
+    cause = STOP_CAUSES.get(record.cause)
+    success = Ending.COMPLETED if cause is None else Ending.SUCCESS_AFTER_STOP
+    observed = Outcome(
+        succeeded=False,
+        reason="exit",
         exit_code=record.exit_code,
         ended_ms=record.ended_ms,
         tail=record.tail,
         evidence=leftover_warning(record.ended) if record.ended else "",
-        before_stop=record.cause != "stopped",
     )
+    return apply_verdict(observed, "command", success if record.exit_code == 0 else Ending.FAILED, cause)
 
 
 def _default_environment(host_env: Mapping[str, str]) -> dict[str, str]:

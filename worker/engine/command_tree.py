@@ -115,6 +115,7 @@ class CommandTree:
         else:
             return
         self._stop_mono_s, self._stop_ticks = now_s, host.now_ticks()
+        self._record.stopped_mono_s = None if self._record.cause == "exited" else now_s
 
     def _terminate(self, now_s: float) -> float:
         """Send descendants SIGTERM, or SIGKILL after the grace period; return the seconds until the next scan.

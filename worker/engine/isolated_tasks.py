@@ -15,10 +15,14 @@ from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
-from fencepost.worker.engine.command import CommandEngine, CommandWork
+from fencepost.worker.engine.command import STOP_CAUSES, CommandEngine, CommandWork, command_outcome
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
+from fencepost.worker.engine.record import Record
 from fencepost.worker.engine.signature import BadArguments, Signature
-from fencepost.worker.engine.task_process import REQUEST, RESULT, Request, import_object
+from fencepost.worker.engine.task_process import EXIT_SAW_STOP, REQUEST, RESULT, Request, import_object
+from fencepost.worker.engine.task_result import Result
+from fencepost.worker.engine.tasks import task_outcome
 from fencepost.worker.errors import Unfit
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.ports import Clock
@@ -33,9 +37,20 @@ _SCRIPTS: Final = frozenset({"__main__", "__mp_main__"})
 
 
 class _StoredResult(msgspec.Struct):
+    """The result file. Releases before 0.3 wrote only the first three fields.
+
+    Attributes:
+        signalled: the process received SIGTERM before the task finished.
+        saw_stop: that request reached the task.
+        finished_mono_s: when the task finished, on `CLOCK_MONOTONIC`.
+    """
+
     succeeded: bool
     evidence: str
     tail: Annotated[str, msgspec.Meta(max_length=MAX_TAIL_BYTES)]
+    signalled: bool = False
+    saw_stop: bool = False
+    finished_mono_s: float = float("inf")
 
 
 def isolated_names(tasks: Mapping[str, Signature]) -> frozenset[str]:
@@ -96,8 +111,8 @@ class IsolatedTaskEngine:
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the keeper's late outcome combined with the task's result file, or None if there is none yet."""
-        outcome = self._commands.late_outcome(ref)
-        return None if outcome is None else task_outcome(outcome, self._output.directory(ref.run_id, ref.attempt))
+        record = self._commands.late_record(ref)
+        return None if record is None else isolated_outcome(record, self._output.directory(ref.run_id, ref.attempt))
 
     def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report which processes of the attempt are alive (see `base.Engine`)."""
@@ -147,35 +162,51 @@ class IsolatedWork:
 
     async def observe(self) -> Outcome:
         """Wait until the whole process tree has exited, and return the outcome with the task's stored result."""
-        return task_outcome(await self._command.observe(), self._folder)
+        return isolated_outcome(await self._command.final_record(), self._folder)
 
     def release(self) -> None:
         """Release the task's supervisor process for reuse or cleanup."""
         self._command.release()
 
 
-def task_outcome(process: Outcome, folder: Path) -> Outcome:
-    """Combine the outcome of the process with the function's result file in `folder`, if that is readable.
+def isolated_outcome(record: Record, folder: Path) -> Outcome:
+    """Combine the keeper's final record with the function's result file in `folder`, if that is readable.
 
-    The result takes precedence: a crash during interpreter shutdown must not cause finished work to be retried.
-    A timeout always fails, because the function may have returned only because its subprocesses were terminated.
+    The result takes precedence: nothing that happens to the process after the task has finished changes the outcome.
     """
+    process, cause = command_outcome(record), STOP_CAUSES.get(record.cause)
+    if record.state == "refused":
+        return process
     notes = [process.evidence]
     if process.exit_code is not None and process.exit_code < 0:
         notes.insert(0, f"killed by signal {-process.exit_code} ({signal.strsignal(-process.exit_code)})")
     try:
-        result = msgspec.json.decode((folder / RESULT).read_bytes(), type=_StoredResult)
+        stored = msgspec.json.decode((folder / RESULT).read_bytes(), type=_StoredResult)
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
-        return replace(process, evidence="; ".join(filter(None, notes)))
-    reason = "timeout" if process.reason == "timeout" else None if result.succeeded else "raised"
-    return replace(
-        process,
-        succeeded=reason is None,
-        reason=reason,
-        exit_code=None,
-        tail=result.tail,
-        evidence="; ".join(filter(None, (result.evidence, *notes))),
-    )
+        observed = replace(process, reason="exit", evidence="; ".join(filter(None, notes)))
+        return apply_verdict(observed, "task", *_classify_exit(record.exit_code, cause))
+    if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:
+        cause = None
+    result = Result(stored.succeeded, "; ".join(filter(None, (stored.evidence, *notes))), stored.tail)
+    return task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
+
+
+def _classify_result(stored: _StoredResult, cause: StopCause | None) -> tuple[Ending, StopCause | None]:
+    """Return the ending and stop cause of a stored result. `cause` is the keeper's, if it preceded that result."""
+    intercepted = cause is not None and not stored.signalled  # the application handles SIGTERM itself
+    if cause is None and stored.signalled:
+        cause = StopCause.SHUTDOWN
+    if not stored.succeeded:
+        return Ending.FAILED, cause
+    saw_stop = cause is not None and (stored.saw_stop or intercepted)
+    return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED, cause
+
+
+def _classify_exit(exit_code: int | None, cause: StopCause | None) -> tuple[Ending, StopCause | None]:
+    """Return the ending and stop cause of a process that left no result, from its exit status alone."""
+    if exit_code == EXIT_SAW_STOP or (exit_code == 0 and cause is not None):
+        return Ending.SUCCESS_AFTER_STOP, cause or StopCause.SHUTDOWN
+    return Ending.COMPLETED if exit_code == 0 else Ending.FAILED, cause
 
 
 def _required_imports(task: str) -> tuple[str, list[str], list[str]]:

@@ -94,6 +94,7 @@ class Record:
         why: the reason for a refusal.
         not_now: the refusal is not the job's fault.
         tail: the end of a failed command's output.
+        stopped_mono_s: when a stop request or the timeout took effect, on `CLOCK_MONOTONIC`.
     """
 
     run_id: str
@@ -112,6 +113,7 @@ class Record:
     why: str = ""
     not_now: bool = False
     tail: str = ""
+    stopped_mono_s: float | None = None
 
     @property
     def is_final(self) -> bool:

@@ -13,6 +13,7 @@ from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.address_filter import Network
 from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, TemporarilyRefused, WorkRef, claim_to_store
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, is_unsent, read_limited
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.remote_response import (
@@ -304,7 +305,7 @@ class RemoteJob:
         self._now_s = engine.clock.mono_s
         self._deadline_s = self._now_s() + _time_left_s(claim, engine.clock.wall_ms() - began_ms)
         self._stop_requested = asyncio.Event()
-        self._stop_reason: Literal["stopped", "timeout"] | None = None  # set once a stop request is sent
+        self._stop_reason: StopCause | None = None  # set once a stop request is sent
 
     def stop(self) -> None:
         """Make `observe` send a stop request to the service."""
@@ -314,7 +315,7 @@ class RemoteJob:
         """Do nothing: a remote job holds no local resources."""
 
     async def observe(self) -> Outcome | Receipt:
-        """Poll until the job finishes (see `base.Work`). A result that precedes a stop request is kept.
+        """Poll until the job finishes (see `base.Work`). A success is kept, even after a stop request.
 
         Counts in the engine's `polled_jobs` meanwhile. Returns early with a late receipt; may raise OutcomeUnknown.
         """
@@ -373,26 +374,28 @@ class RemoteJob:
             async with asyncio.timeout(max(0.0, min(delay_s, self._deadline_s - self._now_s()))):
                 await self._stop_requested.wait()
 
-    def _reason_to_stop(self) -> Literal["stopped", "timeout"] | None:
-        """Return `stopped` after a stop request, else `timeout` once the job's deadline has passed, else None."""
+    def _reason_to_stop(self) -> StopCause | None:
+        """Return why the job must be stopped now, if it must; a cancellation takes precedence over the timeout."""
         if self._stop_requested.is_set():
-            return "stopped"
-        return "timeout" if self._now_s() >= self._deadline_s else None
+            return StopCause.CANCEL
+        return StopCause.TIMEOUT if self._now_s() >= self._deadline_s else None
 
     def _outcome_from_status(self, job: Job) -> Outcome:
-        """Return a finished job's outcome, dated now, noting whether this worker stopped it or timed it out."""
-        succeeded = job.state == "succeeded"
-        by_us = " on request" if job.state == "stopped" and self._stop_reason is not None else ""
+        """Return a finished job's outcome, dated now. A service reports a job that gave up as `stopped`."""
+        succeeded, cause = job.state == "succeeded", self._stop_reason
+        by_us = " on request" if job.state == "stopped" and cause is not None else ""
+        if job.state == "stopped" and cause is None:
+            cause = StopCause.CANCEL  # an earlier incarnation may have asked; without a cancellation it is a failure
         summary = f"the remote engine reports that the job {_PAST[job.state]}{by_us}"
-        return Outcome(
-            succeeded=succeeded,
-            reason=None if succeeded else "timeout" if self._stop_reason == "timeout" else "remote",
+        observed = Outcome(
+            succeeded=False,
+            reason="remote",
             exit_code=None,
             ended_ms=self._engine.clock.wall_ms(),
             tail="" if succeeded else job.message,
             evidence=f"{summary}: {' '.join(job.message.split())}".removesuffix(": "),
-            before_stop=self._stop_reason == "timeout" or (self._stop_reason is None and job.state != "stopped"),
         )
+        return apply_verdict(observed, "remote", Ending.COMPLETED if succeeded else Ending.FAILED, cause)
 
 
 _PAST: Final = {"succeeded": "succeeded", "failed": "failed", "stopped": "was stopped"}

@@ -7,11 +7,14 @@ import os
 import sys
 from collections.abc import Callable, Iterable
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from fencepost.worker.engine import task_result
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.task import Hook, Run
+from fencepost.worker.task import IN_HOOK_EXIT, Hook, Run, stop_request
+
+if TYPE_CHECKING:
+    import asyncio
 
 ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
 
@@ -31,11 +34,13 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
     except BaseException as fault:  # noqa: BLE001 - even SystemExit stops only the task
         result, raised = _handle_exception(fault, run, pid, called=called)
     _exit_if_forked(pid, 0)
+    _begin_hook_exit(run)
     while entered:
         try:
             entered.pop().__exit__(*raised)
         except BaseException as fault:  # noqa: BLE001 - failed cleanup must not cause finished work to be retried
             result = _note_hook_failure(result, fault, raised, run)
+    IN_HOOK_EXIT.set(False)
     del raised  # its traceback refers to this frame, and would keep the task's locals alive
     return result
 
@@ -57,6 +62,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
     except BaseException as fault:  # noqa: BLE001 - cancellation is a result too
         result, raised = _handle_exception(fault, run, pid, called=called)
     _exit_if_forked(pid, 0)
+    _begin_hook_exit(run)
     while entered:
         manager = entered.pop()
         try:
@@ -68,6 +74,22 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
             result = _note_hook_failure(result, fault, raised, run)
     del raised
     return result
+
+
+def cancel_async(body: "asyncio.Task[Any]", run: Run) -> None:
+    """Cancel the asyncio task that runs `call_async`, from its loop.
+
+    A function that is still running gets CancelledError at its `await`, so it has seen the request even if it returns.
+    """
+    request = stop_request(run)
+    if body.cancel() and not request.has_returned:
+        request.was_seen = True
+
+
+def _begin_hook_exit(run: Run) -> None:
+    """Record that the function has finished, and that only hooks run in this context from now on."""
+    stop_request(run).has_returned = True
+    IN_HOOK_EXIT.set(True)
 
 
 def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool) -> tuple[Result, ExcInfo]:

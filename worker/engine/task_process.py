@@ -9,8 +9,10 @@ import faulthandler
 import fcntl
 import json
 import os
+import resource
 import signal
 import sys
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -23,12 +25,14 @@ from typing import Final, NoReturn, TypedDict
 
 from fencepost.worker.engine import forks, task_result
 from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.task_hooks import call_async, call_blocking
+from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.task import Function, Hook, Run, registered, registered_hooks
+from fencepost.worker.task import Function, Hook, Run, registered, registered_hooks, stop_request
 
 REQUEST: Final = "request.json"
 RESULT: Final = "result.json"
+EXIT_SAW_STOP: Final = 117
+"""The exit status of a task that saw a stop request and returned. It counts only if `RESULT` cannot be written."""
 IN_TASK_PROCESS: Final = Event()
 """Set in an isolated process, where importing the application must not start another worker."""
 
@@ -62,12 +66,12 @@ def main(folder: str) -> NoReturn:
         result = _load_and_call(request, run)
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
         result = task_result.from_exception(fault, run, exit_succeeds=False)
-    record = partial(_write_result, Path(folder, RESULT), result, os.getpid())
+    record = partial(_write_result, Path(folder, RESULT), result, run, os.getpid())
     if result.succeeded:
         atexit.register(record)  # runs once the task's threads and executors have finished
     else:
         record()
-    sys.exit(0 if result.succeeded else 1)
+    sys.exit(1 if not result.succeeded else EXIT_SAW_STOP if stop_request(run).was_seen else 0)
 
 
 def import_object(reference: str) -> Function:
@@ -111,7 +115,7 @@ def _load_and_call(request: Request, run: Run) -> Result:
     function = partial(task.function, run, **task.convert_arguments(request["args"]))
     if task.is_async:
         return _call_on_new_loop(function, run, hooks)
-    signal.signal(signal.SIGTERM, lambda *_: run.cancel())
+    _cancel_on_sigterm(run)
     return call_blocking(function, run, hooks)
 
 
@@ -122,13 +126,41 @@ def _call_on_new_loop(function: Callable[[], object], run: Run, hooks: list[Hook
     with asyncio.Runner() as runner:
         loop = runner.get_loop()
         body = loop.create_task(call_async(function, run, hooks))
-        loop.add_signal_handler(signal.SIGTERM, body.cancel)  # delivered through the wakeup descriptor
-        signal.signal(signal.SIGTERM, lambda *_: run.cancel())  # works even while the task blocks the loop
+        loop.add_signal_handler(signal.SIGTERM, cancel_async, body, run)  # delivered through the wakeup descriptor
+        _cancel_on_sigterm(run)  # works even while the task blocks the loop
         return loop.run_until_complete(body)
 
 
-def _write_result(path: Path, result: Result, pid: int) -> None:
+def _cancel_on_sigterm(run: Run) -> None:
+    """Make SIGTERM set `run.cancelled`.
+
+    The signal also goes to the task's subprocesses, and a task may return only because one of them died. By the time
+    the handler runs, that one may have been reaped, so a task that has had any subprocess counts as having seen it.
+    """
+    reaped_before = resource.getrusage(resource.RUSAGE_CHILDREN)
+
+    def on_sigterm(*_: object) -> None:
+        request = stop_request(run)
+        if not request.is_set and (_has_children() or resource.getrusage(resource.RUSAGE_CHILDREN) != reaped_before):
+            request.was_seen = True
+        run.cancel()
+
+    signal.signal(signal.SIGTERM, on_sigterm)
+
+
+def _has_children() -> bool:
+    """Return whether this process has a child, running or not yet reaped."""
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True
+
+
+def _write_result(path: Path, result: Result, run: Run, pid: int) -> None:
     """Write the result as JSON, ignoring I/O errors. Does nothing in a forked child of `pid`."""
     if os.getpid() == pid:
+        request = stop_request(run)
+        stop = {"finished_mono_s": time.monotonic(), "signalled": request.is_set, "saw_stop": request.was_seen}
         with suppress(OSError):  # on a full disk, the exit status decides
-            path.write_text(json.dumps(result._asdict()), encoding="ascii")
+            path.write_text(json.dumps(result._asdict() | stop), encoding="ascii")

@@ -8,7 +8,7 @@ from contextlib import suppress
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Final, NamedTuple
 
-from fencepost.worker.task import Run
+from fencepost.worker.task import Run, stop_request
 
 _DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 _MAX_LINE: Final = 400
@@ -65,10 +65,11 @@ def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True
     with suppress(BaseException):
         trace = fault.__traceback__ and fault.__traceback__.tb_next  # skip the caller's frame
         text = "".join(traceback.format_exception(type(fault), fault, trace)).rstrip()
-    if not run.cancelled:
+    was_asked = stop_request(run).is_set
+    if not was_asked:
         log_exception("its task raised", fault, run)
     tail = _escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
-    prefix = "was asked to stop, and " if run.cancelled else ""
+    prefix = "was asked to stop, and " if was_asked else ""
     return Result(succeeded=False, evidence=f"{prefix}raised {summary}", tail=tail)
 
 

@@ -18,15 +18,16 @@ from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, 
 from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.loop_watchdog import LoopWatchdog
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.signature import BadArguments, Signature
-from fencepost.worker.engine.task_hooks import call_async, call_blocking
+from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.tracking import Tracker
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget
-from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks
+from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks, stop_request
 
 STOP_GRACE_S: Final = Limits().stop_grace_s
 """How long after a timeout or cancellation leftover asyncio tasks are cancelled; they may have been shielded."""
@@ -167,7 +168,7 @@ class Call:
         self._expires_at_s = expires_at_s
         self._loop = asyncio.get_running_loop()
         self._body: asyncio.Task[None] | None = None
-        self._cause: str | None = None  # "stopped" or "timeout"
+        self._cause: StopCause | None = None
         self._grace_until_s = float("inf")
         self._blocked_at = ""
         self._outcome: asyncio.Future[Outcome] = self._loop.create_future()
@@ -178,7 +179,11 @@ class Call:
 
     def stop(self) -> None:
         """Ask the function to stop, or prevent the call (see `base.Work`)."""
-        self._interrupt("stopped")
+        self._request_stop(StopCause.CANCEL)
+
+    def interrupt(self) -> None:
+        """Ask the function to stop because the worker is shutting down (see `base.InProcessWork`)."""
+        self._request_stop(StopCause.SHUTDOWN)
 
     def release(self) -> None:
         """Do nothing: a call holds no resources (see `base.Work`)."""
@@ -205,7 +210,9 @@ class Call:
                     f"cannot start a thread for the task: {fault}", self._clock.wall_ms(), job_at_fault=False
                 )
             self._calls.add(self)
-        timer = None if self._timeout_s is None else self._loop.call_later(self._timeout_s, self._interrupt, "timeout")
+        timer = None
+        if self._timeout_s is not None:
+            timer = self._loop.call_later(self._timeout_s, self._request_stop, StopCause.TIMEOUT)
         outcome = await self._outcome
         if timer is not None:
             timer.cancel()
@@ -218,7 +225,7 @@ class Call:
             fix = 'make it a plain def, use asyncio.to_thread, or set isolation="process"'
             _log.warning("task_blocks_event_loop", task=self._run.task, run_id=self._run.id, location=location, fix=fix)
 
-    def _interrupt(self, cause: str) -> None:
+    def _request_stop(self, cause: StopCause) -> None:
         """Ask the function to stop and start its grace period. Only the first cause counts.
 
         Tracks its subprocesses' descendants, sets `run.cancelled` and cancels its asyncio task, if any.
@@ -229,7 +236,7 @@ class Call:
             self._tracker.add_descendants()
             self._run.cancel()
             if self._body is not None:
-                self._body.cancel()
+                cancel_async(self._body, self._run)
 
     def _may_start(self) -> bool:
         """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
@@ -254,38 +261,55 @@ class Call:
         except RuntimeError:  # the loop is closed; the next incarnation reports the attempt
             _log.warning("task_ended_after_its_worker", run_id=self._run.id, attempt=self._run.attempt)
 
-    def _finish_when_idle(self, result: Result | None, cause: str | None, poll_s: float = _FIRST_POLL_S) -> None:
+    def _finish_when_idle(self, result: Result | None, cause: StopCause | None, poll_s: float = _FIRST_POLL_S) -> None:
         """Publish the outcome once tracked work has finished. `result` is None if the function was never called.
 
         Until then it reschedules itself with backoff, and cancels child asyncio tasks after the grace period.
         """
-        clean = result is not None and result.succeeded and cause is None
-        running = self._tracker.close_if_idle(ignore_background=clean)
+        completed = result is not None and self._ending(result) is Ending.COMPLETED
+        running = self._tracker.close_if_idle(ignore_background=completed)
         if self._tracker.is_closed:
             self._calls.discard(self)
             if not self._outcome.done():
                 self._outcome.set_result(self._build_outcome(result, cause, running))
             return
-        if self._clock.mono_s() >= self._grace_until_s:
+        if self._clock.mono_s() >= self._grace_until_s and not completed:
             self._tracker.cancel_tasks()
         if poll_s < _MAX_POLL_S <= 2 * poll_s:
             _log.warning("task_work_still_running", task=self._run.task, run_id=self._run.id, waiting_for=running)
         self._loop.call_later(poll_s, lambda: self._finish_when_idle(result, self._cause, min(2 * poll_s, _MAX_POLL_S)))
 
-    def _build_outcome(self, result: Result | None, cause: str | None, left_running: str) -> Outcome:
-        """Build the outcome, noting leftover work and a blocked loop; no result means the task was never called."""
+    def _ending(self, result: Result) -> Ending:
+        """Classify the function's result. Its tracked work can still see a stop request after it has returned."""
+        if not result.succeeded:
+            return Ending.FAILED
+        saw_stop = self._cause is not None and stop_request(self._run).was_seen
+        return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED
+
+    def _build_outcome(self, result: Result | None, cause: StopCause | None, left_running: str) -> Outcome:
+        """Build the outcome, noting leftover work and a blocked loop; no result means the task was never called.
+
+        Args:
+            cause: the stop request when the function finished. A later one does not change the reason of a failure.
+        """
         if result is None:
-            return refused_outcome(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
+            refusal = refused_outcome(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
+            return apply_verdict(refusal, "task", Ending.NOT_STARTED, cause)
+        ending = self._ending(result)
+        cause = self._cause if ending is Ending.SUCCESS_AFTER_STOP else cause
         if left_running:
             result = result.with_note(f"left running: {left_running}")
         if self._blocked_at:
             result = result.with_note(f"blocked the event loop at {self._blocked_at}")
-        return Outcome(
-            succeeded=result.succeeded,
-            reason=None if result.succeeded else "timeout" if cause == "timeout" else "raised",
-            exit_code=None,
-            ended_ms=self._clock.wall_ms(),
-            tail=result.tail,
-            evidence=result.evidence,
-            before_stop=cause != "stopped",
-        )
+        return task_outcome(result, ending, cause, self._clock.wall_ms())
+
+
+def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_ms: int) -> Outcome:
+    """Return the outcome of a function that ran, in process or isolated. The evidence names any stop request."""
+    if cause is not None and result.succeeded:
+        noticed = "without seeing" if ending is Ending.COMPLETED else "after seeing"
+        result = result.with_note(f"finished {noticed} the stop request ({cause.value})")
+    observed = Outcome(
+        succeeded=False, reason="raised", exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence
+    )
+    return apply_verdict(observed, "task", ending, cause)

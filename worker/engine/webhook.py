@@ -1,15 +1,15 @@
 """The webhook engine: sends one request per permitted attempt and never retries by itself."""
 
 import asyncio
-from collections.abc import Sequence
-from typing import Self
+from collections.abc import Mapping, Sequence
+from typing import Final, Self
 
 import aiohttp
-from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.address_filter import Network
 from fencepost.worker.engine.base import Liveness, Refused, WorkRef
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, read_limited
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.secret_files import SecretFiles
@@ -18,6 +18,12 @@ from fencepost.worker.engine.webhook_response import failure_outcome, response_o
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, FailureReason
+
+_ENDINGS: Final[Mapping[str | None, Ending]] = {
+    "http": Ending.FAILED,
+    "refused": Ending.NOT_STARTED,
+    "not_started": Ending.NOT_STARTED,
+}
 
 
 class WebhookEngine:
@@ -90,11 +96,18 @@ class Delivery:
         self._timeout_s = timeout_s
         self._expires_at_s = expires_at_s
         self._sending: asyncio.Timeout | None = None
-        self._is_stopped = False
+        self._cause: StopCause | None = None
 
     def stop(self) -> None:
-        """Abort the request, or prevent it from being sent."""
-        self._is_stopped = True
+        """Abort the request, or prevent it from being sent, after a cancellation."""
+        self._abort(StopCause.CANCEL)
+
+    def interrupt(self) -> None:
+        """Do the same because the worker is shutting down (see `base.InProcessWork`)."""
+        self._abort(StopCause.SHUTDOWN)
+
+    def _abort(self, cause: StopCause) -> None:
+        self._cause = self._cause or cause
         self._expires_at_s = float("-inf")
         if self._sending is not None and not self._sending.expired():
             self._sending.reschedule(asyncio.get_running_loop().time())
@@ -108,8 +121,8 @@ class Delivery:
         Network errors are failed outcomes. After a stop or permit expiry, returns `not_started` without sending.
         """
         if self._clock.mono_s() > self._expires_at_s:
-            why = "the attempt was stopped" if self._is_stopped else "its permit expired"
-            return refused_outcome(f"not sent: {why}", self._clock.wall_ms(), job_at_fault=False)
+            why = "the attempt was stopped" if self._cause else "its permit expired"
+            return self._decide(refused_outcome(f"not sent: {why}", self._clock.wall_ms(), job_at_fault=False))
         status: int | None = None
         try:
             async with (
@@ -120,7 +133,7 @@ class Delivery:
                 body = await read_limited(response.content)
                 response.close()  # discard the rest of the body
         except TimeoutError:
-            if self._is_stopped:
+            if self._cause:
                 outcome = self._failure_outcome("no_answer", "stopped before the endpoint responded", status)
             else:
                 outcome = self._failure_outcome("timeout", f"no complete response within {self._timeout_s:g} s", status)
@@ -130,7 +143,12 @@ class Delivery:
             hidden = self._request.hidden | self._client.secrets
             outcome = response_outcome(status, response.headers, body, hidden=hidden, now_ms=self._clock.wall_ms())
         self._sending = None
-        return replace(outcome, before_stop=not self._is_stopped)
+        return self._decide(outcome)
+
+    def _decide(self, observed: Outcome) -> Outcome:
+        """Apply the outcome table. Without a complete response, the endpoint may or may not have acted."""
+        ending = Ending.COMPLETED if observed.succeeded else _ENDINGS.get(observed.reason, Ending.NO_RESULT)
+        return apply_verdict(observed, "webhook", ending, self._cause)
 
     def _error_outcome(self, fault: Exception, status: int | None) -> Outcome:
         """Return a refusal for a blocked address, else a `no_answer` failure; neither quotes a secret URL."""

@@ -8,7 +8,7 @@ from fencepost.worker.engine.base import Engine, HostEngine, Work, WorkRef
 from fencepost.worker.engine.engines import ISOLATED_TASK
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.ledger.row import LedgerRow, MarkLost, RowState, StoreOutcome, StoreReceipt
+from fencepost.worker.ledger.row import LedgerRow, MarkLost, RowState, StoreOutcome, StoreReceipt, outcome_command
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
@@ -65,7 +65,7 @@ def recheck_lost(
     """
     outcome = engine.late_outcome(work_ref(row))
     if outcome is not None:
-        return StoreOutcome(outcome)
+        return outcome_command(outcome)
     if row.quiet:
         return None
     proof = _proof_of_stop(row, engine, host)

@@ -26,7 +26,7 @@ class RowState(Enum):
     ACCEPTED = "accepted"  # the engine's receipt is stored
     ENDED = "ended"  # a definite result is stored
     FENCED = "fenced"  # never consumed, and never will be
-    LOST = "lost"  # the outcome cannot be observed any more
+    LOST = "lost"  # the result is unknown: it cannot be observed any more, or the work was interrupted
 
 
 class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -134,11 +134,22 @@ class MarkLost(Struct, frozen=True):
     Attributes:
         alive: the work has running processes.
         quiet: the host proves that the work is not running and cannot start.
+        outcome: of interrupted work; see `outcome_command`.
     """
 
     evidence: str
     alive: bool = False
     quiet: bool = False
+    outcome: Outcome | None = None
+
+
+def outcome_command(outcome: Outcome) -> StoreOutcome | MarkLost:
+    """Return the command that stores an outcome.
+
+    Interrupted work is stored as lost but provably stopped. Every release reads such a row, and its report, as neither
+    a success nor a failure to retry.
+    """
+    return MarkLost(outcome.evidence, quiet=True, outcome=outcome) if outcome.is_interrupted else StoreOutcome(outcome)
 
 
 class AcknowledgeAccept(Struct, frozen=True):
@@ -295,7 +306,8 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
         case RecordStop():
             return row if row.stop_noted_ms is not None else replace(row, stop_noted_ms=now_ms)
         case MarkLost(evidence=evidence, alive=alive, quiet=quiet):
-            return replace(row, evidence=evidence[:MAX_EVIDENCE], alive=alive, quiet=quiet)
+            outcome = command.outcome or row.outcome
+            return replace(row, evidence=evidence[:MAX_EVIDENCE], alive=alive, quiet=quiet, outcome=outcome)
         case AcknowledgeAccept():
             return replace(row, accept_answered=True)
         case ExtendRetention():

@@ -7,7 +7,7 @@ side may run a newer release; an item that the other cannot read must not affect
 
 from typing import Annotated, Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.worker.protocol.kinds import kind_of as kind_of
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
@@ -301,17 +301,28 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     retry_after_ms: Annotated[int, Meta(ge=0, le=MAX_RETRY_AFTER_MS)] | None = None
 
 
+WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]
+"""What stopped work reported about itself. After a stop request, a reported success may mean that it gave up."""
+
+POSSIBLY_COMPLETE: Final = "possibly_complete"
+"""Reason of a Cancelled attempt whose work reported success."""
+INTERRUPTED: Final = "interrupted"
+"""Reason of a Quiesced attempt that a timeout or shutdown stopped, and whose work may or may not have finished."""
+
+
 class ConfirmStopped(Report, frozen=True, tag="confirm_stopped", kw_only=True):
     """After a stop request: all of the work has stopped, regardless of its result.
 
     Attributes:
         consumed: whether the permit was consumed; False means that the attempt was fenced locally.
+        result: what the work reported: `succeeded`, `failed`, `not_started` or `unknown`.
     """
 
     consumed: bool
     exit_code: ExitCode | None = None
     ended_ms: Instant
     accepted: Acceptance | None = None
+    result: Word | UnsetType = UNSET
 
 
 class Forfeit(Report, frozen=True, tag="forfeit"):
@@ -338,8 +349,25 @@ class CannotTell(Report, frozen=True, tag="cannot_tell", kw_only=True):
     alive: bool = False
 
 
+class Interruption(Struct, frozen=True):
+    """A timeout or shutdown stopped the work, which may or may not have finished.
+
+    Attributes:
+        result: what the work reported, as in `ConfirmStopped`.
+    """
+
+    result: Word
+    ended_ms: Instant
+
+
 class Quiet(Report, frozen=True, tag="quiet", kw_only=True):
-    """The host proves that the work is not running and cannot start; its result is unknown."""
+    """The host proves that the work is not running and cannot start; its result is unknown.
+
+    Attributes:
+        interrupted: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
+    """
+
+    interrupted: Interruption | UnsetType = UNSET
 
 
 AnyReport = Accept | Finish | ConfirmStopped | Forfeit | HandOver | CannotTell | Quiet

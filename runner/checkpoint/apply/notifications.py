@@ -36,7 +36,7 @@ from fencepost.runner.checkpoint.tables.notifications import (
 )
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
-from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
+from fencepost.worker.protocol import INTERRUPTED, CommandTarget, Target, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
 MIN_INTERVAL_MS: Final = 30_000
@@ -49,6 +49,7 @@ FAILED: Final = "failed"
 _KINDS: Final[dict[RunState, tuple[EventType, str | None]]] = {
     RunState.SUCCEEDED: ("succeeded", None),
     RunState.FAILED: ("failed", None),
+    RunState.QUIESCED: ("failed", INTERRUPTED),
     RunState.UNKNOWN: ("unknown", None),
     RunState.CANCELLING: ("unknown", run_states.UNRESOLVED),
     RunState.SKIPPED: ("missed", run_states.MISSED_WINDOW),
@@ -230,7 +231,7 @@ def _update_schedule(commit: Commit, schedule: Schedule, **updates: Unpack[Sched
 
 
 def _event_kind(run: Run) -> EventType | None:
-    """Return `succeeded`, `failed`, `unknown` (also for an unresolved stop) or `missed` for a run's state, or None."""
+    """Return the event for a run's state, if any. An interruption is `failed`, and an unresolved stop `unknown`."""
     kind, required_reason = _KINDS.get(run.state, (None, None))
     return kind if required_reason in {None, run.reason} else None
 

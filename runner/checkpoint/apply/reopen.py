@@ -12,17 +12,18 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
-from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail
+from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail, reason_if_cancelled
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.schedule_spec import max_lateness_ms
+from fencepost.worker.protocol import POSSIBLY_COMPLETE
 
 
 def rerun(commit: Commit, op: Rerun) -> OpResult:
     """Rerun an occurrence now, with the same scheduled time and key and a higher fencing token.
 
-    The retry count is reset. Refused while any attempt is unresolved; a successful run needs an override.
+    The retry count is reset. Refused while any attempt is unresolved; work that reported success needs an override.
     A result from before a restore needs an override too: the run may have been rerun after the backup.
     So does a job last seen alive. Webhook runs and runs of a deleted schedule are refused.
     """
@@ -35,6 +36,8 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     attempts = history.attempts
     alive = [attempt for attempt in attempts if attempt.last_word == ALIVE]
     succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
+    if commit.has(Feature.STOP_RESULTS):
+        succeeded = succeeded or POSSIBLY_COMPLETE in map(reason_if_cancelled, attempts)
     is_stale = commit.has(Feature.RERUN_CHECKS_RESTORE) and predates_restore(commit.head, run)
     violations = {
         "is_delivery": run.is_delivery,

@@ -30,7 +30,17 @@ from fencepost.runner.checkpoint.states.evidence import report_fact
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.worker.protocol import RESOLVED, Accept, AnyReport, CannotTell, ConfirmStopped, Finish, Forfeit, Quiet
+from fencepost.worker.protocol import (
+    RESOLVED,
+    Accept,
+    AnyReport,
+    CannotTell,
+    ConfirmStopped,
+    Finish,
+    Forfeit,
+    Interruption,
+    Quiet,
+)
 
 AttemptReport = AnyReport | Lose | Resume
 _REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED_STOPPED}
@@ -147,6 +157,8 @@ def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> C
             fact = replace(report_fact(report), ended_at=format_timestamp(report.ended_ms))
         case ConfirmStopped():
             fact = replace(report_fact(report), reason=NOT_CONSUMED)
+        case Quiet(interrupted=Interruption(ended_ms=ended_ms)):
+            fact = replace(report_fact(report), ended_at=format_timestamp(ended_ms))
         case CannotTell() | Lose():
             op, fact = "lose", report_fact(report)
         case Resume():

@@ -87,3 +87,5 @@ class Feature(Enum):
     """An unsent or rejected webhook does not open the circuit breaker, and Discord's 404 disables an endpoint."""
     JOBS_RECOVER = 3
     """A one-off job that succeeds after a notified problem raises `recovered`."""
+    STOP_RESULTS = 3
+    """A cancelled attempt keeps the result that its work reported, and an interrupted one is Quiesced."""

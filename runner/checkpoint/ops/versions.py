@@ -7,7 +7,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RenderedNotification
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RenderedNotification, ReportOp
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
@@ -23,6 +23,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Trigger,
 )
 from fencepost.runner.schedule_spec import Manual, OnNews, ScheduleSpec
+from fencepost.worker.protocol import ConfirmStopped, Interruption, Quiet
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
 FIRST_VERSION: Final = 1
@@ -58,12 +59,22 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (WebhookTarget, "secret_fields"): Feature.WEBHOOK_OPTIONS,
     (OnNews, "service"): Feature.ALERT_SERVICES,
     (OnNews, "all_namespaces"): Feature.GLOBAL_RULES,
+    (ConfirmStopped, "result"): Feature.STOP_RESULTS,
+    (Quiet, "interrupted"): Feature.STOP_RESULTS,
+    Interruption: Feature.STOP_RESULTS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 
 
 def downgrade(op: Op, version: int) -> Op:
     """Remove dispensable fields that a cluster version lacks, so that the operation need not wait for the upgrade."""
+    match None if Feature.STOP_RESULTS.is_in(version) else op:
+        case ReportOp(report=ConfirmStopped() as report):
+            op = replace(op, report=replace(report, result=UNSET))
+        case ReportOp(report=Quiet() as report):  # a plain proof: never a success, and never retried
+            op = replace(op, report=replace(report, interrupted=UNSET))
+        case _:
+            pass
     match None if Feature.STORED_FACTS.is_in(version) else op:
         case ClaimOp():
             return replace(op, notification=UNSET)

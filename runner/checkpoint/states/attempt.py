@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
@@ -33,10 +34,17 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Restore,
     Resume,
 )
-from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, first_denial, is_from_its_ledger
+from fencepost.runner.checkpoint.states.attempt_guards import (
+    NO_ANSWER,
+    first_denial,
+    is_from_its_ledger,
+    resolves_unknown,
+)
 from fencepost.runner.checkpoint.states.evidence import GONE, with_evidence, with_reported_liveness
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed_attempt, restore_placeholder
+from fencepost.runner.checkpoint.states.stop_result import cancelled_reason
 from fencepost.worker.protocol import (
+    INTERRUPTED,
     MAX_TAIL_BYTES,
     Accept,
     CannotTell,
@@ -44,6 +52,7 @@ from fencepost.worker.protocol import (
     Finish,
     Forfeit,
     HandOver,
+    Interruption,
     Quiet,
     Report,
 )
@@ -296,7 +305,7 @@ def _next_state(rule: Transition, attempt: Attempt, command: Command, facts: Fac
         return rule.to[attempt.execution_id is not None]
     if attempt.is_delivery:
         return rule.to[-1]
-    return rule.to[isinstance(command, Quiet) and facts.accepts_host_proof]
+    return rule.to[isinstance(command, Quiet) and resolves_unknown(command, facts)]
 
 
 def _decide_without_transition(
@@ -349,8 +358,9 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
             # The reported liveness may have changed, for example after a worker restart.
             unchanged = with_reported_liveness(attempt, command).last_word == attempt.last_word
             return facts.worker == attempt.worker and _is_lost(attempt, CANNOT_TELL) and unchanged
-        case Quiet():
-            same = attempt.reason == PROVED_STOPPED
+        case Quiet(interrupted=interrupted):
+            has_its_end = interrupted is not UNSET and attempt.ended_ms == interrupted.ended_ms
+            same = attempt.reason == PROVED_STOPPED or has_its_end
         case Lose():
             same = _is_lost(attempt, command.why)
         case Fence():
@@ -387,7 +397,7 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
                 tail="" if command.succeeded else command.tail.encode()[-MAX_TAIL_BYTES:].decode(errors="ignore"),
             )
         case ConfirmStopped(consumed=consumed, exit_code=exit_code, ended_ms=ended_ms):
-            reason = None if consumed else NOT_CONSUMED
+            reason = cancelled_reason(command.result) if consumed else NOT_CONSUMED
             return replace(
                 attempt, state=state, reason=reason, exit_code=exit_code, ended_ms=ended_ms, unresolved=False
             )
@@ -404,6 +414,9 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
             why = command.why if isinstance(command, Lose) else CANNOT_TELL
             lost = replace(attempt, state=state, reason=why, unresolved=attempt.state is _CANCELLING)
             return with_reported_liveness(lost, command)
+        case Quiet(interrupted=Interruption(result, ended_ms)):
+            reason = INTERRUPTED if state is _QUIESCED else cancelled_reason(result)
+            return replace(attempt, state=state, reason=reason, ended_ms=ended_ms, unresolved=False, last_word=GONE)
         case Quiet():
             lost = replace(attempt, state=state, unresolved=False, last_word=GONE, reason=CANNOT_TELL)
             return lost if state is _UNKNOWN else replace(lost, reason=PROVED_STOPPED, ended_ms=now_ms)

@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec import UNSET
+
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt_commands import (
     Admit,
@@ -16,7 +18,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Resume,
 )
 from fencepost.runner.checkpoint.states.evidence import ALIVE
-from fencepost.worker.protocol import GRANT_EXPIRY_S, Accept, ConfirmStopped, Finish, Forfeit, Report
+from fencepost.worker.protocol import GRANT_EXPIRY_S, Accept, ConfirmStopped, Finish, Forfeit, Quiet, Report
 
 NO_ANSWER: Final = "no_answer"
 """Reason of a delivery attempt without a complete response."""
@@ -38,6 +40,11 @@ def first_denial(
 def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) -> bool:
     """Return whether a report comes from the attempt's worker and ledger, in any incarnation."""
     return facts.worker == attempt.worker and report.ledger == attempt.ledger
+
+
+def resolves_unknown(proof: Quiet, facts: Facts) -> bool:
+    """Return whether a proof of stop needs no attestation: the worker saw the stop, or the schedule accepts proofs."""
+    return proof.interrupted is not UNSET or facts.accepts_host_proof
 
 
 def permit_expiry_ms(attempt: Attempt) -> int:
@@ -96,7 +103,7 @@ _REPORT_GUARDS: Final[dict[Reason, Guard]] = {
     Reason.EXECUTION_DIFFERS: lambda attempt, report, _, __: (
         isinstance(report, Accept) and attempt.execution_id not in {None, report.execution_id}
     ),
-    Reason.HELD: lambda _, __, facts, ___: not facts.accepts_host_proof,
+    Reason.HELD: lambda _, quiet, facts, __: not resolves_unknown(quiet, facts),
     Reason.OUT_OF_SIGHT: lambda attempt, *_: attempt.last_word is not None,
     Reason.RELEASED: lambda attempt, *_: attempt.released,
     Reason.MAY_BE_ANSWERED: _may_be_in_flight,

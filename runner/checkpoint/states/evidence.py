@@ -13,10 +13,22 @@ from msgspec.structs import asdict, replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.records import Attempt
+from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, REPORTS, Attest, Command, Facts, Lose
+from fencepost.runner.checkpoint.states.stop_result import cancelled_reason, result_from_evidence
 from fencepost.runner.ids import format_timestamp
-from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, Forfeit, HandOver, Quiet, Report
+from fencepost.worker.protocol import (
+    INTERRUPTED,
+    Accept,
+    CannotTell,
+    ConfirmStopped,
+    Finish,
+    Forfeit,
+    HandOver,
+    Interruption,
+    Quiet,
+    Report,
+)
 
 ALIVE: Final = "alive"
 GONE: Final = "gone"
@@ -76,7 +88,10 @@ def report_fact(report: Command) -> Fact:
         case Accept():
             fact = Fact("accepted", execution_id=report.execution_id, message=message)
         case ConfirmStopped():
-            fact = Fact("stopped", consumed=report.consumed, exit_code=report.exit_code, message=message)
+            reason = cancelled_reason(report.result)
+            fact = Fact("stopped", reason, consumed=report.consumed, exit_code=report.exit_code, message=message)
+        case Quiet(interrupted=Interruption()):
+            fact = Fact(_CODES[Quiet], INTERRUPTED, message=message)
         case Lose(last_poll=last) if last is not None:
             fact = Fact("lost", report.why, polled=last.poll is not None, **asdict(last))
         case Lose():
@@ -97,6 +112,18 @@ def attestation_fact(attest: Attest, incarnation: str | None = None) -> Fact:
 def reports_of(attempt: Attempt) -> list[Fact]:
     """Return the recorded reports, oldest first."""
     return [decode_report(line) for line in attempt.evidence.split("\n") if line]
+
+
+def reason_if_cancelled(attempt: Attempt) -> str | None:
+    """Return a Cancelled attempt's reason; None for any other. Before cluster version 3, only its evidence has it."""
+    if attempt.state is not AttemptState.CANCELLED:
+        return None
+    if attempt.reason is not None:
+        return attempt.reason
+    stop = next(
+        (each for each in reports_of(attempt) if each.code == "stopped" and each.same_ledger is not False), None
+    )
+    return None if stop is None else cancelled_reason(result_from_evidence(stop.message or "", stop.exit_code))
 
 
 def is_structured(line: str) -> bool:
@@ -134,5 +161,7 @@ def with_reported_liveness(attempt: Attempt, report: Command) -> Attempt:
             return replace(attempt, last_word=GONE)
         case Finish(succeeded=succeeded):
             return replace(attempt, last_word=SUCCEEDED if succeeded else GONE)
+        case ConfirmStopped(result="succeeded"):
+            return replace(attempt, last_word=SUCCEEDED)
         case _:
             return attempt

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.states import attempt_commands as commands
 from fencepost.runner.checkpoint.states.attempt import EXIT, UNCERTAIN, proved_not_started, was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import NO_FACTS
 from fencepost.runner.checkpoint.states.attempt_numbers import last_attempt_number, with_attempt
+from fencepost.worker.protocol import INTERRUPTED, POSSIBLY_COMPLETE
 
 MISSED_WINDOW: Final = "missed_window"
 SUPERSEDED: Final = "superseded"
@@ -232,8 +233,8 @@ def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
             if not was_launched(last) or (_is_retryable(history, last) and _has_attempts_left(history)):
                 return RunStatus(_PENDING)
             return _unconfirmed_status_or(history, RunStatus(_FAILED, last.reason))
-        case AttemptState.UNKNOWN | AttemptState.QUIESCED:
-            return _unconfirmed_status_or(history, RunStatus(_QUIESCED))
+        case AttemptState.UNKNOWN | AttemptState.QUIESCED:  # neither is ever retried
+            return _unconfirmed_status_or(history, _finished_status(last))
         case _:
             raise AssertionError("an attempt was cancelled without its run")
 
@@ -331,15 +332,15 @@ def _status_after_cancel(history: RunHistory) -> RunStatus:
         return RunStatus(_QUIESCED)
     if won:
         return RunStatus(_FAILED, won[-1].reason)
-    launched_since_reopen = any(
-        was_launched(attempt) for attempt in history.attempts if attempt.n > history.reopened_after
-    )
-    return (None if launched_since_reopen else _last_launch_status(history)) or RunStatus(_CANCELLED)
+    launched = [attempt for attempt in history.attempts if attempt.n > history.reopened_after and was_launched(attempt)]
+    if not launched:
+        return _last_launch_status(history) or RunStatus(_CANCELLED)
+    return RunStatus(_CANCELLED, POSSIBLY_COMPLETE if launched[-1].reason == POSSIBLY_COMPLETE else None)
 
 
 def _quiesced_if_attested(history: RunHistory, status: RunStatus) -> RunStatus:
     """Return Quiesced for a Cancelled run with an attested attempt if `strict_cancel`: its stop is unconfirmed."""
-    attested = any(attempt.state is AttemptState.QUIESCED for attempt in history.attempts)
+    attested = any(map(_was_attested, history.attempts))
     return RunStatus(_QUIESCED) if status.state is _CANCELLED and attested and history.strict_cancel else status
 
 
@@ -351,15 +352,23 @@ def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
 def _last_launch_status(history: RunHistory) -> RunStatus | None:
     """Return the result of the last finished launch, even before a reopen, or None."""
     ended = [each for each in history.attempts if was_launched(each) and each.state not in UNCERTAIN]
-    if not ended:
-        return None
-    last = ended[-1]
-    return RunStatus(RunState(last.state.value), last.reason if last.state is AttemptState.FAILED else None)
+    return _finished_status(ended[-1]) if ended else None
+
+
+def _finished_status(last: Attempt) -> RunStatus:
+    """Return the status of a run whose result is that of this finished attempt."""
+    keeps_reason = last.state is AttemptState.FAILED or last.reason in {INTERRUPTED, POSSIBLY_COMPLETE}
+    return RunStatus(RunState(last.state.value), last.reason if keeps_reason else None)
+
+
+def _was_attested(attempt: Attempt) -> bool:
+    """Return whether only an attestation or a host proof shows that the attempt has stopped."""
+    return attempt.state is AttemptState.QUIESCED and attempt.reason != INTERRUPTED
 
 
 def _is_attested(history: RunHistory) -> bool:
-    """Return whether an attempt since the last reopen is Quiesced."""
-    return any(each.state is AttemptState.QUIESCED and each.n > history.reopened_after for each in history.attempts)
+    """Return whether an attempt since the last reopen was attested."""
+    return any(_was_attested(each) and each.n > history.reopened_after for each in history.attempts)
 
 
 def _unconfirmed_status_or(history: RunHistory, otherwise: RunStatus) -> RunStatus:

@@ -165,6 +165,8 @@ class SimulatedWork:
         self._machine.stop(self._work)
         asyncio.get_running_loop().call_later(STOP_DEADLINE_S, self._lost.set)
 
+    interrupt = stop
+
     def release(self) -> None:
         pass
 

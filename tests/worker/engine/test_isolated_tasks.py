@@ -12,11 +12,10 @@ import pytest
 from fencepost.worker import task as registry
 from fencepost.worker.engine import host
 from fencepost.worker.engine.base import Refused, WorkRef
-from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable, task_outcome
-from fencepost.worker.engine.record import Limits
+from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable, isolated_outcome
+from fencepost.worker.engine.record import Limits, Record
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.errors import Unfit
-from fencepost.worker.outcome import Outcome
 from tests.support import commands
 from tests.support.tasks import submit, until
 
@@ -137,14 +136,26 @@ def test_code_that_the_process_could_not_import_is_rejected_at_startup():
         check_importable(signatures(registry.registered()))
 
 
+def final_record(cause="exited", exit_code=0, **fields):
+    return Record("r1", 1, "boot", (1, 1), 0, "over", exit_code=exit_code, ended_ms=1, cause=cause, **fields)
+
+
 @pytest.mark.parametrize("content", [b"", b'{"succeeded": tr', b"[]", b'{"evidence": "\xff"}', b"\0" * 9])
-def test_the_exit_status_decides_if_the_result_file_is_damaged(tmp_path, content):
+@pytest.mark.parametrize(
+    ("cause", "exit_code", "reason"),
+    [("exited", 0, None), ("exited", 1, "exit"), ("exited", 117, "interrupted"), ("timed_out", 0, "interrupted")],
+)
+def test_the_exit_status_decides_if_the_result_file_is_damaged(tmp_path, content, cause, exit_code, reason):
     (tmp_path / "result.json").write_bytes(content)
-    process = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=1)
-    assert task_outcome(process, tmp_path) == process
+    outcome = isolated_outcome(final_record(cause, exit_code), tmp_path)
+    assert (outcome.succeeded, outcome.reason, outcome.exit_code) == (reason is None, reason, exit_code)
 
 
-def test_returning_after_the_keeper_signalled_a_timeout_is_a_failure(tmp_path):
+@pytest.mark.parametrize(
+    ("cause", "reason"), [("exited", None), ("timed_out", "interrupted"), ("stopped", "possibly_complete")]
+)
+def test_a_process_of_an_earlier_release_is_assumed_to_have_seen_a_stop_request(tmp_path, cause, reason):
     (tmp_path / "result.json").write_text('{"succeeded": true, "evidence": "returned -15", "tail": ""}')
-    outcome = task_outcome(Outcome(succeeded=False, reason="timeout", exit_code=0, ended_ms=1), tmp_path)
-    assert (outcome.succeeded, outcome.reason, outcome.evidence) == (False, "timeout", "returned -15")
+    outcome = isolated_outcome(final_record(cause), tmp_path)
+    assert (outcome.succeeded, outcome.reason) == (reason is None, reason)
+    assert outcome.evidence.startswith("returned -15")

@@ -137,4 +137,4 @@ async def test_a_blocking_wrapper_that_finishes_after_cancellation_keeps_its_res
     call, outcome = await start(tmp_path, functools.wraps(work)(lambda run: asyncio.run(work(run))))
     await until(started.is_set)
     call.stop()
-    assert (await outcome).succeeded
+    assert (await outcome).result == "succeeded"

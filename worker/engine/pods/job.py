@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.worker.engine.base import OutcomeUnknown
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.cache import PodCache, retry_delays
 from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven, assess, was_stopped_by_kubelet
@@ -190,22 +191,33 @@ class PodJob:
             outcome = refused_outcome(why, now_ms, job_at_fault=not pod.is_gated or self._lift_rejection is not None)
             reason = "timeout" if timed_out else outcome.reason
             return replace(outcome, reason=reason, evidence=f"never started; {evidence}")
-        before_stop = not (self._stop_requested and pod.is_deleted)
+        cause = self._stop_cause(pod, timed_out=timed_out)
         log_failure = await self._log.update(pod, _FINAL_LOG_S)
         if log_failure is not None:
             self._log.warn_if_empty()
-        if pod.is_deleted and before_stop:
+        if pod.is_deleted and cause is not StopCause.CANCEL:
             evidence = f"the pod was deleted{' and its timeout has expired' if timed_out else ''}; {evidence}"
-        succeeded = verdict.code == 0 and not was_stopped_by_kubelet(pod)
-        return Outcome(
-            succeeded=succeeded,
-            reason=None if succeeded else "timeout" if timed_out else "exit",
+        if verdict.code != 0 or (was_stopped_by_kubelet(pod) and cause is not StopCause.CANCEL):
+            ending = Ending.FAILED
+        else:
+            ending = Ending.COMPLETED if cause is None else Ending.SUCCESS_AFTER_STOP
+        observed = Outcome(
+            succeeded=False,
+            reason="exit",
             exit_code=verdict.code,
             ended_ms=now_ms,
-            tail="" if succeeded else self._log.tail,
+            tail=self._log.tail if ending is Ending.FAILED else "",
             evidence=evidence if log_failure is None else f"{evidence}; logs are incomplete: {log_failure}",
-            before_stop=before_stop,
         )
+        return apply_verdict(observed, "pod", ending, cause)
+
+    def _stop_cause(self, pod: Pod, *, timed_out: bool) -> StopCause | None:
+        """Return what asked a finished pod to stop, as far as the worker and the pod's status show."""
+        if self._stop_requested and pod.is_deleted:
+            return StopCause.CANCEL
+        if timed_out:
+            return StopCause.TIMEOUT
+        return StopCause.SHUTDOWN if pod.is_deleted or was_stopped_by_kubelet(pod) else None
 
     def _outcome_unknown_error(self, why: str) -> OutcomeUnknown:
         """Return the error for an unknown outcome, with the pod's last known state. Marks an empty log as missing."""

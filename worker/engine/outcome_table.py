@@ -1,0 +1,121 @@
+"""The table that decides an attempt's outcome for every engine. It is printed in docs/reference/run-states.md.
+
+An engine reports two facts: how the work ended, and what had asked it to stop. The verdict answers two separate
+questions: whether the work has stopped, and what it did.
+"""
+
+from collections.abc import Mapping
+from enum import Enum
+from types import MappingProxyType
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from fencepost.worker.outcome import Outcome
+from fencepost.worker.protocol import INTERRUPTED, POSSIBLY_COMPLETE, WorkResult
+from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
+
+
+class StopCause(Enum):
+    """What first asked the work to stop."""
+
+    CANCEL = "cancellation"
+    TIMEOUT = "timeout"
+    SHUTDOWN = "shutdown"
+    """The worker is shutting down, or something outside Fencepost sent SIGTERM or deleted the pod."""
+
+
+class Ending(Enum):
+    """What the engine observed. All but `UNCONFIRMED` prove that the work has fully stopped."""
+
+    COMPLETED = "completed"
+    """It reported success, and no stop request can have cut it short."""
+    SUCCESS_AFTER_STOP = "success_after_stop"
+    """It reported success after a stop request reached it, so it may have finished or given up."""
+    FAILED = "failed"
+    NO_RESULT = "no_result"
+    NOT_STARTED = "not_started"
+    UNCONFIRMED = "unconfirmed"
+    """The engine raised `OutcomeUnknown`: the work may still be running."""
+
+
+class Verdict(Enum):
+    """The outcome of an attempt. Only `FAILED` is ever retried automatically."""
+
+    SUCCEEDED = "Succeeded"
+    FAILED = "Failed"
+    CANCELLED = "Cancelled"
+    POSSIBLY_COMPLETE = f"Cancelled (`{POSSIBLY_COMPLETE}`)"
+    INTERRUPTED = f"Quiesced (`{INTERRUPTED}`)"
+    UNKNOWN = "Unknown"
+    CANCELLING = "Cancelling"
+
+
+class Row(NamedTuple):
+    """The verdicts for one ending, in the order of `CAUSES`. None marks a combination that cannot occur."""
+
+    kinds: tuple[Kind, ...]
+    ending: Ending
+    verdicts: tuple[Verdict | None, Verdict | None, Verdict | None, Verdict | None]
+
+
+CAUSES: Final = (None, StopCause.CANCEL, StopCause.TIMEOUT, StopCause.SHUTDOWN)
+
+_ALL: Final = tuple(TARGET_KINDS)
+_V = Verdict
+ROWS: Final = (
+    Row(_ALL, Ending.COMPLETED, (_V.SUCCEEDED, _V.SUCCEEDED, _V.SUCCEEDED, _V.SUCCEEDED)),
+    Row(("task",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.INTERRUPTED, _V.INTERRUPTED)),
+    Row(("command",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.FAILED, None)),
+    Row(("pod",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.SUCCEEDED, _V.SUCCEEDED)),
+    Row(_ALL, Ending.FAILED, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
+    Row(("webhook",), Ending.NO_RESULT, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
+    Row(_ALL, Ending.NOT_STARTED, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
+    Row(
+        tuple(kind for kind in _ALL if kind != "webhook"),
+        Ending.UNCONFIRMED,
+        (_V.UNKNOWN, _V.CANCELLING, _V.UNKNOWN, _V.UNKNOWN),
+    ),
+)
+
+VERDICTS: Final[Mapping[tuple[Kind, Ending, StopCause | None], Verdict]] = MappingProxyType(
+    {
+        (kind, row.ending, cause): verdict
+        for row in ROWS
+        for kind in row.kinds
+        for cause, verdict in zip(CAUSES, row.verdicts, strict=True)
+        if verdict is not None
+    }
+)
+
+RESULTS: Final[Mapping[Ending, WorkResult]] = {
+    Ending.COMPLETED: "succeeded",
+    Ending.SUCCESS_AFTER_STOP: "succeeded",
+    Ending.FAILED: "failed",
+    Ending.NO_RESULT: "unknown",
+    Ending.NOT_STARTED: "not_started",
+}
+"""What stopped work reported about itself, whatever the verdict."""
+
+_REASONS: Final = {
+    Verdict.SUCCEEDED: None,
+    Verdict.POSSIBLY_COMPLETE: POSSIBLY_COMPLETE,
+    Verdict.INTERRUPTED: INTERRUPTED,
+}
+
+
+def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCause | None) -> Outcome:
+    """Return the outcome of stopped work, as the table decides it.
+
+    Args:
+        observed: supplies the details, and the `reason` to use if the attempt failed or was cancelled.
+    """
+    verdict = VERDICTS[kind, ending, cause]
+    timed_out = cause is StopCause.TIMEOUT and ending is not Ending.NOT_STARTED
+    return replace(
+        observed,
+        succeeded=verdict is Verdict.SUCCEEDED,
+        reason=_REASONS.get(verdict, "timeout" if timed_out else observed.reason),
+        before_stop=verdict not in {Verdict.CANCELLED, Verdict.POSSIBLY_COMPLETE},
+        result=RESULTS[ending],
+    )
