@@ -38,7 +38,7 @@ _TEXTS: Final = {
     "missed:frozen": ("{name} missed {runs}: the cluster was frozen", ""),
     "overdue": ("{name} is overdue: no run has succeeded since {at}", "See `fencepost runs --schedule {name}`."),
     "endpoint_off": (
-        "Endpoint {name} was disabled after two 410 Gone responses",
+        "Endpoint {name} was disabled because it no longer exists at its URL",
         "Run `fencepost endpoint enable {name}` to resume deliveries.",
     ),
     "endpoint_failing": ("Deliveries to endpoint {name} keep failing{cause}", "See `fencepost show {run_id}`."),

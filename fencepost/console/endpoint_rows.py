@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
+from http import HTTPStatus
 from types import MappingProxyType
 from typing import Final
 
@@ -20,7 +21,7 @@ _REASONS: Final = MappingProxyType(
     }
 )
 UNUSED: Final = "no deliveries recorded"
-OFF: Final = "it returned 410 Gone for two runs; deliveries are paused until it is enabled"
+OFF: Final = "it returned {}; deliveries are paused until it is enabled"
 REDELIVERABLE: Final = frozenset({"Failed", "Skipped"})
 
 
@@ -66,11 +67,13 @@ def _endpoint_row(row: EndpointForm, now: datetime) -> EndpointRow:
     label, mark = _LABELS.get(row.state, (row.state, "failed"))
     url = row.url if isinstance(row.url, str) else f"secret {row.url.secret}"
     name = f"{row.namespace}/{row.name}"
-    detail, failure = row.says, f"HTTP {row.http_status}" if row.http_status else "no response"
+    detail, failure = row.says, f"with HTTP {row.http_status}" if row.http_status else "without a response"
     if row.state == "off":
-        detail = OFF
+        detail = OFF.format(
+            "404 Not Found twice" if row.http_status == HTTPStatus.NOT_FOUND else "410 Gone for two runs"
+        )
     elif detail is None and row.failures:
-        detail = f"the last try failed with {failure}"
+        detail = f"the last try failed {failure}"
     elif row.state == "well" and not row.used:
         label, mark, detail = "Unused", "pending", UNUSED
     return EndpointRow(name, url, label, mark, detail, row.under_way, row.waiting, future_retry(row, now))

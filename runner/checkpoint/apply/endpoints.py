@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB, TARGET_ENDPOINT
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME
-from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
+from fencepost.runner.schedule_spec import EndpointSpec, OnNews, ScheduleSpec
 
 NO_SUCH_ENDPOINT: Final = "no_such_endpoint"
 UNKNOWN_ENDPOINT: Final = "unknown_endpoint"
@@ -111,7 +111,7 @@ def record_delivery_result(commit: Commit, run: Run, attempt: Attempt) -> None:
     before = commit.cache.endpoint(run.namespace, run.endpoint)
     if before is None:
         return
-    after = endpoint_states.after_attempt(before, attempt, commit.now_ms, commit.revision)
+    after = _after_result(commit, before, run, attempt)
     if after == before:
         return
     commit.cache.put_endpoint(after)
@@ -122,6 +122,17 @@ def record_delivery_result(commit: Commit, run: Run, attempt: Attempt) -> None:
         fact = Fact("endpoint_state", reason, run.namespace, run.endpoint, run_id=run.run_id, count=after.failures)
         commit.audit(Cause(commit.voter, "endpoint", fact=fact), from_state=from_state, to_state=to_state)
         notifications.on_endpoint_state_changed(commit, after)
+
+
+def _after_result(commit: Commit, endpoint: Endpoint, run: Run, attempt: Attempt) -> Endpoint:
+    """Return the endpoint after a reported result, by the rules of the commit's version."""
+    if not commit.has(Feature.DELIVERY_FAULTS):
+        return endpoint_states.after_attempt(endpoint, attempt, commit.now_ms, commit.revision)
+    if endpoint_states.is_delivery_fault(attempt.reason, attempt.http_status):
+        return endpoint_states.after_delivery_fault(endpoint, attempt, commit.now_ms)
+    rule = commit.cache.schedule(run.schedule_id) if run.is_notification else None
+    is_discord = rule is not None and isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "discord"
+    return endpoint_states.after_attempt(endpoint, attempt, commit.now_ms, commit.revision, is_discord=is_discord)
 
 
 def _endpoint_fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:

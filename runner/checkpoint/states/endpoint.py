@@ -1,16 +1,26 @@
-"""The circuit breaker of a webhook endpoint. It opens on repeated failures, and 410 Gone disables the endpoint."""
+"""The circuit breaker of a webhook endpoint. It opens on the receiver's repeated failures; 410 Gone disables it."""
 
 from typing import Final, Literal
 
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Endpoint, Run
-from fencepost.runner.checkpoint.states.attempt_commands import Reason
+from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED, Reason
 
 FAILURE_THRESHOLD: Final = 5
-"""Consecutive failures that mark an endpoint as failing. The circuit breaker opens only if they span two runs."""
+"""Consecutive failures that mark an endpoint as failing. As many of the receiver's own, in two runs, open the breaker."""
 PROBE_EVERY_MS: Final = 60_000
 GONE: Final = 410
+NOT_FOUND: Final = 404
+
+_UNSENT: Final = frozenset({"refused", NOT_STARTED})
+_DELIVERY_FAULTS: Final = frozenset({400, 405, 407, 409, 413, 422})
+"""Statuses that reject one request's method or body, or that come from the worker's own proxy (407)."""
+
+
+def is_delivery_fault(reason: str | None, http_status: int | None) -> bool:
+    """Return whether an attempt failed although the receiver may be healthy: it was never sent, or was rejected."""
+    return reason in _UNSENT or http_status in _DELIVERY_FAULTS
 
 
 def health_of(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
@@ -48,37 +58,57 @@ def after_claim(endpoint: Endpoint, now_ms: int) -> Endpoint:
     return endpoint if endpoint.rests_until_ms is None else replace(endpoint, rests_until_ms=now_ms + PROBE_EVERY_MS)
 
 
-def after_attempt(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: int) -> Endpoint:
-    """Return the endpoint with its circuit breaker updated for a reported result. Lost attempts do not count.
+def after_attempt(
+    endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: int, *, is_discord: bool = False
+) -> Endpoint:
+    """Return the endpoint after a success or a failure of the receiver. Lost attempts do not count.
 
     Consecutive 410 responses to two different runs disable the endpoint.
     A success closes the breaker; `FAILURE_THRESHOLD` consecutive failures across at least two runs open it.
 
     Args:
         revision: the command's revision, stored if the endpoint recovers.
+        is_discord: two 404 responses disable it too, because Discord restricts clients that call a deleted webhook.
     """
     if attempt.state is AttemptState.SUCCEEDED:
         back_revision = endpoint.back_revision if endpoint.rests_until_ms is None else revision
-        healthy = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
-        return replace(healthy, back_revision=back_revision)
-    is_other_run = attempt.run_id != endpoint.failed_run
+        return replace(_without_failures(endpoint), back_revision=back_revision)
+    is_other_run = attempt.run_id != endpoint.failed_run or not endpoint.failed_runs
     is_gone = is_other_run and (attempt.http_status, endpoint.http_status) == (GONE, GONE)
-    failures, failed_runs = endpoint.failures + 1, min(endpoint.failed_runs + is_other_run, 2)
+    is_deleted = is_discord and (attempt.http_status, endpoint.http_status) == (NOT_FOUND, NOT_FOUND)
+    failures = endpoint.failures + 1 - (endpoint.delivery_faults or 0)
+    failed_runs = min(endpoint.failed_runs + is_other_run, 2)
     rests_until_ms = endpoint.rests_until_ms
     if rests_until_ms is None and failures >= FAILURE_THRESHOLD and failed_runs > 1:
         rests_until_ms = now_ms + PROBE_EVERY_MS
     return replace(
         endpoint,
-        failures=failures,
+        failures=endpoint.failures + 1,
         failed_run=attempt.run_id,
         failed_runs=failed_runs,
         http_status=attempt.http_status,
-        off=endpoint.off or is_gone,
+        off=endpoint.off or is_gone or is_deleted,
         rests_until_ms=rests_until_ms,
     )
 
 
+def after_delivery_fault(endpoint: Endpoint, attempt: Attempt, now_ms: int) -> Endpoint:
+    """Return the endpoint after an attempt for which `is_delivery_fault` holds.
+
+    It counts toward the endpoint's health, so that a missing secret or a wrong key is still reported, but never toward
+    the breaker. As a probe it proved nothing, so the next is allowed at once.
+    """
+    after = replace(endpoint, failures=endpoint.failures + 1, delivery_faults=(endpoint.delivery_faults or 0) + 1)
+    if not endpoint.failed_runs:  # otherwise these describe the receiver's last failure
+        after = replace(after, failed_run=attempt.run_id, http_status=attempt.http_status)
+    return after if endpoint.rests_until_ms is None else replace(after, rests_until_ms=now_ms)
+
+
 def after_enable(endpoint: Endpoint, revision: int) -> Endpoint:
     """Return the endpoint enabled and reset, with all waiting deliveries due."""
-    healthy = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
-    return replace(healthy, off=False, back_revision=revision)
+    return replace(_without_failures(endpoint), off=False, back_revision=revision)
+
+
+def _without_failures(endpoint: Endpoint) -> Endpoint:
+    cleared = replace(endpoint, failures=0, delivery_faults=None, failed_run=None, failed_runs=0)
+    return replace(cleared, http_status=None, rests_until_ms=None)

@@ -36,13 +36,19 @@ _NEXT: Final = (
     " ORDER BY pool, namespace, endpoint, not_before_ms LIMIT 1"
 )
 _TRIED: Final = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
-_WAITING: Final = (
-    f"SELECT run_id, {NEXT_ATTEMPT}, {_TRIED} FROM runs INDEXED BY {{}} WHERE {TO_SEND} AND pool = ? AND namespace = ? AND endpoint = ?"
+_SENDABLE: Final = (
+    f"{TO_SEND} AND pool = ? AND namespace = ? AND endpoint = ?"
     f" AND (NOT ? OR occurrence GLOB '{NOTIFICATION_PREFIX}*') AND {IN_ORDER}"
 )
+_WAITING: Final = f"SELECT run_id, {NEXT_ATTEMPT}, {_TRIED} FROM runs INDEXED BY {{}} WHERE {_SENDABLE}"
 _DUE: Final = f"{_WAITING.format('runs_to_send')} AND not_before_ms <= ? ORDER BY not_before_ms LIMIT ?"
 # A Pending run's revision is that of its last attempt or its creation.
 _TRIED_BEFORE: Final = f"{_WAITING.format('runs_tried')} AND revision < ? ORDER BY revision LIMIT ?"
+_LAST: Final = "(SELECT {} FROM attempts WHERE attempts.run_id = runs.run_id ORDER BY n DESC LIMIT 1)"
+_PROBES: Final = (
+    f"SELECT revision, run_id, {NEXT_ATTEMPT}, {_TRIED}, {_LAST.format('reason')}, {_LAST.format('http_status')}"
+    f" FROM runs INDEXED BY runs_to_send WHERE {_SENDABLE} AND not_before_ms <= ? ORDER BY not_before_ms {{}} LIMIT ?"
+)
 
 
 def find_deliverable(
@@ -105,7 +111,7 @@ def _ready_deliveries(
 ) -> Sequence[Claimable]:
     """Return up to `limit` of an endpoint's deliveries that are due or were last attempted before it recovered.
 
-    With an open circuit breaker, that is only the least recently attempted delivery.
+    With an open circuit breaker, that is only the probe.
     """
     pool, namespace, name, _ = filter_values
 
@@ -119,12 +125,29 @@ def _ready_deliveries(
             return list(islice(((run, tried) for run, tried in runs if is_runnable(run)), count))
 
     if endpoint.rests_until_ms is not None:
-        return [run for run, _ in fetch_runnable(_TRIED_BEFORE, _NEVER, 1)]
+        return list(islice(filter(is_runnable, _probe_candidates(db, filter_values, now_ms)), 1))
     found = {run.run_id: run for run, _ in fetch_runnable(_DUE, now_ms, limit)}
     if endpoint.back_revision and len(found) < limit:
         waited = fetch_runnable(_TRIED_BEFORE, endpoint.back_revision, limit)
         found.update((run.run_id, run) for run, was_tried in waited if was_tried)
     return list(found.values())[:limit]
+
+
+def _probe_candidates(
+    db: sqlite3.Connection, filter_values: tuple[str, str, str, bool], now_ms: int
+) -> Iterator[Claimable]:
+    """Yield due deliveries: untried ones, then those that the receiver failed, then unsent and rejected ones.
+
+    Within each group, the longest waiting come first. Only the first and last `MAX_PASSED_OVER` to fall due are examined.
+    """
+    pool, namespace, name, _ = filter_values
+    values = (*filter_values, now_ms, MAX_PASSED_OVER)
+    ranked = {
+        (was_tried, endpoint_states.is_delivery_fault(reason, http_status), revision, run_id, n)
+        for order in ("ASC", "DESC")
+        for revision, run_id, n, was_tried, reason, http_status in db.execute(_PROBES.format(order), values)
+    }
+    return (Claimable(run_id, namespace, pool, n, endpoint=name) for *_, run_id, n in sorted(ranked))
 
 
 def _waiting_endpoints(

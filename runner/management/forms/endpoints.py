@@ -10,7 +10,7 @@ from fencepost.models.deliveries import EndpointForm
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
-from fencepost.runner.checkpoint.states.endpoint import PROBE_EVERY_MS, denial_reason, health_of
+from fencepost.runner.checkpoint.states.endpoint import NOT_FOUND, PROBE_EVERY_MS, denial_reason, health_of
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import Value
 
@@ -76,9 +76,11 @@ def describe_endpoint_problem(row: Endpoint) -> str | None:
         case "well":
             return None
         case "off":
-            return f"disabled after 410 responses to two runs; `fencepost endpoint enable {name}` resumes deliveries"
+            cause = "two 404 responses from Discord" if row.http_status == NOT_FOUND else "410 responses to two runs"
+            return f"disabled after {cause}; `fencepost endpoint enable {name}` resumes deliveries"
         case "failing":
-            last_result = "no response" if row.http_status is None else f"HTTP {row.http_status}"
+            without_status = "no response" if row.failed_runs else "not sent"
+            last_result = without_status if row.http_status is None else f"HTTP {row.http_status}"
             problem = f"{row.failures} consecutive attempts failed (last: {last_result}); see `fencepost show {row.failed_run}`"
             if row.rests_until_ms is None:
                 return problem

@@ -66,11 +66,11 @@ def test_failing_endpoints_are_listed_first() -> None:
         datetime(2026, 12, 17, 3, 12, 40, tzinfo=UTC),
     )
     assert [(each.name, each.label, each.detail) for each in found] == [
-        ("media/c", "Disabled", OFF),
+        ("media/c", "Disabled", OFF.format("410 Gone for two runs")),
         ("media/d", "Failing", "5 tries in a row failed"),
         ("media/a", "Healthy", None),
         ("media/b", "Healthy", "the last try failed with HTTP 503"),
-        ("media/e", "Healthy", "the last try failed with no response"),
+        ("media/e", "Healthy", "the last try failed without a response"),
         ("media/f", "Unused", UNUSED),
     ]
     assert found[-2].url == "secret cdn-url"

@@ -160,6 +160,30 @@ def test_an_endpoint_alert_is_resolved_by_the_next_delivery():
     assert resolve == {"event_action": "resolve", "dedup_key": trigger["dedup_key"]}
 
 
+@pytest.mark.parametrize(("service", "is_off"), [("discord", True), ("teams", False)])
+def test_a_deleted_discord_webhook_is_not_called_again(service, is_off):
+    driver = with_rule(webhook_checkpoint(spec()), body=service)
+    ended(driver, 1_000, succeeded=False)
+    (notification,) = notices(driver)
+    for n in (1, 2):
+        assert not queries.endpoint(driver.db, "ops", "chat").off
+        attempt(driver, notification.run_id, n, 404)
+    assert queries.endpoint(driver.db, "ops", "chat").off == is_off
+
+
+def test_rejected_alerts_do_not_delay_a_valid_page():
+    driver = with_rule(webhook_checkpoint(spec()), on=["failed", "voter_away"], **PAGERDUTY)
+    for voter in "abc":
+        driver.do(ClusterTrouble("voter_away", voter, False))
+    for n in (1, 2, 3):
+        for rejected in notices(driver):
+            attempt(driver, rejected.run_id, n, 400)
+    before = {each.run_id for each in notices(driver)}
+    ended(driver, driver.now_ms // 1_000 * 1_000, succeeded=False)
+    (page,) = {each.run_id for each in notices(driver)} - before
+    assert page in driver.claimable()
+
+
 def test_pagerduty_events_are_ordered_per_subject_across_retries():
     driver = with_rule(webhook_checkpoint(spec()), on=["failed", "voter_away"], **PAGERDUTY)
     for second in (1, 2, 3):

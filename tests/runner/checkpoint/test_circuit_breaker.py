@@ -1,8 +1,12 @@
 """A failing endpoint's circuit breaker opens without delaying other endpoints, and its deliveries resume on recovery."""
 
+import pytest
+
+from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import deliverable, queries
 from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
+from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from tests.runner.checkpoint.test_delivering import answered, due, row, sent, tried
 from tests.support.checkpoint import CheckpointDriver, rendered_events, webhook_checkpoint, webhook_spec
 from tests.support.rows import endpoint
@@ -135,3 +139,105 @@ def test_endpoint_failure_and_recovery_are_audited() -> None:
         ("demo/ledger", "failing", "well"),
         ("demo/ledger", "well", "failing"),
     ]
+
+
+UNSENT = {"reason": "refused", "http_status": None}
+DELIVERY_FAULTS = [
+    UNSENT,
+    {"reason": "not_started", "http_status": None},
+    *({"http_status": status} for status in (400, 405, 407, 409, 413, 422)),
+]
+RECEIVER_FAILURES = [
+    *({"reason": reason, "http_status": None} for reason in ("no_answer", "timeout")),
+    *({"http_status": status} for status in (301, 401, 403, 404, 408, 429, 500, 503)),
+]
+
+
+def fail(driver, run_id, result):
+    n = len(queries.attempts(driver.db, run_id)) + 1
+    sent(driver, run_id, n)
+    answered(driver, run_id, 500, n, **result)
+
+
+def after_failures(*results):
+    """Fail one new run with each result; return the driver and a further run that is untried."""
+    driver = webhook_checkpoint()
+    *runs, untried = due(driver, *(n * 1_000 for n in range(1, len(results) + 2)))
+    for run_id, result in zip(runs, results, strict=True):
+        fail(driver, run_id, result)
+    return driver, untried
+
+
+@pytest.mark.parametrize("result", DELIVERY_FAULTS, ids=str)
+def test_unsent_and_rejected_deliveries_delay_no_other(result):
+    driver, untried = after_failures(*[result] * 20)
+    assert driver.claimable() == [untried]
+
+
+@pytest.mark.parametrize("result", RECEIVER_FAILURES, ids=str)
+def test_only_the_receivers_failures_count_toward_the_breaker(result):
+    driver, untried = after_failures(*[UNSENT, result] * 4, UNSENT)
+    assert driver.claimable() == [untried]
+    fail(driver, untried, result)
+    assert row(driver).rests_until_ms == driver.now_ms + MINUTE_MS
+
+
+def test_a_delivery_fault_is_not_a_second_run_that_the_receiver_failed():
+    driver, run_id = after_failures(UNSENT)
+    for n in range(1, 10):
+        tried(driver, run_id, 500, n)
+    assert row(driver).rests_until_ms is None
+
+
+def test_cluster_version_2_counts_unsent_deliveries(monkeypatch):
+    monkeypatch.setattr(ops, "VERSION", 2)
+    driver, untried = after_failures(*[UNSENT] * 5)
+    assert (driver.claim(untried).reason, row(driver).delivery_faults) == ("endpoint_rests", None)
+
+
+def test_unsent_deliveries_are_reported_without_blaming_the_receiver():
+    driver, untried = after_failures(*[UNSENT] * 5)
+    assert describe_endpoint_problem(row(driver)).startswith("5 consecutive attempts failed (last: not sent)")
+    tried(driver, untried, 200)
+    assert (describe_endpoint_problem(row(driver)), row(driver).delivery_faults) == (None, None)
+
+
+@pytest.mark.parametrize("window", [2, 1_000])
+def test_a_new_delivery_probes_before_a_backlog_of_failed_ones(window, monkeypatch):
+    monkeypatch.setattr(deliverable, "MAX_PASSED_OVER", window)
+    driver, _ = failing(5)
+    (new,) = due(driver, driver.now_ms + MINUTE_MS)
+    assert driver.claimable() == [new]
+
+
+@pytest.mark.parametrize("result", [UNSENT, {"http_status": 400}], ids=str)
+def test_a_probe_that_proves_nothing_is_replaced_at_once(result):
+    driver, runs = failing(7)
+    driver.now_ms += MINUTE_MS
+    for broken in runs[5:]:
+        assert driver.claimable() == [broken]
+        fail(driver, broken, result)
+    probes = []
+    for _ in range(10):
+        probes += driver.claimable()
+        fail(driver, probes[-1], {})
+        driver.now_ms += MINUTE_MS
+    assert probes == runs[:5] * 2
+
+
+def test_unsendable_probes_do_not_spin():
+    driver, runs = failing(5)
+    driver.now_ms += MINUTE_MS
+    for run_id in runs:
+        assert driver.claimable() == [run_id]
+        fail(driver, run_id, UNSENT)
+    assert driver.claimable() == []
+
+
+def test_a_delivery_that_must_wait_does_not_hold_up_the_probe():
+    driver = webhook_checkpoint()
+    runs = due(driver, *range(1_000, 6_000, 1_000))
+    for run_id in runs:
+        fail(driver, run_id, {"retry_after_ms": 60 * MINUTE_MS if run_id == runs[0] else 0})
+    driver.now_ms += MINUTE_MS
+    assert driver.claimable() == [runs[1]]

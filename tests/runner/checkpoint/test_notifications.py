@@ -261,7 +261,7 @@ def test_a_disabled_endpoint_is_notified_through_another_endpoint(status: int) -
             Finish, run_id, succeeded=False, reason="http", exit_code=None, http_status=status, ended_ms=driver.now_ms
         )
     (notice,) = notices(driver)
-    assert "Endpoint demo/gone was disabled after two 410" in str(sent(driver, notice)["text"])
+    assert "Endpoint demo/gone was disabled because it no longer exists" in str(sent(driver, notice)["text"])
 
 
 def test_an_overdue_schedule_is_notified_once_from_its_last_success() -> None:
