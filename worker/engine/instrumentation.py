@@ -70,7 +70,7 @@ def install() -> None:
         _patch_with_tracking(owner, "run_sync_in_worker_thread", _run_in_anyio_thread)
 
 
-def install_task_factory(loop: asyncio.AbstractEventLoop) -> None:
+def install_on_loop(loop: asyncio.AbstractEventLoop) -> None:
     """Track child asyncio tasks on a loop, and give tasks their own default executor. Idempotent.
 
     anyio recognizes an eager task factory by its code object, so the factory must stay the application's own.

@@ -5,7 +5,6 @@ import contextvars
 import os
 import threading
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -31,7 +30,6 @@ from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks, stop_r
 
 STOP_GRACE_S: Final = Limits().stop_grace_s
 """How long after a timeout or cancellation leftover asyncio tasks are cancelled; they may have been shielded."""
-_MAX_THREADS: Final = 1_000  # the worker's DNS lookups share the default executor, and must not queue behind tasks
 _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
@@ -47,13 +45,12 @@ class TaskEngine:
     """
 
     def __init__(self, tasks: Mapping[str, Signature], clock: Clock, data_dir: Path) -> None:
-        """Replace the loop's default executor and, given tasks, install work tracking. `data_dir` holds the ledger."""
+        """Install work tracking if there are tasks. `data_dir` holds the ledger."""
         self._tasks = tasks
         self._clock = clock
         self._disk = DiskSpace(data_dir)
         self.calls: set[Call] = set()
         loop = asyncio.get_running_loop()
-        loop.set_default_executor(ThreadPoolExecutor(_MAX_THREADS))
         self._watchdog = LoopWatchdog(loop, self.calls, self._report_blocked)
         if tasks:
             instrumentation.install()
@@ -196,7 +193,7 @@ class Call:
         context = contextvars.copy_context()
         context.run(CURRENT_TRACKER.set, self._tracker)
         if self._is_async:
-            instrumentation.install_task_factory(self._loop)
+            instrumentation.install_on_loop(self._loop)
             self._calls.add(self)
             self._body = self._loop.create_task(self._run_async(), context=context)
             if not self._body.done():  # an eager task factory may have run it already

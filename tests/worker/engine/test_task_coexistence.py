@@ -84,7 +84,7 @@ async def test_a_later_patch_of_the_loops_class_takes_effect(tmp_path, monkeypat
     assert task.get_name() == "traced"
 
 
-async def test_tasks_do_not_queue_behind_the_applications_default_executor(tmp_path):
+async def test_the_application_keeps_its_default_executor_and_tasks_do_not_queue_behind_it(tmp_path):
     async def work(_):
         return await asyncio.to_thread(int, "7")
 
@@ -96,6 +96,7 @@ async def test_tasks_do_not_queue_behind_the_applications_default_executor(tmp_p
     finally:
         release.set()
         await busy
+    assert (await asyncio.to_thread(threading.current_thread)).name == "application_0"
 
 
 async def request_through_middleware():
