@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 from ipaddress import ip_address
 from typing import Final
 
@@ -19,6 +20,7 @@ from fencepost.worker.engine.address_filter import (
     proxy_connector,
     resolve_allowed,
 )
+from fencepost.worker.engine.host import is_exhausted
 from fencepost.worker.engine.proxy import Proxy, host_matches
 from fencepost.worker.engine.webhook_request import Request
 
@@ -132,6 +134,14 @@ def blocked_reason(fault: BaseException) -> str | None:
 def is_unsent(fault: Exception) -> bool:
     """Return whether an error proves that the request never reached its destination."""
     return isinstance(fault, aiohttp.ClientConnectorError | aiohttp.ClientHttpProxyError | _LookupFailed)
+
+
+def is_local_fault(fault: Exception) -> bool:
+    """Return whether a request was not sent because of this worker's proxy or resources, whatever its destination."""
+    if isinstance(fault, aiohttp.ClientHttpProxyError):
+        return fault.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.PROXY_AUTHENTICATION_REQUIRED}
+    lacks_resources = isinstance(fault, aiohttp.ClientConnectorError) and is_exhausted(fault.os_error)
+    return lacks_resources or isinstance(fault, aiohttp.ClientProxyConnectionError)
 
 
 def describe_error(fault: Exception) -> str:

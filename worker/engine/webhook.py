@@ -10,7 +10,7 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.address_filter import Network
 from fencepost.worker.engine.base import Liveness, Refused, WorkRef
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
-from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, read_limited
+from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, is_local_fault, read_limited
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import Request, build_request
@@ -151,9 +151,12 @@ class Delivery:
         return apply_verdict(observed, "webhook", ending, self._cause)
 
     def _error_outcome(self, fault: Exception, status: int | None) -> Outcome:
-        """Return a refusal for a blocked address, else a `no_answer` failure; neither quotes a secret URL."""
+        """Return a refusal for a blocked address or a local fault, else a `no_answer` failure; none quotes a secret URL."""
         if (why := blocked_reason(fault)) is not None:
             return refused_outcome(f"{self._request.host}: {why}", self._clock.wall_ms())
+        if is_local_fault(fault):
+            message = f"{self._request.host}: {describe_error(fault)}"
+            return refused_outcome(message, self._clock.wall_ms(), job_at_fault=False)
         return self._failure_outcome("no_answer", describe_error(fault), status)
 
     def _failure_outcome(self, reason: FailureReason, message: str, status: int | None) -> Outcome:

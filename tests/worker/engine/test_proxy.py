@@ -13,13 +13,13 @@ from fencepost.config.files import load_worker
 from fencepost.errors import InputError
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import TemporarilyRefused
-from fencepost.worker.engine.proxy import host_matches
+from fencepost.worker.engine.proxy import Proxy, host_matches
 from fencepost.worker.engine.remote import RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook import WebhookEngine
 from tests.support.commands import HostClock
 from tests.support.processes import Cluster, running_cluster
-from tests.support.receiver import LOOPBACK, Receiver, delivery_claim, run_delivery, write_secret
+from tests.support.receiver import LOOPBACK, Receiver, delivery_claim, receiver, run_delivery, write_secret
 from tests.support.remote_engines import remote_claim
 
 WORKER = """name = "w"
@@ -195,3 +195,18 @@ async def test_a_real_worker_sends_a_get_webhook_through_the_proxy(tmp_path, tin
             assert done.returncode == 0, done.stderr
             assert 'method = "GET"' in cluster.cli("show", "a/get").stdout
     assert (peers, server.received[0].line.split()[:2]) == (["127.0.0.2"], ["GET", "/cron"])
+
+
+@pytest.mark.parametrize(("status", "reason"), [(403, "not_started"), (407, "not_started"), (502, "no_answer")])
+async def test_a_proxy_that_rejects_the_worker_is_not_the_receivers_failure(tmp_path, status, reason):
+    async with receiver(b"HTTP/1.1 %d No\r\nContent-Length: 0\r\n\r\n" % status) as at:
+        outcome = await deliver(tmp_path, Proxy(at.url), f"https://127.0.0.1:{at.port}", LOOPBACK)
+    assert outcome.reason == reason
+
+
+async def test_an_unreachable_proxy_is_not_the_receivers_failure(tmp_path):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        assert (await deliver(tmp_path, Proxy(url), url, LOOPBACK)).reason == "not_started"
+        assert (await deliver(tmp_path, None, url, LOOPBACK)).reason == "no_answer"
