@@ -87,8 +87,8 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> Non
     if schedule.overdue_ms is not None or schedule.spec.expect_s is not None:
         updates = expect_deadline(schedule.spec, commit.now_ms, enabled=schedule.enabled)
         _update_schedule(commit, schedule, **updates)
-    if schedule.troubled_by is not None:
-        _update_schedule(commit, schedule, troubled_by=None)
+    if schedule.troubled_by is not None or schedule.job_troubled_by is not None:
+        _update_schedule(commit, schedule, troubled_by=None, job_troubled_by=None)
         _emit_and_notify(commit, schedule, _run_event(commit, run, attempts, "recovered"))
     if commit.cache.rules(run.namespace):
         _notify(commit, schedule, _run_event(commit, run, attempts, kind))
@@ -248,7 +248,7 @@ def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: Even
 
 
 def _mark_unhealthy(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:
-    """Mark a schedule unhealthy and notify rules, except about a repeated failure. One-off jobs have no health.
+    """Mark a schedule unhealthy and notify rules, except about a repeated failure. A one-off job's are all notified.
 
     The event is always emitted. An earlier problem stays recorded, unless the new one is a failure.
     """
@@ -256,6 +256,8 @@ def _mark_unhealthy(commit: Commit, schedule: Schedule, event: NotificationEvent
     is_new_problem = before is None or (event.kind == FAILED and before != FAILED)
     if is_new_problem and not schedule.spec.is_job:
         _update_schedule(commit, schedule, troubled_by=event.kind)
+    elif schedule.spec.is_job and commit.has(Feature.JOBS_RECOVER):
+        _update_schedule(commit, schedule, job_troubled_by=event.kind)
     if event.kind == before == FAILED:
         commit.emit(event)
     else:

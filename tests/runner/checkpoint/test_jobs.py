@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import jobs as job_rules
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
@@ -247,6 +248,17 @@ def test_failed_job_notifies_but_has_no_listing_or_metrics():
     assert [each.name for each in schedule_health.by_name(driver.db, None, ("", ""), 10)] == ["tick"]
     assert (schedule_health.count_schedules(driver.db, None), schedule_health.unhealthy(driver.db, None, 10)) == (1, [])
     assert not driver.machine.run_counts()
+
+
+@pytest.mark.parametrize(("version", "kinds"), [(2, ["failed"]), (3, ["failed", "recovered"])])
+def test_a_job_recovers_when_its_rerun_succeeds(version, kinds, monkeypatch):
+    monkeypatch.setattr(ops, "VERSION", version)
+    driver = webhook_checkpoint(spec())
+    submit(driver)
+    events = driver.finish(run_id := launch(driver), succeeded=False).news
+    assert driver.do(Rerun(driver.operation(), run_id)).kind == "done"
+    events += driver.finish(launch(driver, 2), 2).news
+    assert [(each.kind, each.of) for each in events] == [(kind, job_name("Order-42")) for kind in kinds]
 
 
 def test_only_unfinished_jobs_keep_their_endpoint(driver):
