@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET
 
 from contracts.generator.management_operations import OPERATIONS, Operation
-from contracts.generator.management_parameters import parameters
+from contracts.generator.management_parameters import parameters, query_parameters
 from contracts.generator.parts import (
     CHALLENGE,
     PROBLEM,
@@ -157,11 +157,8 @@ def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
     access = MANAGEMENT[method, path]
     description = " ".join(filter(None, (operation.description, REACH[access.scope])))
     refused = sorted({*ALWAYS, *operation.refusals, *((415,) if operation.body else ())})
-    named = [
-        *operation.takes,
-        *(["because", "key_of_change" if operation.rehearses else "key"] if operation.body else []),
-    ]
-    taken = [{"$ref": f"#/components/parameters/{each}"} for each in named]
+    of_changes = ("because", "key_of_change" if operation.rehearses else "key") if operation.body else ()
+    taken = [*map(_parameter, operation.in_path), *query_parameters(operation.query), *map(_parameter, of_changes)]
     return {
         "operationId": operation.name,
         "summary": operation.summary,
@@ -175,6 +172,10 @@ def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
             **({"503": _not_ready()} if path == "/readyz" else {}),
         },
     }
+
+
+def _parameter(component: str) -> dict[str, str]:
+    return {"$ref": f"#/components/parameters/{component}"}
 
 
 def _body(form: type) -> dict[str, Any]:

@@ -1,11 +1,13 @@
-"""Summaries and parameters of the management operations. Body and response types come from the endpoints."""
+"""Summaries of the management operations. Query, body and response types come from the endpoints."""
 
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, get_args, get_origin
 
 from fencepost.models.cluster import Healthy, Ready, StatusForm
+from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.authorization import JOIN
 from fencepost.runner.management.api.backup import SQLITE
+from fencepost.runner.management.api.parameters import query_schema
 from fencepost.runner.management.api.routes import ENDPOINTS
 
 
@@ -16,7 +18,7 @@ class Operation:
     Attributes:
         name: what a generated client calls it.
         answer: the possible types of a 200 body; None for text.
-        takes: its parameters, by component.
+        in_path: its path parameters, by component.
         body: the request type. An operation with one is a mutation and takes an Idempotency-Key.
         refusals: error statuses in addition to the common ones.
         listed: the response is a list of such objects.
@@ -28,7 +30,8 @@ class Operation:
     summary: str
     description: str = ""
     answer: tuple[type, ...] | None = None
-    takes: tuple[str, ...] = ()
+    in_path: tuple[str, ...] = ()
+    query: type = NoQuery
     body: type | None = None
     refusals: tuple[int, ...] = ()
     listed: bool = False
@@ -42,17 +45,12 @@ class Operation:
 
     @property
     def paged(self) -> bool:
-        return any(each.startswith("limit") for each in self.takes)
+        return "limit" in query_schema(self.query)
 
 
 def _read(name: str, summary: str, **more: object) -> Operation:
     """Describe a read, which by default may be answered from stale state."""
     return Operation(name, summary, **{"stale": True, **more})  # type: ignore[arg-type]
-
-
-def _list(name: str, summary: str, **more: object) -> Operation:
-    """Describe a read that returns a list."""
-    return _read(name, summary, listed=True, **more)
 
 
 def _change(name: str, summary: str, refusals: str = "404 409 422", **more: object) -> Operation:
@@ -70,58 +68,52 @@ OPERATIONS: Final = {
         "metrics",
         "Get this voter's Prometheus metrics",
         "See docs/reference/metrics-and-health-checks.md.",
-        takes=("schedules",),
+        query=MetricsQuery,
     ),
     ("GET", "/v1/status"): Operation(
         "status", "Get cluster status as seen by this voter", "Never forwarded to the owner.", answer=(StatusForm,)
     ),
     ("GET", "/v1/workers"): Operation("workers", "List workers"),
-    ("GET", "/v1/schedules"): _list(
+    ("GET", "/v1/schedules"): _read(
         "list_schedules",
         "List schedules by namespace and name",
-        takes=("one_schedule", "match", "only", "recent", "after", "limit_of_names"),
         refusals=(404, 409),
     ),
     ("GET", "/v1/schedules/count"): _read(
         "count_schedules",
         "Count all, disabled and unhealthy schedules",
-        takes=("match",),
     ),
     ("GET", "/v1/schedules/{namespace}/{name}"): _read(
         "definition",
         "Get a schedule, notification rule or endpoint as an apply body",
-        takes=("its_namespace", "its_name"),
+        in_path=("its_namespace", "its_name"),
         description="Includes the referenced endpoint and calendars.",
         refusals=(404, 409),
     ),
-    ("GET", "/v1/endpoints"): _list(
+    ("GET", "/v1/endpoints"): _read(
         "list_endpoints",
         "List endpoints by namespace and name",
-        takes=("after", "limit_of_names"),
     ),
-    ("GET", "/v1/notify"): _list(
+    ("GET", "/v1/notify"): _read(
         "list_rules",
         "List notification rules by namespace and name",
-        takes=("after", "limit_of_names"),
     ),
-    ("GET", "/v1/deliveries"): _list(
+    ("GET", "/v1/deliveries"): _read(
         "list_deliveries",
         "List undelivered webhooks, newest first",
         description="With `state`, lists the deliveries in that state instead.",
-        takes=("endpoint", "state", "before", "limit"),
         refusals=(404,),
     ),
-    ("GET", "/v1/runs"): _list(
+    ("GET", "/v1/runs"): _read(
         "list_runs",
         "List runs and skipped occurrences, newest first",
         description="With `worker`, a page shorter than `limit` is not necessarily the last.",
-        takes=("schedule", "not", "state", "worker_of_runs", "since", "until", "before", "limit"),
         refusals=(404,),
     ),
     ("GET", "/v1/runs/{id}"): _read(
         "show_run",
         "Get a run with its attempts and events",
-        takes=("id",),
+        in_path=("id",),
         description="Returns 409 if an abbreviated ID is ambiguous.",
         refusals=(404, 409),
     ),
@@ -133,44 +125,37 @@ OPERATIONS: Final = {
             "deleted, and 409 if nothing was launched. Continue from `next` while `may_grow` is true or `data` is "
             "not empty."
         ),
-        takes=("exact_id", "attempt", "stream", "offset", "before_byte"),
+        in_path=("exact_id",),
         refusals=(404, 409, 410),
     ),
-    ("GET", "/v1/events"): _list(
+    ("GET", "/v1/events"): _read(
         "list_events",
         "List audit log events, newest first",
         description="A page shorter than `limit` is not necessarily the last.",
-        takes=("run_id", "defined", "changes", "before_event", "limit"),
         refusals=(404,),
     ),
-    ("GET", "/v1/unknown"): _list(
+    ("GET", "/v1/unknown"): _read(
         "list_unknown",
         "List attempts that are not confirmed stopped, by worker and incarnation",
-        takes=("worker", "incarnation", "after_attempt", "limit"),
     ),
-    ("GET", "/v1/history"): _list(
+    ("GET", "/v1/history"): _read(
         "history",
         "Count occurrences by state and time bucket, oldest first",
-        takes=("until", "span_s", "limit_of_spans"),
     ),
-    ("GET", "/v1/next"): _list(
+    ("GET", "/v1/next"): _read(
         "next_instants",
         "List a schedule's next occurrences",
-        takes=("namespace", "name", "n", "after_instant", "explain"),
         refusals=(404, 409),
     ),
     ("GET", "/v1/upcoming"): Operation(
         "upcoming",
         "List schedules by their next occurrence",
         "Returns 503 while the cluster has no owner.",
-        takes=("until", "limit_of_upcoming"),
-        listed=True,
     ),
-    ("GET", "/v1/why"): _list(
+    ("GET", "/v1/why"): _read(
         "why",
         "Explain the outcome of each occurrence in a time range",
         description="Returns 422 if the range has more than 1000 occurrences.",
-        takes=("namespace", "name", "from", "to"),
         refusals=(404, 409, 422),
     ),
     ("POST", "/v1/apply"): _change(
@@ -181,7 +166,6 @@ OPERATIONS: Final = {
             "docs/reference/schedule-file.md. The schema shows the canonical form; the spellings of a schedule file "
             "are also accepted, such as `every` with a duration, `command.shell` and numbers in `env`."
         ),
-        takes=("dry_run", "force"),
         refusals="409 422",
         stale=True,
     ),
@@ -205,13 +189,12 @@ OPERATIONS: Final = {
         "Resume deliveries to an endpoint",
         refusals="404 422",
     ),
-    ("GET", "/v1/jobs"): _list(
+    ("GET", "/v1/jobs"): _read(
         "list_jobs",
         "List one-off jobs by namespace and ID",
         description="With `state`, a page shorter than `limit` is not necessarily the last.",
-        takes=("jobs_namespace", "job_prefix", "job_state", "after", "limit"),
     ),
-    ("GET", "/v1/job"): _read("get_job", "Get a one-off job", takes=("job_namespace", "job_id"), refusals=(404,)),
+    ("GET", "/v1/job"): _read("get_job", "Get a one-off job", refusals=(404,)),
     ("POST", "/v1/jobs"): _change(
         "submit_job",
         "Submit a one-off job, or return the one with its ID",
@@ -283,7 +266,6 @@ OPERATIONS: Final = {
     ("GET", "/v1/credentials"): Operation(
         "list_credentials",
         "List credentials by name, without tokens",
-        listed=True,
     ),
     ("POST", "/v1/credentials/add"): _change(
         "add_credential",
@@ -310,4 +292,7 @@ OPERATIONS: Final = {
 
 for _each in ENDPOINTS:
     _key = _each.method, _each.path
-    OPERATIONS[_key] = replace(OPERATIONS[_key], body=_each.body, answer=_each.responses)
+    _listed = get_origin(_each.responses[0]) is list
+    _item = get_args(_each.responses[0])[0] if _listed else None
+    _answer = (get_args(_item) or (_item,)) if _listed else _each.responses
+    OPERATIONS[_key] = replace(OPERATIONS[_key], query=_each.query, body=_each.body, answer=_answer, listed=_listed)

@@ -53,16 +53,21 @@ def structs_of(modules: Iterable[object]) -> dict[str, type]:
     }
 
 
-def with_descriptions(form: Mapping[str, Any], struct: type) -> dict[str, Any]:
-    """Return a portable schema with descriptions from the docstrings of the struct and its bases."""
+def field_descriptions(struct: type) -> dict[str, str | None]:
+    """Return the descriptions in the docstrings of a struct and its bases, by encoded field name."""
     descriptions = {
         name: text
         for base in reversed(struct.__mro__)
         for name, text in _docstring_attributes(base.__doc__ or "").items()
     }
-    called = {each.encode_name: each.name for each in msgspec.structs.fields(struct)}
+    return {each.encode_name: descriptions.get(each.name) for each in msgspec.structs.fields(struct)}
+
+
+def with_descriptions(form: Mapping[str, Any], struct: type) -> dict[str, Any]:
+    """Return a portable schema with descriptions from the docstrings of the struct and its bases."""
+    descriptions = field_descriptions(struct)
     properties = {
-        name: {"description": text, **each} if (text := descriptions.get(called.get(name, name))) else each
+        name: {"description": text, **each} if (text := descriptions.get(name)) else each
         for name, each in form["properties"].items()
     }
     rest = {key: each for key, each in form.items() if key not in {"title", "description", "properties"}}

@@ -115,7 +115,15 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/schedules'
+      - name: schedules
+        in: query
+        required: false
+        description: Maximum number of schedules with their own series, unhealthy ones first.
+        schema:
+          type: integer
+          minimum: 0
+          maximum: 10000
+          default: 1000
       responses:
         '200':
           description: Success.
@@ -235,12 +243,52 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/one_schedule'
-      - $ref: '#/components/parameters/match'
-      - $ref: '#/components/parameters/only'
-      - $ref: '#/components/parameters/recent'
-      - $ref: '#/components/parameters/after'
-      - $ref: '#/components/parameters/limit_of_names'
+      - name: schedule
+        in: query
+        required: false
+        description: 'NAMESPACE/NAME: only this schedule.'
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: match
+        in: query
+        required: false
+        description: Substring of NAMESPACE/NAME.
+        schema:
+          type: string
+      - name: only
+        in: query
+        required: false
+        description: Only disabled or only unhealthy schedules.
+        schema:
+          enum:
+          - disabled
+          - troubled
+      - name: recent
+        in: query
+        required: false
+        description: Number of recent occurrence states to include per schedule.
+        schema:
+          type: integer
+          minimum: 0
+          maximum: 50
+          default: 0
+      - name: after
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 1000
       responses:
         '200':
           description: Success.
@@ -291,7 +339,12 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/match'
+      - name: match
+        in: query
+        required: false
+        description: Substring of NAMESPACE/NAME.
+        schema:
+          type: string
       responses:
         '200':
           description: Success.
@@ -379,8 +432,22 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/after'
-      - $ref: '#/components/parameters/limit_of_names'
+      - name: after
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 1000
       responses:
         '200':
           description: Success.
@@ -427,8 +494,22 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/after'
-      - $ref: '#/components/parameters/limit_of_names'
+      - name: after
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 1000
       responses:
         '200':
           description: Success.
@@ -476,10 +557,44 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/endpoint'
-      - $ref: '#/components/parameters/state'
-      - $ref: '#/components/parameters/before'
-      - $ref: '#/components/parameters/limit'
+      - name: endpoint
+        in: query
+        required: false
+        description: 'NAMESPACE/NAME: only deliveries to this endpoint.'
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: state
+        in: query
+        required: false
+        description: Filter by state.
+        schema:
+          enum:
+          - Pending
+          - Active
+          - Cancelling
+          - Unknown
+          - Succeeded
+          - Failed
+          - Cancelled
+          - Quiesced
+          - Skipped
+          type: string
+      - name: before
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 50
       responses:
         '200':
           description: Success.
@@ -531,14 +646,70 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/schedule'
-      - $ref: '#/components/parameters/not'
-      - $ref: '#/components/parameters/state'
-      - $ref: '#/components/parameters/worker_of_runs'
-      - $ref: '#/components/parameters/since'
-      - $ref: '#/components/parameters/until'
-      - $ref: '#/components/parameters/before'
-      - $ref: '#/components/parameters/limit'
+      - name: schedule
+        in: query
+        required: false
+        description: 'NAMESPACE/NAME: only runs of this schedule.'
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: not
+        in: query
+        required: false
+        description: Comma-separated schedules to exclude, each as NAMESPACE/NAME.
+        schema:
+          type: string
+      - name: state
+        in: query
+        required: false
+        description: Filter by state.
+        schema:
+          enum:
+          - Pending
+          - Active
+          - Cancelling
+          - Unknown
+          - Succeeded
+          - Failed
+          - Cancelled
+          - Quiesced
+          - Skipped
+          type: string
+      - name: worker
+        in: query
+        required: false
+        description: Only runs with an attempt on this worker.
+        schema:
+          type: string
+      - name: since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes earlier occurrences.
+        schema:
+          type: string
+      - name: until
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes later occurrences.
+        schema:
+          type: string
+      - name: before
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 50
       responses:
         '200':
           description: Success.
@@ -639,10 +810,41 @@ paths:
         - recovery
       parameters:
       - $ref: '#/components/parameters/exact_id'
-      - $ref: '#/components/parameters/attempt'
-      - $ref: '#/components/parameters/stream'
-      - $ref: '#/components/parameters/offset'
-      - $ref: '#/components/parameters/before_byte'
+      - name: attempt
+        in: query
+        required: false
+        description: Attempt number; defaults to the latest launched attempt.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 2147483647
+      - name: stream
+        in: query
+        required: false
+        description: Standard output, or standard error.
+        schema:
+          enum:
+          - err
+          - out
+          default: out
+      - name: offset
+        in: query
+        required: false
+        description: Starting byte offset.
+        schema:
+          type: integer
+          minimum: 0
+          maximum: 999999999999999
+          default: 0
+      - name: before
+        in: query
+        required: false
+        description: Read the chunk that ends before this byte instead of starting at `offset`. A value past the
+          end returns the last chunk.
+        schema:
+          type: integer
+          minimum: 0
+          maximum: 999999999999999
       responses:
         '200':
           description: Success.
@@ -692,11 +894,43 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/run_id'
-      - $ref: '#/components/parameters/defined'
-      - $ref: '#/components/parameters/changes'
-      - $ref: '#/components/parameters/before_event'
-      - $ref: '#/components/parameters/limit'
+      - name: run_id
+        in: query
+        required: false
+        description: Filter by run.
+        schema:
+          type: string
+      - name: schedule
+        in: query
+        required: false
+        description: 'NAMESPACE/NAME: only changes to this schedule''s definition.'
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: changes
+        in: query
+        required: false
+        description: Only user requests and ownership changes. The events of one change stay together, so a page
+          may exceed `limit`.
+        schema:
+          type: boolean
+          default: false
+      - name: before
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header. A revision number selects
+          older events.
+        schema:
+          type: string
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 50
       responses:
         '200':
           description: Success.
@@ -745,10 +979,33 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/worker'
-      - $ref: '#/components/parameters/incarnation'
-      - $ref: '#/components/parameters/after_attempt'
-      - $ref: '#/components/parameters/limit'
+      - name: worker
+        in: query
+        required: false
+        description: Filter by worker.
+        schema:
+          type: string
+      - name: incarnation
+        in: query
+        required: false
+        description: Filter by worker incarnation.
+        schema:
+          type: string
+      - name: after
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 50
       responses:
         '200':
           description: Success.
@@ -795,9 +1052,31 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/until'
-      - $ref: '#/components/parameters/span_s'
-      - $ref: '#/components/parameters/limit_of_spans'
+      - name: until
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes later occurrences.
+        schema:
+          type: string
+      - name: span_s
+        in: query
+        required: false
+        description: Bucket width in seconds.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 86400
+          default: 600
+      - name: limit
+        in: query
+        required: false
+        description: Number of time buckets.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 200
+          default: 72
       responses:
         '200':
           description: Success.
@@ -844,11 +1123,43 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/namespace'
-      - $ref: '#/components/parameters/name'
-      - $ref: '#/components/parameters/n'
-      - $ref: '#/components/parameters/after_instant'
-      - $ref: '#/components/parameters/explain'
+      - name: namespace
+        in: query
+        required: true
+        description: Identifies the schedule.
+        schema:
+          type: string
+          minLength: 1
+      - name: name
+        in: query
+        required: true
+        description: Identifies the schedule.
+        schema:
+          type: string
+          minLength: 1
+      - name: n
+        in: query
+        required: false
+        description: Number of occurrences.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 20
+      - name: after
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Exclusive start; defaults to the later of now and the planning watermark.
+        schema:
+          type: string
+      - name: explain
+        in: query
+        required: false
+        description: Include skipped occurrences and the rule behind each occurrence.
+        schema:
+          type: boolean
+          default: false
       responses:
         '200':
           description: Success.
@@ -861,8 +1172,8 @@ paths:
                 type: array
                 items:
                   anyOf:
-                  - $ref: '#/components/schemas/PlannedForm'
                   - $ref: '#/components/schemas/ExplainedForm'
+                  - $ref: '#/components/schemas/PlannedForm'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -900,8 +1211,22 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/until'
-      - $ref: '#/components/parameters/limit_of_upcoming'
+      - name: until
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes later occurrences.
+        schema:
+          type: string
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 200
+          default: 50
       responses:
         '200':
           description: Success.
@@ -949,10 +1274,34 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/namespace'
-      - $ref: '#/components/parameters/name'
-      - $ref: '#/components/parameters/from'
-      - $ref: '#/components/parameters/to'
+      - name: namespace
+        in: query
+        required: true
+        description: Identifies the schedule.
+        schema:
+          type: string
+          minLength: 1
+      - name: name
+        in: query
+        required: true
+        description: Identifies the schedule.
+        schema:
+          type: string
+          minLength: 1
+      - name: from
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Start of the range; defaults to one day before `to`.
+        schema:
+          type: string
+      - name: to
+        in: query
+        required: true
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          End of the range, inclusive.
+        schema:
+          type: string
       responses:
         '200':
           description: Success.
@@ -1003,8 +1352,20 @@ paths:
       - bearer:
         - operator
       parameters:
-      - $ref: '#/components/parameters/dry_run'
-      - $ref: '#/components/parameters/force'
+      - name: dry_run
+        in: query
+        required: false
+        description: Report the changes without applying them.
+        schema:
+          type: boolean
+          default: false
+      - name: force
+        in: query
+        required: false
+        description: Run a past `at` even if another schedule ran the same target at that time.
+        schema:
+          type: boolean
+          default: false
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
       requestBody:
@@ -1462,11 +1823,51 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/jobs_namespace'
-      - $ref: '#/components/parameters/job_prefix'
-      - $ref: '#/components/parameters/job_state'
-      - $ref: '#/components/parameters/after'
-      - $ref: '#/components/parameters/limit'
+      - name: namespace
+        in: query
+        required: false
+        description: Filter by namespace.
+        schema:
+          type: string
+      - name: prefix
+        in: query
+        required: false
+        description: Only jobs whose ID starts with this.
+        schema:
+          type: string
+      - name: state
+        in: query
+        required: false
+        description: Filter by state.
+        schema:
+          enum:
+          - Scheduled
+          - Pending
+          - Active
+          - Cancelling
+          - Unknown
+          - Succeeded
+          - Failed
+          - Cancelled
+          - Quiesced
+          - Skipped
+          type: string
+      - name: after
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 50
       responses:
         '200':
           description: Success.
@@ -1567,8 +1968,20 @@ paths:
       - bearer:
         - viewer
       parameters:
-      - $ref: '#/components/parameters/job_namespace'
-      - $ref: '#/components/parameters/job_id'
+      - name: namespace
+        in: query
+        required: true
+        description: The job's namespace.
+        schema:
+          type: string
+          minLength: 1
+      - name: id
+        in: query
+        required: true
+        description: The ID that the job was submitted with.
+        schema:
+          type: string
+          minLength: 1
       responses:
         '200':
           description: Success.
@@ -2663,55 +3076,6 @@ components:
       description: Identifies the schedule, notification rule or endpoint.
       schema:
         type: string
-    after:
-      name: after
-      in: query
-      required: false
-      description: Pagination cursor from the previous page's `Fencepost-Next` header.
-      schema:
-        type: string
-        pattern: ^[^/]+/[^/]+$
-    after_attempt:
-      name: after
-      in: query
-      required: false
-      description: Pagination cursor from the previous page's `Fencepost-Next` header.
-      schema:
-        type: string
-    after_instant:
-      name: after
-      in: query
-      required: false
-      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. Exclusive
-        start; defaults to the later of now and the planning watermark.
-      schema:
-        type: string
-    attempt:
-      name: attempt
-      in: query
-      required: false
-      description: Attempt number; defaults to the latest launched attempt.
-      schema:
-        type: integer
-        minimum: 1
-        maximum: 2147483647
-    before:
-      name: before
-      in: query
-      required: false
-      description: Pagination cursor from the previous page's `Fencepost-Next` header.
-      schema:
-        type: string
-    before_byte:
-      name: before
-      in: query
-      required: false
-      description: Read the chunk that ends before this byte instead of starting at `offset`. A value past the end
-        returns the last chunk.
-      schema:
-        type: integer
-        minimum: 0
-        maximum: 999999999999999
     because:
       name: because
       in: query
@@ -2721,341 +3085,6 @@ components:
         type: string
         minLength: 1
         maxLength: 500
-    changes:
-      name: changes
-      in: query
-      required: false
-      description: Only user requests and ownership changes. The events of one change stay together, so a page may
-        exceed `limit`.
-      schema:
-        type: boolean
-        default: false
-    before_event:
-      name: before
-      in: query
-      required: false
-      description: Pagination cursor from the previous page's `Fencepost-Next` header. A revision number selects
-        older events.
-      schema:
-        type: string
-    dry_run:
-      name: dry_run
-      in: query
-      required: false
-      description: Report the changes without applying them.
-      schema:
-        type: boolean
-        default: false
-    defined:
-      name: schedule
-      in: query
-      required: false
-      description: 'NAMESPACE/NAME: only changes to this schedule''s definition.'
-      schema:
-        type: string
-        pattern: ^[^/]+/[^/]+$
-    endpoint:
-      name: endpoint
-      in: query
-      required: false
-      description: 'NAMESPACE/NAME: only deliveries to this endpoint.'
-      schema:
-        type: string
-        pattern: ^[^/]+/[^/]+$
-    force:
-      name: force
-      in: query
-      required: false
-      description: Run a past `at` even if another schedule ran the same target at that time.
-      schema:
-        type: boolean
-        default: false
-    explain:
-      name: explain
-      in: query
-      required: false
-      description: Include skipped occurrences and the rule behind each occurrence.
-      schema:
-        type: boolean
-        default: false
-    from:
-      name: from
-      in: query
-      required: false
-      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. Start
-        of the range; defaults to one day before `to`.
-      schema:
-        type: string
-    incarnation:
-      name: incarnation
-      in: query
-      required: false
-      description: Filter by worker incarnation.
-      schema:
-        type: string
-    limit:
-      name: limit
-      in: query
-      required: false
-      description: Maximum number of rows per page.
-      schema:
-        type: integer
-        minimum: 1
-        maximum: 1000
-        default: 50
-    limit_of_names:
-      name: limit
-      in: query
-      required: false
-      description: Maximum number of rows per page.
-      schema:
-        type: integer
-        minimum: 1
-        maximum: 1000
-        default: 1000
-    limit_of_upcoming:
-      name: limit
-      in: query
-      required: false
-      description: Maximum number of rows.
-      schema:
-        type: integer
-        minimum: 1
-        maximum: 200
-        default: 50
-    limit_of_spans:
-      name: limit
-      in: query
-      required: false
-      description: Number of time buckets.
-      schema:
-        type: integer
-        minimum: 1
-        maximum: 200
-        default: 72
-    job_id:
-      name: id
-      in: query
-      required: true
-      description: The ID that the job was submitted with.
-      schema:
-        type: string
-        minLength: 1
-    job_namespace:
-      name: namespace
-      in: query
-      required: true
-      description: The job's namespace.
-      schema:
-        type: string
-        minLength: 1
-    job_prefix:
-      name: prefix
-      in: query
-      required: false
-      description: Only jobs whose ID starts with this.
-      schema:
-        type: string
-    job_state:
-      name: state
-      in: query
-      required: false
-      description: Filter by state.
-      schema:
-        enum:
-        - Scheduled
-        - Pending
-        - Active
-        - Cancelling
-        - Unknown
-        - Succeeded
-        - Failed
-        - Cancelled
-        - Quiesced
-        - Skipped
-    jobs_namespace:
-      name: namespace
-      in: query
-      required: false
-      description: Filter by namespace.
-      schema:
-        type: string
-    match:
-      name: match
-      in: query
-      required: false
-      description: Substring of NAMESPACE/NAME.
-      schema:
-        type: string
-    n:
-      name: n
-      in: query
-      required: false
-      description: Number of occurrences.
-      schema:
-        type: integer
-        minimum: 1
-        maximum: 1000
-        default: 20
-    name:
-      name: name
-      in: query
-      required: true
-      description: Identifies the schedule.
-      schema:
-        type: string
-        minLength: 1
-    namespace:
-      name: namespace
-      in: query
-      required: true
-      description: Identifies the schedule.
-      schema:
-        type: string
-        minLength: 1
-    not:
-      name: not
-      in: query
-      required: false
-      description: Comma-separated schedules to exclude, each as NAMESPACE/NAME.
-      schema:
-        type: string
-    offset:
-      name: offset
-      in: query
-      required: false
-      description: Starting byte offset.
-      schema:
-        type: integer
-        minimum: 0
-        maximum: 999999999999999
-        default: 0
-    one_schedule:
-      name: schedule
-      in: query
-      required: false
-      description: 'NAMESPACE/NAME: only this schedule.'
-      schema:
-        type: string
-        pattern: ^[^/]+/[^/]+$
-    only:
-      name: only
-      in: query
-      required: false
-      description: Only disabled or only unhealthy schedules.
-      schema:
-        enum:
-        - disabled
-        - troubled
-    recent:
-      name: recent
-      in: query
-      required: false
-      description: Number of recent occurrence states to include per schedule.
-      schema:
-        type: integer
-        minimum: 0
-        maximum: 50
-        default: 0
-    run_id:
-      name: run_id
-      in: query
-      required: false
-      description: Filter by run.
-      schema:
-        type: string
-    schedule:
-      name: schedule
-      in: query
-      required: false
-      description: 'NAMESPACE/NAME: only runs of this schedule.'
-      schema:
-        type: string
-        pattern: ^[^/]+/[^/]+$
-    schedules:
-      name: schedules
-      in: query
-      required: false
-      description: Maximum number of schedules with their own series, unhealthy ones first.
-      schema:
-        type: integer
-        minimum: 0
-        maximum: 10000
-        default: 1000
-    since:
-      name: since
-      in: query
-      required: false
-      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. Excludes
-        earlier occurrences.
-      schema:
-        type: string
-    span_s:
-      name: span_s
-      in: query
-      required: false
-      description: Bucket width in seconds.
-      schema:
-        type: integer
-        minimum: 1
-        maximum: 86400
-        default: 600
-    state:
-      name: state
-      in: query
-      required: false
-      description: Filter by state.
-      schema:
-        enum:
-        - Pending
-        - Active
-        - Cancelling
-        - Unknown
-        - Succeeded
-        - Failed
-        - Cancelled
-        - Quiesced
-        - Skipped
-    stream:
-      name: stream
-      in: query
-      required: false
-      description: Standard output, or standard error.
-      schema:
-        enum:
-        - out
-        - err
-        default: out
-    to:
-      name: to
-      in: query
-      required: true
-      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. End
-        of the range, inclusive.
-      schema:
-        type: string
-    until:
-      name: until
-      in: query
-      required: false
-      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. Excludes
-        later occurrences.
-      schema:
-        type: string
-    worker_of_runs:
-      name: worker
-      in: query
-      required: false
-      description: Only runs with an attempt on this worker.
-      schema:
-        type: string
-    worker:
-      name: worker
-      in: query
-      required: false
-      description: Filter by worker.
-      schema:
-        type: string
     key:
       name: Idempotency-Key
       in: header

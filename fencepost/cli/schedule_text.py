@@ -6,9 +6,9 @@ from typing import Final
 
 from fencepost.cli.change_text import NO_OCCURRENCES
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, state
-from fencepost.client.api import DeliveryOrRange
 from fencepost.models.definitions import TriggerBody
 from fencepost.models.deliveries import EndpointForm, NotifyForm
+from fencepost.models.queries import DeliveryOrRange
 from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm, ScheduleForm, WhyForm
 from fencepost.runner.calendar.duration import format_duration
 

@@ -9,15 +9,15 @@ from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change, add_output_options, add_paging_options, add_read
 from fencepost.client import api
 from fencepost.errors import Exit, InputError
+from fencepost.models.common import RUN_STATES
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
-from fencepost.runner.checkpoint.records import RunState
 
 
 def register(commands: Commands) -> None:
     description = "List undelivered webhooks and their last responses."
     deliveries = add_read(commands, "deliveries", description, _list_deliveries)
     deliveries.add_argument("--endpoint", metavar="NS/NAME", help="show only this endpoint")
-    states = [state.value for state in RunState if state not in {RunState.UNKNOWN, RunState.QUIESCED}]
+    states = [state for state in RUN_STATES if state not in {"Unknown", "Quiesced"}]
     description = "show deliveries in this state, delivered or not"
     deliveries.add_argument("--state", type=str.capitalize, choices=states, help=description)
     add_paging_options(deliveries)

@@ -13,15 +13,15 @@ from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject
+from fencepost.models.common import RUN_STATES
 from fencepost.models.jobs import CANCEL_JOB, SCHEDULED, JobForm
-from fencepost.runner.checkpoint.records import RunState
 
 
 def register(commands: Commands) -> None:
     listing = add_read(commands, "jobs", "List one-off jobs by namespace and ID.", _list_jobs)
     listing.add_argument("--namespace", metavar="NS", type=text_argument, help="show only this namespace")
     listing.add_argument("--prefix", metavar="TEXT", type=text_argument, help="show only IDs that start with this")
-    states = [SCHEDULED, *(state.value for state in RunState)]
+    states = [SCHEDULED, *RUN_STATES]
     listing.add_argument("--state", type=str.capitalize, choices=states, help="show only jobs in this state")
     job = add_command(commands, "job", "Show or cancel a one-off job.")
     actions = job.add_subparsers(dest="action", required=True, metavar="ACTION")
@@ -37,7 +37,7 @@ def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:
     name = parse_job_name(arguments.job)
-    return shell.show(arguments, shell.client.read(api.job(name.namespace, name.id)), _job_fields)
+    return shell.show(arguments, shell.client.read(api.job(**asdict(name))), _job_fields)
 
 
 def _job_table(jobs: Sequence[JobForm]) -> output.Page:

@@ -246,7 +246,9 @@ class _Stream:
         Advances the offset, marks any gap in the buffer, and sets the shared attempt's number and worker.
         """
         attempt = self.attempt
-        call = api.output(attempt.run_id, stream=self.name.removeprefix("std"), attempt=attempt.n, offset=self.offset)
+        call = api.output(
+            attempt.run_id, stream="out" if self.name == "stdout" else "err", offset=self.offset, attempt=attempt.n
+        )
         chunk = attempt.shell.client.read(call).value
         data = b64decode(chunk.data)
         if chunk.offset > self.offset:

@@ -6,8 +6,10 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import Final, get_args
 
+from msgspec.structs import asdict
+
 from fencepost.cli import schedule_text
-from fencepost.cli.arguments import full_name, query_time, query_time_ms
+from fencepost.cli.arguments import query_time, query_time_ms, schedule_name
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.shell import PAGE, Shell, add_read
 from fencepost.client import api
@@ -85,7 +87,7 @@ def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
         raise InputError(f"-n {arguments.n} is too large for a schedule; expected 1 to {PAGE}")
     after = query_time(arguments.after, shell.now_ms(), "--after")
     call = api.next_occurrences(
-        full_name(arguments.schedule), count=arguments.n, after=after, explain=arguments.explain
+        **asdict(schedule_name(arguments.schedule)), count=arguments.n, after=after, explain=arguments.explain
     )
     result = shell.client.read(call)
     shell.show(arguments, result, schedule_text.planned)

@@ -10,8 +10,8 @@ from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_paging_options, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
+from fencepost.models.common import RUN_STATES
 from fencepost.models.runs import CANCEL_RUN
-from fencepost.runner.checkpoint.records import RunState
 
 
 def register(commands: Commands) -> None:
@@ -24,9 +24,7 @@ def register(commands: Commands) -> None:
         "earliest scheduled time: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
     )
     runs.add_argument("--since", metavar="DURATION|ISO", help=description)
-    runs.add_argument(
-        "--state", type=str.capitalize, choices=[state.value for state in RunState], help="show only runs in this state"
-    )
+    runs.add_argument("--state", type=str.capitalize, choices=RUN_STATES, help="show only runs in this state")
     add_paging_options(runs)
     add_mutation(
         commands, "cancel", CANCEL_RUN, "Cancel a run. It stays Cancelling until the work is confirmed stopped."
@@ -36,7 +34,7 @@ def register(commands: Commands) -> None:
 def _list_runs(arguments: Namespace, shell: Shell) -> Exit:
     call = api.runs(
         schedule=None if arguments.schedule is None else schedule_or_job_name(arguments.schedule),
-        exclude=[schedule_or_job_name(name) for name in arguments.without or ()],
+        exclude=",".join(map(schedule_or_job_name, arguments.without or ())) or None,
         since=query_time(arguments.since, shell.now_ms(), "--since"),
         state=arguments.state,
     )

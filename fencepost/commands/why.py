@@ -3,8 +3,10 @@
 from argparse import Namespace
 from functools import partial
 
+from msgspec.structs import asdict
+
 from fencepost.cli import schedule_text
-from fencepost.cli.arguments import full_name, query_time
+from fencepost.cli.arguments import query_time, schedule_name
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
@@ -27,7 +29,7 @@ def register(commands: Commands) -> None:
 def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
     now_ms = shell.now_ms()
     call = api.why(
-        full_name(arguments.schedule),
+        **asdict(schedule_name(arguments.schedule)),
         first=query_time(arguments.first, now_ms, "--from"),
         last=query_time(arguments.last, now_ms, "--to") or format_timestamp(now_ms),
     )

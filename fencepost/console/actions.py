@@ -121,7 +121,7 @@ async def _load_matching_runs(ctx: PageContext, states: Sequence[str], *, with_d
 async def _load_schedules(ctx: PageContext) -> DialogData:
     """Fetch the bulk dialog's matching schedules: disabled ones if `only` is "disabled", else enabled ones."""
     match, only = ctx.param("match"), ctx.param("only")
-    fetched = await ctx.fetch(api.schedules(match=match, only=only, limit=MAX_BULK + 1))
+    fetched = await ctx.fetch(api.schedules(match=match, limit=MAX_BULK + 1).with_query(only=only))
     names = [f"{row.namespace}/{row.name}" for row in fetched.rows if row.enabled is (only != "disabled")]
     return {
         **_bulk_dialog_data("schedule", names, more=fetched.next_page is not None, error=fetched.error),

@@ -108,8 +108,8 @@ async def fetch_failure_lines(ctx: PageContext, runs: Sequence[AnyRun | Cause]) 
 
 def output_call(ctx: PageContext, *, offset: int | None = None, before: int | None = None) -> Read[OutputForm]:
     """Build, without sending, the request for an output chunk of the run, attempt and stream in the page's URL."""
-    call = api.output(ctx.params["id"], stream=ctx.params.get("stream"), offset=offset, before=before)
-    return call.with_query(attempt=ctx.params.get("attempt"))
+    call = api.output(ctx.params["id"], before=before)
+    return call.with_query(stream=ctx.params.get("stream"), offset=offset, attempt=ctx.params.get("attempt"))
 
 
 def plain(line: str) -> str:

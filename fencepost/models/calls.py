@@ -1,14 +1,16 @@
 """Typed API calls, independent of the transport."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
-from typing import Generic, Self, TypeVar
-from urllib.parse import urlencode
+from typing import Generic, ParamSpec, Self, TypeVar, cast
+from urllib.parse import quote, urlencode
 
 import msgspec
 
 B = TypeVar("B")
+P = ParamSpec("P")
+Q = TypeVar("Q", bound=msgspec.Struct)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
@@ -43,6 +45,30 @@ class Read(Call[T_co]):
 
 class Change(Call[T_co]):
     """A mutating request. It needs an idempotency key and is never resent after an unknown outcome."""
+
+
+@dataclass(frozen=True)
+class ReadRoute(Generic[P, Q, T]):
+    """The path, query type and response type of a GET route, shared by the server's router and the clients."""
+
+    path: str
+    constructor: Callable[P, Q]
+    model: type[T]
+
+    @property
+    def query(self) -> type[Q]:
+        """The query's struct. It is stored as a callable so that `call` has its signature."""
+        return cast("type[Q]", self.constructor)
+
+    def call(self, *args: P.args, **kwargs: P.kwargs) -> Read[T]:
+        """Build, without sending, a request with only the given parameters; the server supplies the defaults."""
+        query = self.constructor(*args, **kwargs)
+        names = dict(zip(query.__struct_fields__, self.query.__struct_encode_fields__, strict=True))
+        return Read(self.path, self.model, {names[name]: getattr(query, name) for name in kwargs})
+
+    def call_on(self, reference: str, /, *args: P.args, **kwargs: P.kwargs) -> Read[T]:
+        """Like `call`, with `reference` as the path's `{id}`."""
+        return replace(self.call(*args, **kwargs), path=self.path.format(id=quote(reference, safe="")))
 
 
 class Subject(Enum):

@@ -22,6 +22,17 @@ EventType: TypeAlias = (
     Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded"] | ClusterEventType
 )
 """Event types that a notification rule can subscribe to."""
+RUN_STATES: Final = (
+    "Pending",
+    "Active",
+    "Cancelling",
+    "Unknown",
+    "Succeeded",
+    "Failed",
+    "Cancelled",
+    "Quiesced",
+    "Skipped",
+)
 Overlap: TypeAlias = Literal["skip", "queue_one", "queue_all", "cancel_previous", "allow"]
 Gap = Literal["next", "skip"]
 Fold = Literal["first", "last", "both"]

@@ -12,7 +12,9 @@ from contracts.generator.management import document, text
 from contracts.generator.management_examples import BODIES
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.common import RUN_STATES
 from fencepost.runner.authorization import MANAGEMENT
+from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.management.api.routes import ENDPOINTS
 from tests.contracts.altered import altered
 from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
@@ -38,7 +40,7 @@ def operations() -> Iterator[tuple[str, str, dict[str, Any]]]:
 
 
 def parameters(operation: dict[str, Any], place: str) -> dict[str, dict[str, Any]]:
-    found = [resolved(each["$ref"], DOCUMENT) for each in operation.get("parameters", ())]
+    found = [resolved(each["$ref"], DOCUMENT) if "$ref" in each else each for each in operation.get("parameters", ())]
     return {each["name"]: each for each in found if each["in"] == place}
 
 
@@ -105,6 +107,10 @@ def test_documented_parameter_limits_are_enforced() -> None:
                 told = refusal(method, path, needed | {name: value})
                 assert (told is None) == is_right, (path, name, value, told)
     assert {"limit", "state", "schedule", "explain", "stream", "offset", "n"} <= looked
+
+
+def test_the_api_names_every_stored_run_state():
+    assert tuple(each.value for each in RunState) == RUN_STATES
 
 
 def canonical(value, key=None):

@@ -189,7 +189,7 @@ def test_reads_as_json_and_as_tables(tmp_path: Path, capsys: pytest.CaptureFixtu
         assert main(["events", "--limit", "7", "--config", config]) == 0
         assert capsys.readouterr().out.startswith("AT  RUN ")
     assert [heard.line for heard in voter.requests] == [
-        "GET /v1/events?limit=50&run_id=r1 HTTP/1.1",
+        "GET /v1/events?run_id=r1&limit=50 HTTP/1.1",
         "GET /v1/events?limit=7 HTTP/1.1",
     ]
 
@@ -198,7 +198,7 @@ def test_runs_of_one_schedule_in_one_state(tmp_path: Path) -> None:
     with ScriptedVoter(responds_json(200, [])) as voter:
         words = ["runs", "--schedule", "demo/close", "--state", "unknown", "--limit", "3", "--json"]
         assert main([*words, "--config", write_operator_config(tmp_path, voter.url)]) == 0
-    assert voter.requests[0].line == "GET /v1/runs?limit=3&schedule=demo%2Fclose&state=Unknown HTTP/1.1"
+    assert voter.requests[0].line == "GET /v1/runs?schedule=demo%2Fclose&state=Unknown&limit=3 HTTP/1.1"
 
 
 def test_runs_accepts_time_and_exclusion_filters(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from fencepost.commands import parser
-from fencepost.runner.management.api.metrics import DEFAULT_SCHEDULE_LIMIT, MAX_SCHEDULE_LIMIT
+from fencepost.models.queries import DEFAULT_SCHEDULE_LIMIT, MAX_SCHEDULE_LIMIT
 from tests.support.management import cluster
 
 ROOT = Path(__file__).parents[2]

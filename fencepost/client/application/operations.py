@@ -119,7 +119,7 @@ class Operations:
 
     def job_status(self, namespace: str, job_id: str) -> Steps[JobForm]:
         """Fetch a job's current state."""
-        return (yield from self.retrier.read(api.job(namespace, job_id))).value
+        return (yield from self.retrier.read(api.job(namespace=namespace, id=job_id))).value
 
     def cancel_job(self, namespace: str, job_id: str, *, key: str | None = None) -> Steps[JobChanged]:
         """Cancel a job. The result's state is Cancelling if it has launched; a finished job raises `Conflict`."""
@@ -129,7 +129,7 @@ class Operations:
         self, namespace: str, job_id: str, timeout: Duration | None = None, *, existed: bool = False
     ) -> Steps[JobForm]:
         """Poll a job until it finishes; see `wait`. `existed` means that its submission was acknowledged."""
-        return self._poll(api.job(namespace, job_id), f"job {job_id!r}", timeout, existed=existed)
+        return self._poll(api.job(namespace=namespace, id=job_id), f"job {job_id!r}", timeout, existed=existed)
 
     def put_schedule(
         self,

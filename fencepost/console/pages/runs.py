@@ -7,13 +7,13 @@ from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.client import api
-from fencepost.client.api import RunOrRange
 from fencepost.console.account import PAGE_WAIT_S, Fetched
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, resolve_schedule, run_filter, since_presets
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.run_rows import run_rows
 from fencepost.models.calls import Read
+from fencepost.models.queries import RunOrRange
 from fencepost.runner.checkpoint.records import RunState
 
 ROWS: Final = 100

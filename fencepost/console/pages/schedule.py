@@ -34,7 +34,9 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         return {"fetched": found, "row": None, "full_name": full_name}
     runs, upcoming, changed, all_changes, definition, status = await asyncio.gather(
         ctx.read(api.runs(schedule=full_name, limit=ROWS, before=before), fresh_s=FRESH_S),
-        ctx.read(api.next_occurrences(full_name, count=NEXT, explain=True), fresh_s=SLOW_REFRESH_S),
+        ctx.read(
+            api.next_occurrences(namespace=namespace, name=name, count=NEXT, explain=True), fresh_s=SLOW_REFRESH_S
+        ),
         ctx.read(api.events(schedule=full_name, limit=20), fresh_s=SLOW_REFRESH_S),
         ctx.read(api.events(changes=True, limit=100), fresh_s=SLOW_REFRESH_S),
         _load_definition(ctx, full_name),

@@ -25,8 +25,8 @@ async def schedules(ctx: PageContext) -> Mapping[str, object]:
     match, only, after = (ctx.params.get(name, "").strip() for name in ("match", "only", "after"))
     only = only if only in KINDS else ""
     named = {"match": match} if match else {}
-    call = api.schedules(
-        match=match or None, only=only or None, after=after or None, recent=fence.RECENT_COUNT, limit=ROWS
+    call = api.schedules(match=match or None, after=after or None, recent=fence.RECENT_COUNT, limit=ROWS).with_query(
+        only=only or None
     )
     fetched, counts, unhealthy, active = await asyncio.gather(
         ctx.read(call, fresh_s=SLOW_REFRESH_S),

@@ -5,7 +5,8 @@ from typing import Final
 
 from fencepost.cluster.errors import NotApplied
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.runner.management.api.parameters import reject_unknown_params
+from fencepost.models.queries import NoQuery
+from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.ports import Member
 from fencepost.runner.management.api.replies import STALE, require_tables, unavailable
 
@@ -22,7 +23,7 @@ async def get_backup(node: Member, request: Request) -> Reply:
     Raises:
         Problem: 503 if this voter has no usable copy now.
     """
-    reject_unknown_params(request, set())
+    decode_query(request, NoQuery)
     status = node.status()
     require_tables(status)
     behind = max((each.applied_index for each in status.voters), default=0) - status.applied_index

@@ -13,6 +13,7 @@ from prometheus_client.registry import Collector
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.cluster import StatusForm
+from fencepost.models.queries import DEFAULT_SCHEDULE_LIMIT
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import schedule_health
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount
@@ -21,9 +22,6 @@ from fencepost.runner.management.api.ports import Tables
 from fencepost.runner.owner.trusted_time import ClockState
 
 CONTENT_TYPE: Final = CONTENT_TYPE_PLAIN_0_0_4
-DEFAULT_SCHEDULE_LIMIT: Final = 1_000
-"""Default number of schedules that get their own series."""
-MAX_SCHEDULE_LIMIT: Final = 10_000
 BATCH_SIZE: Final = 250
 """Schedules read between yields to the event loop; about 3 ms."""
 

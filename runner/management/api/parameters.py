@@ -1,41 +1,82 @@
 """Parses query parameters and bodies. Invalid input raises a 400 `Problem` that names it."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Final, TypeVar
+from functools import cache
+from typing import Any, Final, TypeVar
 
 import msgspec
 
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.common import ScheduleName
+from fencepost.models.queries import TIME, NoQuery
 from fencepost.models.recovery import AttestBody, AttestIncarnationBody
 from fencepost.models.runs import RerunBody
 from fencepost.runner.calendar.timestamps import parse_relative_ms, parse_utc_ms
-from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.plain_line import is_one_plain_line
-from fencepost.runner.management.api.request_kinds import MAX_ROWS
 
 BECAUSE: Final = "because"
 """The parameter with the caller's reason, which every change accepts."""
-DEFAULT_ROWS: Final = 50
 TIMESTAMP_HINT: Final = "write 2026-12-01T10:00:00Z"
 B = TypeVar("B")
+Q = TypeVar("Q", bound=msgspec.Struct)
 N = TypeVar("N", bound=ScheduleName)
 M = TypeVar("M", RunCursor, EventCursor)
 
 
-def reject_unknown_params(request: Request, names: set[str]) -> None:
-    """Raise a 400 for a query parameter not in `names`. A POST may always have `because`."""
-    if request.method == "POST":
-        names = {*names, BECAUSE}
+@cache
+def query_schema(model: type) -> dict[str, dict[str, Any]]:
+    """Return the JSON Schema of each parameter that a query struct declares. Only required ones have no `default`."""
+    _, components = msgspec.json.schema_components([model])
+    schemas: dict[str, dict[str, Any]] = components[model.__name__]["properties"]
+    for schema in schemas.values():
+        schema.update(schema.pop("anyOf", [{}])[0])  # the other member is null, which means absent
+    return schemas
+
+
+def decode_query(request: Request, model: type[Q]) -> Q:
+    """Decode the query as `model`; raise a 400 for an unknown, missing or invalid parameter.
+
+    A POST may always have `because`.
+    """
+    schemas = query_schema(model)
+    names = {*schemas, BECAUSE} if request.method == "POST" else schemas.keys()
     for name in request.query:
         if name not in names:
             takes = f"takes {', '.join(sorted(names))}" if names else "takes none"
             raise bad_request(f"The query parameter {name!r} is unknown; {request.path} {takes}.")
+    if missing := [name for name, schema in schemas.items() if "default" not in schema and not request.query.get(name)]:
+        raise bad_request(f"The query is incomplete; add {' and '.join(f'{name}={name.upper()}' for name in missing)}.")
+    values = {name: _parse_value(name, text, schemas[name]) for name, text in request.query.items() if name in schemas}
+    return model(**{each.name: values[each.encode_name] for each in _fields(model) if each.encode_name in values})
+
+
+_fields: Final = cache(msgspec.structs.fields)
+
+
+def _parse_value(name: str, text: str, schema: Mapping[str, Any]) -> object:
+    match schema:
+        case {"enum": choices} if text not in choices:
+            raise bad_request(f"{name} is {text!r}; write one of: {', '.join(choices)}.")
+        case {"type": "boolean"}:
+            if text not in {"true", "false"}:
+                raise bad_request(f"{name} is {text!r}; write true or false.")
+            return text == "true"
+        case {"minimum": minimum, "maximum": maximum}:
+            is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(maximum))
+            if not is_short_number or not minimum <= int(text) <= maximum:
+                raise bad_request(f"{name} is {text!r}; write {minimum} to {maximum}.")
+            return int(text)
+        case {"pattern": _}:  # only `FullName` has one
+            split_name(text, name)
+        case _:
+            if TIME in schema:
+                parse_timestamp(text, name)
+    return text
 
 
 def decode_body(request: Request, model: type[B], decode: Callable[[bytes], B] | None = None) -> B:
@@ -48,10 +89,14 @@ def decode_body(request: Request, model: type[B], decode: Callable[[bytes], B] |
         raise bad_request(f"Invalid request body: {error}.") from error
 
 
-def qualified_name_param(request: Request, parameter: str = "schedule") -> tuple[str, str] | None:
-    """Split a `NAMESPACE/NAME` query parameter; return None if it is absent, and raise a 400 if it is malformed."""
-    text = request.query.get(parameter)
-    return None if text is None else split_name(text, parameter)
+def name_parts(full_name: str | None) -> tuple[str, str] | None:
+    """Split a query's validated `NAMESPACE/NAME`, if it has one."""
+    return None if full_name is None else split_name(full_name, "name")
+
+
+def time_ms(time: str | None) -> int | None:
+    """Convert a query's validated time, if it has one, to Unix milliseconds."""
+    return None if time is None else parse_utc_ms(time)
 
 
 def split_name(text: str, parameter: str) -> tuple[str, str]:
@@ -60,20 +105,6 @@ def split_name(text: str, parameter: str) -> tuple[str, str]:
     if not (namespace and slash and name):
         raise bad_request(f"{parameter} is {text!r}; write NAMESPACE/NAME.")
     return namespace, name
-
-
-def schedule_param(request: Request) -> tuple[str, str]:
-    """Return the `namespace` and `name` query parameters; raise a 400 if either is missing or empty."""
-    namespace, name = request.query.get("namespace", ""), request.query.get("name", "")
-    if not (namespace and name):
-        raise bad_request("The query names no schedule; add namespace=NAMESPACE and name=NAME.")
-    return namespace, name
-
-
-def timestamp_param(request: Request, name: str) -> int | None:
-    """Parse an optional query parameter to Unix milliseconds, or raise a 400. The default zone is UTC."""
-    text = request.query.get(name)
-    return None if text is None else parse_timestamp(text, name)
 
 
 def parse_timestamp(text: str, name: str) -> int:
@@ -86,21 +117,19 @@ def parse_timestamp(text: str, name: str) -> int:
     return at_ms
 
 
-def resolve_relative_times(request: Request, now_ms: int) -> Request:
-    """Return a request with `yesterday`, `18h ago` and the like in its query replaced by timestamps."""
-    # On other routes, `after` is a pagination cursor.
-    names = ("after",) if request.path == "/v1/next" else ("since", "until", "from", "to")
+def resolve_relative_times(request: Request, model: type, now_ms: int) -> Request:
+    """Return a request with `yesterday`, `18h ago` and the like replaced by timestamps, where `model` has a time."""
     resolved: dict[str, str] = {}
-    for name in request.query.keys() & names:
-        at_ms = parse_relative_ms(request.query[name], now_ms, implies_ago=name in {"since", "from"})
-        if at_ms is not None:
-            resolved[name] = format_timestamp(at_ms)
+    for name, schema in query_schema(model).items():
+        if TIME in schema and name in request.query:
+            at_ms = parse_relative_ms(request.query[name], now_ms, implies_ago=schema[TIME] == "past")
+            if at_ms is not None:
+                resolved[name] = format_timestamp(at_ms)
     return replace(request, query={**request.query, **resolved}) if resolved else request
 
 
-def cursor_param(request: Request, parse: Callable[[str], M]) -> M | None:
+def parse_before(text: str | None, parse: Callable[[str], M]) -> M | None:
     """Parse the optional `before` cursor with `parse`, or raise a 400."""
-    text = request.query.get("before")
     if text is None:
         return None
     try:
@@ -109,43 +138,13 @@ def cursor_param(request: Request, parse: Callable[[str], M]) -> M | None:
         raise bad_request(f"before is {text[:100]!r}; use the Fencepost-Next header of the previous page.") from error
 
 
-def state_param(request: Request) -> RunState | None:
-    """Parse the optional `state` query parameter, or raise a 400."""
-    text = request.query.get("state")
-    if text is None:
-        return None
-    try:
-        return RunState(text)
-    except ValueError as error:
-        raise bad_request(f"state is {text!r}; write one of: {', '.join(each.value for each in RunState)}.") from error
-
-
-def int_param(
-    request: Request, name: str = "limit", default: int = DEFAULT_ROWS, *, minimum: int = 1, maximum: int = MAX_ROWS
-) -> int:
-    """Parse an integer query parameter between `minimum` and `maximum`, or raise a 400."""
-    text = request.query.get(name, str(default))
-    is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(maximum))
-    if not is_short_number or not minimum <= int(text) <= maximum:
-        raise bad_request(f"{name} is {text!r}; write {minimum} to {maximum}.")
-    return int(text)
-
-
-def bool_param(request: Request, name: str) -> bool:
-    """Parse a `true` or `false` query parameter, False if absent; raise a 400 for any other value."""
-    text = request.query.get(name, "false")
-    if text not in {"true", "false"}:
-        raise bad_request(f"{name} is {text!r}; write true or false.")
-    return text == "true"
-
-
 def bad_request(detail: str) -> Problem:
     return Problem(400, "Bad Request", detail, "not_done")
 
 
 def body_without_query(request: Request, model: type[B]) -> B:
     """Decode a JSON body; raise `Problem` if it is invalid or the query has anything but a POST's `because`."""
-    reject_unknown_params(request, set())
+    decode_query(request, NoQuery)
     return decode_body(request, model)
 
 

@@ -6,18 +6,16 @@ from functools import partial
 from typing import Final
 
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.cluster.http.problem import Problem
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
+from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.metrics import (
     CONTENT_TYPE,
-    DEFAULT_SCHEDULE_LIMIT,
-    MAX_SCHEDULE_LIMIT,
     certificate_series,
     cluster_series,
     schedule_series,
 )
-from fencepost.runner.management.api.parameters import int_param, reject_unknown_params
+from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import clock_offsets_s, status_form
@@ -29,15 +27,13 @@ DAY_MS: Final = 86_400_000
 
 async def get_status(management: Management, request: Request) -> Reply:
     """Respond with this voter's own view of the cluster, without asking the owner; 400 for any query parameter."""
-    if request.query:
-        raise Problem(400, "Bad Request", "status takes no query parameters.", "not_done")
+    decode_query(request, NoQuery)
     return json_reply(await management.reader(request.principal).read(_status_query(management, request)))
 
 
 async def get_metrics(management: Management, request: Request) -> Reply:
     """Respond with cluster, certificate and per-schedule Prometheus metrics; `?schedules=N` limits the last."""
-    reject_unknown_params(request, {"schedules"})
-    limit = int_param(request, "schedules", DEFAULT_SCHEDULE_LIMIT, minimum=0, maximum=MAX_SCHEDULE_LIMIT)
+    limit = decode_query(request, MetricsQuery).schedules
     status = _status_query(management, request)
     tables = management.reader(request.principal)
     form, drained = await tables.read(lambda db: (status(db), queries.drained_workers(db)))

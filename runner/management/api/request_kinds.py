@@ -12,7 +12,6 @@ from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import Target
 
-MAX_ROWS: Final = 1_000
 CHEAP_ROWS_PER_STEP: Final = 200
 """Runs or events converted between yields to the event loop; each takes microseconds."""
 

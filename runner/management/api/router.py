@@ -3,15 +3,20 @@
 import sqlite3
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
+
+from msgspec import Struct
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models.calls import Mutation
+from fencepost.models.calls import Mutation, ReadRoute
+from fencepost.models.queries import NoQuery
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import ParsedRequest
 
+Q = TypeVar("Q", bound=Struct)
 Parse = Callable[[Request], ParsedRequest]
 Precondition = Callable[[sqlite3.Connection, Voter, Principal, Any], None]
 KnownRefusal = Callable[[sqlite3.Connection, Any], OpResult | None]
@@ -23,7 +28,7 @@ class Endpoint:
 
     Attributes:
         parse: validates the request without reading any state, or raises a `Problem`.
-        responses: the possible types of a 200, or of its items if it is a list.
+        responses: the possible types of a 200.
         precondition: checks the built operation before it is submitted, or raises a `Problem`.
         known_refusal: returns the state machine's refusal if that is certain without a log entry.
     """
@@ -32,6 +37,7 @@ class Endpoint:
     path: str
     parse: Parse
     responses: tuple[type, ...]
+    query: type = NoQuery
     body: type | None = None
     precondition: Precondition | None = None
     known_refusal: KnownRefusal | None = None
@@ -43,14 +49,22 @@ class Router:
     def __init__(self) -> None:
         self.endpoints: list[Endpoint] = []
 
-    def get(self, path: str, *responses: type) -> Callable[[Parse], Parse]:
-        """Return a decorator that registers a request parser for GET `path`."""
-        return lambda parse: self._add(Endpoint("GET", path, parse, responses))
+    def get(self, route: ReadRoute[..., Q, Any]) -> Callable[[Callable[[Request, Q], ParsedRequest]], Parse]:
+        """Return a decorator that registers a request parser, which is also given the validated query."""
+
+        def register(parse: Callable[[Request, Q], ParsedRequest]) -> Parse:
+            def parse_with_query(request: Request) -> ParsedRequest:
+                return parse(request, decode_query(request, route.query))
+
+            return self._add(Endpoint("GET", route.path, parse_with_query, (route.model,), route.query))
+
+        return register
 
     def post(
         self,
         mutation: Mutation[Any, Any],
         *,
+        query: type = NoQuery,
         preview: type | None = None,
         precondition: Precondition | None = None,
         known_refusal: KnownRefusal | None = None,
@@ -61,7 +75,9 @@ class Router:
         """
         path, body = mutation.path, mutation.body
         responses = (mutation.model,) if preview is None else (mutation.model, preview)
-        return lambda parse: self._add(Endpoint("POST", path, parse, responses, body, precondition, known_refusal))
+        return lambda parse: self._add(
+            Endpoint("POST", path, parse, responses, query, body, precondition, known_refusal)
+        )
 
     def _add(self, endpoint: Endpoint) -> Parse:
         self.endpoints.append(endpoint)

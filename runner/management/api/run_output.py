@@ -4,25 +4,22 @@ import sqlite3
 from base64 import b64decode
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, get_args
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.common import MAX_ATTEMPT
+from fencepost.models.queries import OutputQuery
 from fencepost.models.runs import OutputForm
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.parameters import bad_request, int_param, reject_unknown_params
+from fencepost.runner.management.api.parameters import bad_request
 from fencepost.runner.management.api.permissions import may_read_output, visible_run
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import json_reply, refusal_problem, unavailable
 from fencepost.runner.management.forms.explain import has_keeper
 from fencepost.runner.workers.output_requests import OutputUnavailable
-from fencepost.worker.protocol import LARGEST, StreamName
-
-_STREAMS: Final[tuple[StreamName, ...]] = get_args(StreamName)
+from fencepost.worker.protocol import StreamName
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,21 +33,13 @@ class OutputRequest:
     back: bool = False
 
 
-def parse(request: Request) -> OutputRequest:
+def parse(request: Request, query: OutputQuery) -> OutputRequest:
     """Parse an output request, or raise a 400."""
-    reject_unknown_params(request, {"attempt", "stream", "offset", "before"})
-    stream = next((each for each in _STREAMS if each == request.query.get("stream", "out")), None)
-    if stream is None:
-        raise bad_request(f"stream is {request.query['stream']!r}; use out or err.")
-    back = "before" in request.query
-    if back and "offset" in request.query:
+    if query.before is None:
+        return OutputRequest(request.params["id"], query.attempt, query.stream, query.offset)
+    if "offset" in request.query:
         raise bad_request("offset and before are mutually exclusive; give one of them.")
-    name = "before" if back else "offset"
-    offset = request.query.get(name, "0")
-    if not (offset.isascii() and offset.isdigit() and len(offset) < len(str(LARGEST))):
-        raise bad_request(f"{name} is {offset!r}; give a number of bytes.")
-    attempt = int_param(request, "attempt", maximum=MAX_ATTEMPT) if "attempt" in request.query else None
-    return OutputRequest(request.params["id"], attempt, stream, int(offset), back)
+    return OutputRequest(request.params["id"], query.attempt, query.stream, query.before, back=True)
 
 
 async def fetch_output(node: Member, owner: Owner, request: OutputRequest, principal: Principal) -> Reply:

@@ -99,7 +99,7 @@ class Management:
         Raises:
             Problem: refused, not done, or of unknown outcome; it says which.
         """
-        parsed = endpoint.parse(resolve_relative_times(request, self.clock.wall_ms()))
+        parsed = endpoint.parse(resolve_relative_times(request, endpoint.query, self.clock.wall_ms()))
         if isinstance(parsed, Read):
             return await self._read(parsed, request)
         if self.owner.is_owner:
@@ -114,7 +114,7 @@ class Management:
         Raises:
             Problem: as `answer`; 503 `not_done` if this voter does not own (any more).
         """
-        parsed = endpoint.parse(resolve_relative_times(request, self.clock.wall_ms()))
+        parsed = endpoint.parse(resolve_relative_times(request, endpoint.query, self.clock.wall_ms()))
         if not self.owner.is_owner:
             raise unavailable(f"{self.name} does not own the checkpoint")
         if not isinstance(parsed, Read):

@@ -89,4 +89,4 @@ def test_a_change_repeated_with_a_key_requires_the_full_run_id(
 def test_reads_take_short_ids_too(tmp_path: Path) -> None:
     with ScriptedVoter(responds(ShowForm, RUN), responds_json(200, [])) as voter:
         assert main(["events", "--run", "44518eb0", "--config", write_operator_config(tmp_path, voter.url)]) == 0
-    assert voter.requests[1].line == f"GET /v1/events?limit=50&run_id={RUN_ID} HTTP/1.1"
+    assert voter.requests[1].line == f"GET /v1/events?run_id={RUN_ID}&limit=50 HTTP/1.1"

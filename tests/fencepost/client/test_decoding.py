@@ -44,7 +44,7 @@ def test_new_fields_and_values_are_tolerated_and_kept_in_the_json():
     [
         (api.runs(), [RunForm, RangeForm]),
         (api.deliveries(), [DeliveryForm, MissedRangeForm]),
-        (api.next_occurrences("a/b"), [PlannedForm, ExplainedForm]),
+        (api.next_occurrences(namespace="a", name="b"), [PlannedForm, ExplainedForm]),
     ],
 )
 def test_mixed_lists_keep_their_types(call, models):

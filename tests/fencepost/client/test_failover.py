@@ -121,7 +121,7 @@ def test_an_unanswered_read_fails_over_to_the_next_address(act: Responder) -> No
     with ScriptedVoter(act) as first, ScriptedVoter(responds_json(200, ["row"])) as second:
         answer = client(first.url, second.url).read(api.runs(schedule="demo/close", limit=5))
     assert answer.json == ["row"]
-    assert second.requests[0].line == "GET /v1/runs?limit=5&schedule=demo%2Fclose HTTP/1.1"
+    assert second.requests[0].line == "GET /v1/runs?schedule=demo%2Fclose&limit=5 HTTP/1.1"
 
 
 BEHIND = problem(404, None, "There is no run 'r1'.", Fencepost_Stale="27")
@@ -246,6 +246,11 @@ def test_ctrl_c_after_a_change_was_sent_leaves_it_uncertain() -> None:
         with pytest.raises(Uncertain, match="interrupted"):
             client(voter.url).change(CANCEL, KEY)
         gone.set()
+
+
+def test_a_read_sends_only_the_given_parameters_under_their_published_names():
+    assert api.runs(exclude="a/b", state=None, limit=50).target == "/v1/runs?not=a%2Fb&limit=50"
+    assert api.output("demo/tick", before=0).target == "/v1/runs/demo%2Ftick/output?before=0"
 
 
 def test_the_token_is_in_no_error_and_no_repr() -> None:

@@ -8,8 +8,8 @@ import pytest
 from fencepost_webhooks import verify
 
 from fencepost.cli import remote
-from fencepost.client.api import RunOrRange
 from fencepost.main import main
+from fencepost.models.queries import RunOrRange
 from tests.support.scripted_voter import ScriptedVoter, closed_url, responds, responds_json, write_operator_config
 
 KEY = "a1" * 32

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from fencepost.cli import remote
-from fencepost.client.api import RunOrRange
 from fencepost.main import main
 from fencepost.models.definitions import ApplyBody
+from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import ShowForm
 from fencepost.models.schedules import Triggered
 from tests.support.scripted_voter import (

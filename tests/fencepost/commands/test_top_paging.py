@@ -11,7 +11,8 @@ def table(voter, heading):
 
 
 def test_the_next_occurrence_may_belong_to_a_schedule_beyond_the_first_page(monkeypatch):
-    monkeypatch.setattr(schedules, "MAX_ROWS", 2)
+    list_all = schedules.list_schedules
+    monkeypatch.setattr(schedules, "list_schedules", lambda *args, **kwargs: list_all(*args, **kwargs | {"limit": 2}))
     owner, _ = voters(build_incident().db)
     assert table(owner, "NEXT").startswith("ops/ping")
 

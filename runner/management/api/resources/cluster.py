@@ -10,11 +10,13 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.cluster import (
     REPLACE_VOTER,
     ReplaceBody,
-    WorkersForm,
 )
+from fencepost.models.queries import LIST_WORKERS, NoQuery
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.management.api.parameters import body_without_query, reject_unknown_params
+from fencepost.runner.management.api.parameters import (
+    body_without_query,
+)
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replace_voter import replace_disk
 from fencepost.runner.management.api.replies import json_reply
@@ -45,10 +47,9 @@ def require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op:
     raise Problem(404, "Not Found", detail, "not_done")
 
 
-@router.get("/v1/workers", WorkersForm)
-def get_workers(request: Request) -> ParsedRequest:
+@router.get(LIST_WORKERS)
+def get_workers(request: Request, _: NoQuery) -> ParsedRequest:
     """Parse a request to list workers, which only the owner can answer."""
-    reject_unknown_params(request, set())
 
     async def answer(voter: Voter) -> Reply:
         valid_workers = voter.bearers.names_with_role("worker")

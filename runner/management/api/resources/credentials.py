@@ -15,11 +15,11 @@ from fencepost.models.credentials import (
     REVOKE_CREDENTIAL,
     ROTATE_CREDENTIAL,
     AddCredentialBody,
-    CredentialForm,
     JoinBody,
     RevokeCredentialBody,
     RotateCredentialBody,
 )
+from fencepost.models.queries import LIST_CREDENTIALS, NoQuery
 from fencepost.models.scope import pattern_error
 from fencepost.runner.authorization import GRANTABLE_ROLES
 from fencepost.runner.checkpoint.apply.credentials import join_refusal
@@ -32,7 +32,9 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.parameters import body_without_query, reject_unknown_params
+from fencepost.runner.management.api.parameters import (
+    body_without_query,
+)
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.management.api.replies import json_reply
@@ -61,10 +63,9 @@ def _known_join_refusal(db: sqlite3.Connection, op: JoinCredential) -> OpResult 
     return None if is_retry else join_refusal(db, op, queries.head(db).now_ms)
 
 
-@router.get("/v1/credentials", CredentialForm)
-def get_credentials(request: Request) -> ParsedRequest:
+@router.get(LIST_CREDENTIALS)
+def get_credentials(_request: Request, _query: NoQuery) -> ParsedRequest:
     """Parse a request to list credentials, which only the owner can answer."""
-    reject_unknown_params(request, set())
 
     async def answer(voter: Voter) -> Reply:
         return json_reply(await voter.node.read(partial(credential_forms, configured=voter.bearers.local_principals)))

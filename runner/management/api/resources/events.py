@@ -8,21 +8,18 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models.runs import EventForm
+from fencepost.models.queries import LIST_EVENTS, MAX_ROWS, EventsQuery
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import fact_of
-from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.parameters import (
-    cursor_param,
-    int_param,
-    qualified_name_param,
-    reject_unknown_params,
+    name_parts,
+    parse_before,
 )
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_run
-from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, MAX_ROWS, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import event_form
 
@@ -32,19 +29,17 @@ _OF_DEFINITIONS: Final = frozenset({"schedule", "endpoint", "endpoint_state"})
 router: Final = Router()
 
 
-@router.get("/v1/events", EventForm)
-def get_events(request: Request) -> ParsedRequest:
-    """Parse a request for a page of the audit log."""
-    reject_unknown_params(request, {"run_id", "schedule", "changes", "before", "limit"})
+@router.get(LIST_EVENTS)
+def get_events(request: Request, query: EventsQuery) -> ParsedRequest:
     return Read(
         partial(
             list_events,
             principal=request.principal,
-            run_id=request.query.get("run_id"),
-            changes=parameters.bool_param(request, "changes"),
-            full_name=qualified_name_param(request),
-            before=cursor_param(request, EventCursor.parse),
-            limit=int_param(request),
+            run_id=query.run_id,
+            changes=query.changes,
+            full_name=name_parts(query.schedule),
+            before=parse_before(query.before, EventCursor.parse),
+            limit=query.limit,
         )
     )
 

@@ -10,18 +10,18 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.jobs import SCHEDULED, SUBMIT_JOB, JobBody, JobForm
+from fencepost.models.jobs import SUBMIT_JOB, JobBody, JobForm
+from fencepost.models.queries import GET_JOB, LIST_JOBS, MAX_ROWS, JobQuery, JobsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.api import parameters
+from fencepost.runner.management.api.parameters import decode_query, name_parts
 from fencepost.runner.management.api.permissions import may_access, require_access
 from fencepost.runner.management.api.replies import TITLES, not_found
 from fencepost.runner.management.api.request_kinds import (
     CHEAP_ROWS_PER_STEP,
-    MAX_ROWS,
     Change,
     Page,
     ParsedRequest,
@@ -33,15 +33,13 @@ from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.worker.protocol import TaskTarget
 
-STATES: Final = (SCHEDULED, *(state.value for state in RunState))
-
 router: Final = Router()
 
 
 @router.post(SUBMIT_JOB)
 def post_job(request: Request) -> ParsedRequest:
     """Validate a submission and return the change that creates or finds its job."""
-    parameters.reject_unknown_params(request, set())
+    decode_query(request, NoQuery)
     body = parameters.decode_body(request, JobBody, partial(decode_any_spelling, struct=JobBody))
     require_access(request.principal, body.namespace)
     try:
@@ -56,29 +54,20 @@ def post_job(request: Request) -> ParsedRequest:
     )
 
 
-@router.get("/v1/job", JobForm)
-def get_job(request: Request) -> ParsedRequest:
-    """Return the read of one job. Its ID is in the query, because proxies normalize slashes and dots in paths."""
-    parameters.reject_unknown_params(request, {"namespace", "id"})
-    namespace, caller_id = request.query.get("namespace"), request.query.get("id")
-    if not (namespace and caller_id):
-        raise parameters.bad_request("The query names no job; add namespace=NAMESPACE and id=ID.")
-    return Read(partial(find_job, principal=request.principal, namespace=namespace, caller_id=caller_id))
+@router.get(GET_JOB)
+def get_job(request: Request, query: JobQuery) -> ParsedRequest:
+    return Read(partial(find_job, principal=request.principal, namespace=query.namespace, caller_id=query.id))
 
 
-@router.get("/v1/jobs", JobForm)
-def get_jobs(request: Request) -> ParsedRequest:
-    """Return the read of a page of the caller's jobs."""
-    parameters.reject_unknown_params(request, {"namespace", "prefix", "state", "after", "limit"})
-    namespace, state = request.query.get("namespace"), request.query.get("state")
-    if state is not None and state not in STATES:
-        raise parameters.bad_request(f"state is {state!r}; write one of: {', '.join(STATES)}.")
+@router.get(LIST_JOBS)
+def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
     namespaces: Collection[str] | None = request.principal.namespaces
-    if namespace is not None:
+    if (namespace := query.namespace) is not None:
         namespaces = [namespace] if may_access(request.principal, namespace) else []
-    prefix, after = request.query.get("prefix", ""), parameters.qualified_name_param(request, "after") or ("", "")
-    limit = parameters.int_param(request)
-    return Read(partial(list_jobs, namespaces=namespaces, prefix=prefix, state=state, after=after, limit=limit))
+    prefix, after = query.prefix or "", name_parts(query.after) or ("", "")
+    return Read(
+        partial(list_jobs, namespaces=namespaces, prefix=prefix, state=query.state, after=after, limit=query.limit)
+    )
 
 
 def find_job(db: sqlite3.Connection, principal: Principal, namespace: str, caller_id: str) -> JobForm:

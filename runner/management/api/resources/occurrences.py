@@ -12,6 +12,7 @@ from msgspec import UNSET
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.queries import EXPLAIN_RANGE, LIST_NEXT, LIST_UPCOMING, NextQuery, UpcomingQuery, WhyQuery
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     BackfillBody,
@@ -20,15 +21,17 @@ from fencepost.models.schedules import (
     ExplainedForm,
     PlannedForm,
     UpcomingForm,
-    WhyForm,
 )
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
-from fencepost.runner.management.api import backfill, parameters, why
+from fencepost.runner.management.api import backfill, why
 from fencepost.runner.management.api.dependency_chains import DependencyChains, describe_slot_holder
-from fencepost.runner.management.api.parameters import int_param, namespaced_body, reject_unknown_params
+from fencepost.runner.management.api.parameters import (
+    namespaced_body,
+    time_ms,
+)
 from fencepost.runner.management.api.permissions import live_schedule, may_access
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget, OwnerRequest, Page, ParsedRequest, Read
@@ -42,40 +45,33 @@ from fencepost.runner.management.forms.occurrence_lists import (
 from fencepost.runner.planning.due_schedules import due_after_unfreeze
 from fencepost.runner.schedule_spec import Every
 
-DEFAULT_OCCURRENCES: Final = 20
-MAX_UPCOMING: Final = 200
-
 router: Final = Router()
 
 
-@router.get("/v1/next", PlannedForm, ExplainedForm)
-def get_next(request: Request) -> ParsedRequest:
-    """Parse a request for one schedule's next occurrences, optionally with explanations."""
-    reject_unknown_params(request, {"namespace", "name", "n", "after", "explain"})
+@router.get(LIST_NEXT)
+def get_next(request: Request, query: NextQuery) -> ParsedRequest:
     return Read(
         partial(
             list_next_occurrences,
             principal=request.principal,
-            full_name=parameters.schedule_param(request),
-            after_ms=parameters.timestamp_param(request, "after"),
-            count=int_param(request, "n", DEFAULT_OCCURRENCES),
-            explain=parameters.bool_param(request, "explain"),
+            full_name=(query.namespace, query.name),
+            after_ms=time_ms(query.after),
+            count=query.count,
+            explain=query.explain,
         ),
         needs_diagnosis=True,
     )
 
 
-@router.get("/v1/upcoming", UpcomingForm)
-def get_upcoming(request: Request) -> ParsedRequest:
+@router.get(LIST_UPCOMING)
+def get_upcoming(request: Request, query: UpcomingQuery) -> ParsedRequest:
     """Parse a request for the soonest occurrences across schedules, which only the owner can answer."""
-    reject_unknown_params(request, {"until", "limit"})
-    until_ms = parameters.timestamp_param(request, "until")
-    limit = int_param(request, maximum=MAX_UPCOMING)
+    until_ms = time_ms(query.until)
 
     async def answer(voter: Voter) -> Read:
         """Ask the owner which schedules are due soonest, and return the read that describes them."""
         last_ms = MAX_TIMESTAMP_MS if until_ms is None else until_ms
-        soonest = voter.owner.upcoming(last_ms, limit, request.principal.namespaces)
+        soonest = voter.owner.upcoming(last_ms, query.limit, request.principal.namespaces)
         return Read(
             partial(list_upcoming, principal=request.principal, schedule_ids=soonest),
             needs_diagnosis=True,
@@ -85,14 +81,12 @@ def get_upcoming(request: Request) -> ParsedRequest:
     return OwnerRequest(answer)
 
 
-@router.get("/v1/why", WhyForm)
-def get_why(request: Request) -> ParsedRequest:
-    """Parse a request to explain why a schedule's occurrences ran or not. `from` defaults to a day before `to`."""
-    reject_unknown_params(request, {"namespace", "name", "from", "to"})
-    full_name, last = parameters.schedule_param(request), request.query.get("to", "")
-    if "from" not in request.query:
-        return why.explain_range(why.last_day(*full_name, last), request.principal, newest=True)
-    return why.explain_range(backfill.parse_range(*full_name, request.query["from"], last), request.principal)
+@router.get(EXPLAIN_RANGE)
+def get_why(request: Request, query: WhyQuery) -> ParsedRequest:
+    if query.first is None:
+        return why.explain_range(why.last_day(query.namespace, query.name, query.last), request.principal, newest=True)
+    span = backfill.parse_range(query.namespace, query.name, query.first, query.last)
+    return why.explain_range(span, request.principal)
 
 
 @router.post(BACKFILL_SCHEDULE, preview=BackfillForm)

@@ -8,6 +8,7 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
+from fencepost.models.queries import LIST_UNKNOWN, MAX_ROWS, UnknownQuery
 from fencepost.models.recovery import ATTEST, ATTEST_INCARNATION, AttestBody, AttestIncarnationBody
 from fencepost.models.runs import UnknownForm
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp, AttestOp, Operation
@@ -19,11 +20,9 @@ from fencepost.runner.management.api.parameters import (
     bad_request,
     body_without_query,
     check_statement,
-    int_param,
-    reject_unknown_params,
 )
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
-from fencepost.runner.management.api.request_kinds import MAX_ROWS, Change, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import Change, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import unknown_form
 
@@ -39,18 +38,16 @@ MAX_ATTEMPT_DIGITS: Final = 10
 router: Final = Router()
 
 
-@router.get("/v1/unknown", UnknownForm)
-def get_unknown(request: Request) -> ParsedRequest:
-    """Parse a request for a page of the attempts that need an attestation."""
-    reject_unknown_params(request, {"worker", "incarnation", "after", "limit"})
+@router.get(LIST_UNKNOWN)
+def get_unknown(request: Request, query: UnknownQuery) -> ParsedRequest:
     return Read(
         partial(
             list_attestable,
             principal=request.principal,
-            worker=request.query.get("worker"),
-            incarnation=request.query.get("incarnation"),
-            after=parse_cursor(request.query.get("after")),
-            limit=int_param(request),
+            worker=query.worker,
+            incarnation=query.incarnation,
+            after=parse_cursor(query.after),
+            limit=query.limit,
         )
     )
 

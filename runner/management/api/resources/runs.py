@@ -11,12 +11,20 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.jobs import ALL_JOBS
+from fencepost.models.queries import (
+    COUNT_HISTORY,
+    GET_RUN,
+    LIST_RUNS,
+    MAX_ROWS,
+    READ_OUTPUT,
+    HistoryQuery,
+    NoQuery,
+    OutputQuery,
+    RunsQuery,
+)
 from fencepost.models.runs import (
     RERUN,
-    OutputForm,
-    RangeForm,
     RerunBody,
-    RunForm,
     ShowForm,
     SpanForm,
     WaitingForm,
@@ -37,11 +45,9 @@ from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
-    cursor_param,
-    int_param,
-    qualified_name_param,
-    reject_unknown_params,
-    state_param,
+    name_parts,
+    parse_before,
+    time_ms,
 )
 from fencepost.runner.management.api.permissions import (
     may_read_output,
@@ -52,7 +58,6 @@ from fencepost.runner.management.api.permissions import (
 )
 from fencepost.runner.management.api.request_kinds import (
     CHEAP_ROWS_PER_STEP,
-    MAX_ROWS,
     Change,
     DiagnoseTarget,
     OwnerRequest,
@@ -66,60 +71,48 @@ from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
 
-DEFAULT_SPANS: Final = 72
-MAX_SPANS: Final = 200
-DEFAULT_SPAN_S: Final = 600
-MAX_SPAN_S: Final = 86_400
-
 router: Final = Router()
 
 
-@router.get("/v1/runs", RunForm, RangeForm)
-def get_runs(request: Request) -> ParsedRequest:
-    """Parse a request for a filtered page of runs and skipped ranges."""
-    reject_unknown_params(request, {"schedule", "not", "state", "worker", "since", "until", "before", "limit"})
-    without = request.query.get("not")
+@router.get(LIST_RUNS)
+def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
+    without = query.exclude
     return Read(
         partial(
             list_runs,
             principal=request.principal,
-            full_name=qualified_name_param(request),
-            state=state_param(request),
-            before=cursor_param(request, RunCursor.parse),
-            limit=int_param(request),
-            span_ms=(parameters.timestamp_param(request, "since"), parameters.timestamp_param(request, "until")),
+            full_name=name_parts(query.schedule),
+            state=None if query.state is None else RunState(query.state),
+            before=parse_before(query.before, RunCursor.parse),
+            limit=query.limit,
+            span_ms=(time_ms(query.since), time_ms(query.until)),
             without=() if without is None else [parameters.split_name(each, "not") for each in without.split(",")],
-            worker=request.query.get("worker"),
+            worker=query.worker,
         )
     )
 
 
-@router.get("/v1/runs/{id}", ShowForm)
-def get_run(request: Request) -> ParsedRequest:
+@router.get(GET_RUN)
+def get_run(request: Request, _: NoQuery) -> ParsedRequest:
     """Parse a request for one run's details: by ID, unique ID suffix, or NAMESPACE/NAME for a schedule's latest run."""
-    reject_unknown_params(request, set())
     principal = request.principal
     return resolve_run(
         request.params["id"], principal, lambda db, run_id, diagnose: show_run(db, principal, run_id, diagnose)
     )
 
 
-@router.get("/v1/runs/{id}/output", OutputForm)
-def get_output(request: Request) -> ParsedRequest:
+@router.get(READ_OUTPUT)
+def get_output(request: Request, query: OutputQuery) -> ParsedRequest:
     """Parse a request for a chunk of a run's output, which the owner fetches from the worker."""
-    output_request = run_output.parse(request)
+    output_request = run_output.parse(request, query)
     return OwnerRequest(
         lambda voter: run_output.fetch_output(voter.node, voter.owner, output_request, request.principal)
     )
 
 
-@router.get("/v1/history", SpanForm)
-def get_history(request: Request) -> ParsedRequest:
-    """Parse a request for run counts in consecutive intervals of `span_s` seconds."""
-    reject_unknown_params(request, {"until", "span_s", "limit"})
-    until_ms = parameters.timestamp_param(request, "until")
-    span_s = int_param(request, "span_s", DEFAULT_SPAN_S, maximum=MAX_SPAN_S)
-    spans = int_param(request, default=DEFAULT_SPANS, maximum=MAX_SPANS)
+@router.get(COUNT_HISTORY)
+def get_history(request: Request, query: HistoryQuery) -> ParsedRequest:
+    until_ms, span_s, spans = time_ms(query.until), query.span_s, query.limit
     return Read(partial(count_history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
 
 

@@ -10,32 +10,37 @@ from msgspec import UNSET, UnsetType
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.definitions import APPLY, ApplyBody, CalendarBody, PreviewForm
+from fencepost.models.queries import (
+    COUNT_SCHEDULES,
+    GET_DEFINITION,
+    LIST_SCHEDULES,
+    ApplyQuery,
+    CountQuery,
+    NoQuery,
+    SchedulesQuery,
+)
 from fencepost.models.schedules import (
     DISABLE_SCHEDULE,
     TRIGGER_SCHEDULE,
     CountForm,
     DisableBody,
     ManualBody,
-    ScheduleForm,
 )
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
-from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, empty_op, prepare
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
-    int_param,
+    decode_query,
+    name_parts,
     namespaced_body,
-    qualified_name_param,
-    reject_unknown_params,
 )
 from fencepost.runner.management.api.permissions import live_schedule, may_access, protect_global_rules
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (
-    MAX_ROWS,
     Change,
     DeferredChange,
     DiagnoseTarget,
@@ -49,47 +54,35 @@ from fencepost.runner.management.forms.endpoints import endpoint_body
 from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of, schedule_form
 
-MAX_RECENT: Final = 50
-
 router: Final = Router()
 
 
-@router.get("/v1/schedules", ScheduleForm)
-def get_schedules(request: Request) -> ParsedRequest:
-    """Parse a request for a filtered page of schedules."""
-    reject_unknown_params(request, {"schedule", "match", "only", "recent", "after", "limit"})
-    only = next((each for each in ONLY if each == request.query.get("only")), None)
-    if only is None and "only" in request.query:
-        raise parameters.bad_request(f"only is {request.query['only']!r}; write {' or '.join(ONLY)}.")
-    recent = int_param(request, "recent", 0, minimum=0, maximum=MAX_RECENT)
-    filters = Filters(qualified_name_param(request), request.query.get("match", ""), only, recent)
-    after, limit = qualified_name_param(request, "after") or ("", ""), int_param(request, default=MAX_ROWS)
-    query = partial(list_schedules, principal=request.principal, filters=filters, after=after, limit=limit)
-    return Read(query, needs_diagnosis=True)
+@router.get(LIST_SCHEDULES)
+def get_schedules(request: Request, query: SchedulesQuery) -> ParsedRequest:
+    filters = Filters(name_parts(query.schedule), query.match or "", query.only, query.recent)
+    after = name_parts(query.after) or ("", "")
+    read = partial(list_schedules, principal=request.principal, filters=filters, after=after, limit=query.limit)
+    return Read(read, needs_diagnosis=True)
 
 
-@router.get("/v1/schedules/count", CountForm)
-def get_count(request: Request) -> ParsedRequest:
-    """Parse a request to count the visible schedules, optionally filtered by `match`."""
-    reject_unknown_params(request, {"match"})
-    return Read(partial(count_schedules, principal=request.principal, match=request.query.get("match", "")))
+@router.get(COUNT_SCHEDULES)
+def get_count(request: Request, query: CountQuery) -> ParsedRequest:
+    return Read(partial(count_schedules, principal=request.principal, match=query.match or ""))
 
 
-@router.get("/v1/schedules/{namespace}/{name}", ApplyBody)
-def get_definition(request: Request) -> ParsedRequest:
-    """Parse a request for a schedule's definition, in the format that apply accepts."""
-    reject_unknown_params(request, set())
+@router.get(GET_DEFINITION)
+def get_definition(request: Request, _: NoQuery) -> ParsedRequest:
     name = request.params["namespace"], request.params["name"]
     return Read(partial(export_definition, principal=request.principal, full_name=name))
 
 
-@router.post(APPLY, preview=PreviewForm, precondition=protect_global_rules)
+@router.post(APPLY, query=ApplyQuery, preview=PreviewForm, precondition=protect_global_rules)
 def post_apply(request: Request) -> ParsedRequest:
     """Parse and validate a request to apply definitions, or with `dry_run` to preview the changes."""
-    reject_unknown_params(request, {"dry_run", "force"})
+    options = decode_query(request, ApplyQuery)
     body = parameters.decode_body(request, ApplyBody, decode_apply)
     check_request(body, request.principal)
-    force, is_dry_run = parameters.bool_param(request, "force"), parameters.bool_param(request, "dry_run")
+    force, is_dry_run = options.force, options.dry_run
     query = partial(prepare, body=body, principal=request.principal, force=force, is_dry_run=is_dry_run)
     return Read(query) if is_dry_run else DeferredChange(query, retry=Change(empty_op))
 

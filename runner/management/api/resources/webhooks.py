@@ -9,28 +9,23 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.deliveries import (
     REDELIVER,
-    DeliveryForm,
-    EndpointForm,
-    MissedRangeForm,
     NotifyForm,
     RedeliverBody,
     RedeliveryForm,
 )
+from fencepost.models.queries import LIST_DELIVERIES, LIST_ENDPOINTS, LIST_RULES, DeliveriesQuery, NamesQuery
 from fencepost.runner.checkpoint.ops.management_ops import Redeliver
-from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.notifications import count_pending_notifications
 from fencepost.runner.management.api import deliveries, parameters
 from fencepost.runner.management.api.parameters import (
     body_without_query,
-    cursor_param,
-    int_param,
-    qualified_name_param,
-    reject_unknown_params,
-    state_param,
+    name_parts,
+    parse_before,
 )
-from fencepost.runner.management.api.request_kinds import MAX_ROWS, Change, DeferredChange, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.endpoints import endpoint_form
 from fencepost.runner.management.forms.notify import notify_form
@@ -38,24 +33,21 @@ from fencepost.runner.management.forms.notify import notify_form
 router: Final = Router()
 
 
-@router.get("/v1/endpoints", EndpointForm)
-def get_endpoints(request: Request) -> ParsedRequest:
-    """Parse a request for a page of webhook endpoints."""
-    return _parse_list_request(request, list_endpoints)
+@router.get(LIST_ENDPOINTS)
+def get_endpoints(request: Request, query: NamesQuery) -> ParsedRequest:
+    return _read_page(list_endpoints, request, query)
 
 
-@router.get("/v1/deliveries", DeliveryForm, MissedRangeForm)
-def get_deliveries(request: Request) -> ParsedRequest:
-    """Parse a request for a page of webhook deliveries, by default the undelivered ones."""
-    reject_unknown_params(request, {"endpoint", "state", "before", "limit"})
+@router.get(LIST_DELIVERIES)
+def get_deliveries(request: Request, query: DeliveriesQuery) -> ParsedRequest:
     return Read(
         partial(
             deliveries.list_deliveries,
             principal=request.principal,
-            full_name=qualified_name_param(request, "endpoint"),
-            state=state_param(request),
-            before=cursor_param(request, RunCursor.parse),
-            limit=int_param(request),
+            full_name=name_parts(query.endpoint),
+            state=None if query.state is None else RunState(query.state),
+            before=parse_before(query.before, RunCursor.parse),
+            limit=query.limit,
         )
     )
 
@@ -79,17 +71,14 @@ def post_redeliver(request: Request) -> ParsedRequest:
     return DeferredChange(partial(deliveries.prepare, request=redelivery, principal=request.principal), retry=retry)
 
 
-@router.get("/v1/notify", NotifyForm)
-def get_notify(request: Request) -> ParsedRequest:
-    """Parse a request to list notification rules."""
-    return _parse_list_request(request, list_rules)
+@router.get(LIST_RULES)
+def get_notify(request: Request, query: NamesQuery) -> ParsedRequest:
+    return _read_page(list_rules, request, query)
 
 
-def _parse_list_request(request: Request, query: Callable[..., Page]) -> Read:
-    """Parse the `after` (NAMESPACE/NAME) and `limit` parameters; return a read of `query` with them and the caller."""
-    reject_unknown_params(request, {"after", "limit"})
-    after, limit = qualified_name_param(request, "after") or ("", ""), int_param(request, default=MAX_ROWS)
-    return Read(partial(query, principal=request.principal, after=after, limit=limit))
+def _read_page(list_rows: Callable[..., Page], request: Request, query: NamesQuery) -> Read:
+    after = name_parts(query.after) or ("", "")
+    return Read(partial(list_rows, principal=request.principal, after=after, limit=query.limit))
 
 
 def list_endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:

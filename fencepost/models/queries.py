@@ -1,0 +1,291 @@
+"""The management API's read routes, each with its query parameters and its response type.
+
+The server validates a query against the JSON Schema of its struct, and the OpenAPI document publishes the same schema.
+"""
+
+from typing import Annotated, Final, Literal, TypeAlias
+
+from msgspec import Meta, Struct, field
+
+from fencepost.models.calls import ReadRoute
+from fencepost.models.cluster import WorkersForm
+from fencepost.models.common import MAX_ATTEMPT, RUN_STATES
+from fencepost.models.credentials import CredentialForm
+from fencepost.models.definitions import ApplyBody
+from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm
+from fencepost.models.jobs import SCHEDULED, JobForm
+from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
+from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
+from fencepost.worker.protocol import StreamName
+
+MAX_ROWS: Final = 1_000
+DEFAULT_ROWS: Final = 50
+DEFAULT_SCHEDULE_LIMIT: Final = 1_000
+MAX_SCHEDULE_LIMIT: Final = 10_000
+TIME: Final = "x-time"
+"""Marks the schema of a time. Its value is `past` where a bare duration means that long ago, and otherwise `any`."""
+
+_TIME_FORMS: Final = "RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`."
+_CURSOR: Final = Meta(description="Pagination cursor from the previous page's `Fencepost-Next` header.")
+
+Time = Annotated[str, Meta(description=_TIME_FORMS, extra_json_schema={TIME: "any"})]
+PastTime = Annotated[str, Meta(description=_TIME_FORMS, extra_json_schema={TIME: "past"})]
+Text = Annotated[str, Meta(min_length=1)]
+FullName = Annotated[str, Meta(pattern="^[^/]+/[^/]+$")]
+Cursor = Annotated[str, _CURSOR]
+NameCursor = Annotated[FullName, _CURSOR]
+Limit = Annotated[int, Meta(ge=1, le=MAX_ROWS, description="Maximum number of rows per page.")]
+Offset = Annotated[int, Meta(ge=0, le=10**15 - 1)]
+State = Annotated[str, Meta(description="Filter by state.", extra_json_schema={"enum": RUN_STATES})]
+JobState = Annotated[str, Meta(description="Filter by state.", extra_json_schema={"enum": (SCHEDULED, *RUN_STATES)})]
+
+RunOrRange: TypeAlias = RunForm | RangeForm
+DeliveryOrRange: TypeAlias = DeliveryForm | MissedRangeForm
+
+
+class NoQuery(Struct):
+    """The query of a route without parameters."""
+
+
+class SchedulesQuery(Struct, kw_only=True):
+    """Selects a page of schedules.
+
+    Attributes:
+        schedule: NAMESPACE/NAME: only this schedule.
+        match: Substring of NAMESPACE/NAME.
+        only: Only disabled or only unhealthy schedules.
+        recent: Number of recent occurrence states to include per schedule.
+    """
+
+    schedule: FullName | None = None
+    match: str | None = None
+    only: Literal["disabled", "troubled"] | None = None
+    recent: Annotated[int, Meta(ge=0, le=50)] = 0
+    after: NameCursor | None = None
+    limit: Limit = MAX_ROWS
+
+
+class CountQuery(Struct, kw_only=True):
+    """Selects the schedules to count."""
+
+    match: Annotated[str, Meta(description="Substring of NAMESPACE/NAME.")] | None = None
+
+
+class NamesQuery(Struct, kw_only=True):
+    """Selects a page of a list that is sorted by namespace and name."""
+
+    after: NameCursor | None = None
+    limit: Limit = MAX_ROWS
+
+
+class DeliveriesQuery(Struct, kw_only=True):
+    """Selects a page of webhook deliveries.
+
+    Attributes:
+        endpoint: NAMESPACE/NAME: only deliveries to this endpoint.
+    """
+
+    endpoint: FullName | None = None
+    state: State | None = None
+    before: Cursor | None = None
+    limit: Limit = DEFAULT_ROWS
+
+
+class RunsQuery(Struct, kw_only=True):
+    """Selects a page of runs and skipped ranges.
+
+    Attributes:
+        schedule: NAMESPACE/NAME: only runs of this schedule.
+        exclude: Comma-separated schedules to exclude, each as NAMESPACE/NAME.
+        worker: Only runs with an attempt on this worker.
+        since: Excludes earlier occurrences.
+        until: Excludes later occurrences.
+    """
+
+    schedule: FullName | None = None
+    exclude: str | None = field(default=None, name="not")
+    state: State | None = None
+    worker: str | None = None
+    since: PastTime | None = None
+    until: Time | None = None
+    before: Cursor | None = None
+    limit: Limit = DEFAULT_ROWS
+
+
+class OutputQuery(Struct, kw_only=True):
+    """Selects a chunk of a run's output.
+
+    Attributes:
+        attempt: Attempt number; defaults to the latest launched attempt.
+        stream: Standard output, or standard error.
+        offset: Starting byte offset.
+        before: Read the chunk that ends before this byte instead of starting at `offset`. A value past the end returns
+            the last chunk.
+    """
+
+    attempt: Annotated[int, Meta(ge=1, le=MAX_ATTEMPT)] | None = None
+    stream: StreamName = "out"
+    offset: Offset = 0
+    before: Offset | None = None
+
+
+class EventsQuery(Struct, kw_only=True):
+    """Selects a page of the audit log.
+
+    Attributes:
+        run_id: Filter by run.
+        schedule: NAMESPACE/NAME: only changes to this schedule's definition.
+        changes: Only user requests and ownership changes. The events of one change stay together, so a page may exceed
+            `limit`.
+        before: A revision number selects older events.
+    """
+
+    run_id: str | None = None
+    schedule: FullName | None = None
+    changes: bool = False
+    before: Cursor | None = None
+    limit: Limit = DEFAULT_ROWS
+
+
+class UnknownQuery(Struct, kw_only=True):
+    """Selects a page of the attempts that are not confirmed stopped.
+
+    Attributes:
+        worker: Filter by worker.
+        incarnation: Filter by worker incarnation.
+    """
+
+    worker: str | None = None
+    incarnation: str | None = None
+    after: Cursor | None = None
+    limit: Limit = DEFAULT_ROWS
+
+
+class HistoryQuery(Struct, kw_only=True):
+    """Selects the time buckets in which to count occurrences.
+
+    Attributes:
+        until: Excludes later occurrences.
+        span_s: Bucket width in seconds.
+        limit: Number of time buckets.
+    """
+
+    until: Time | None = None
+    span_s: Annotated[int, Meta(ge=1, le=86_400)] = 600
+    limit: Annotated[int, Meta(ge=1, le=200)] = 72
+
+
+class NextQuery(Struct, kw_only=True):
+    """Selects a schedule's next occurrences.
+
+    Attributes:
+        namespace: Identifies the schedule.
+        name: Identifies the schedule.
+        count: Number of occurrences.
+        after: Exclusive start; defaults to the later of now and the planning watermark.
+        explain: Include skipped occurrences and the rule behind each occurrence.
+    """
+
+    namespace: Text
+    name: Text
+    count: Annotated[int, Meta(ge=1, le=MAX_ROWS)] = field(default=20, name="n")
+    after: Time | None = None
+    explain: bool = False
+
+
+class UpcomingQuery(Struct, kw_only=True):
+    """Selects the schedules that are due soonest.
+
+    Attributes:
+        until: Excludes later occurrences.
+        limit: Maximum number of rows.
+    """
+
+    until: Time | None = None
+    limit: Annotated[int, Meta(ge=1, le=200)] = DEFAULT_ROWS
+
+
+class WhyQuery(Struct, kw_only=True):
+    """Selects the occurrences to explain.
+
+    Attributes:
+        namespace: Identifies the schedule.
+        name: Identifies the schedule.
+        first: Start of the range; defaults to one day before `to`.
+        last: End of the range, inclusive.
+    """
+
+    namespace: Text
+    name: Text
+    first: PastTime | None = field(default=None, name="from")
+    last: Time = field(name="to")
+
+
+class JobsQuery(Struct, kw_only=True):
+    """Selects a page of one-off jobs. A filtered page may be empty and yet have a next page.
+
+    Attributes:
+        namespace: Filter by namespace.
+        prefix: Only jobs whose ID starts with this.
+    """
+
+    namespace: str | None = None
+    prefix: str | None = None
+    state: JobState | None = None
+    after: NameCursor | None = None
+    limit: Limit = DEFAULT_ROWS
+
+
+class JobQuery(Struct, kw_only=True):
+    """Names a one-off job. Its ID is in the query, because proxies normalize slashes and dots in paths.
+
+    Attributes:
+        namespace: The job's namespace.
+        id: The ID that the job was submitted with.
+    """
+
+    namespace: Text
+    id: Text
+
+
+class MetricsQuery(Struct, kw_only=True):
+    """Limits the number of series.
+
+    Attributes:
+        schedules: Maximum number of schedules with their own series, unhealthy ones first.
+    """
+
+    schedules: Annotated[int, Meta(ge=0, le=MAX_SCHEDULE_LIMIT)] = DEFAULT_SCHEDULE_LIMIT
+
+
+class ApplyQuery(Struct, kw_only=True):
+    """The options of an apply.
+
+    Attributes:
+        dry_run: Report the changes without applying them.
+        force: Run a past `at` even if another schedule ran the same target at that time.
+    """
+
+    dry_run: bool = False
+    force: bool = False
+
+
+LIST_WORKERS: Final = ReadRoute("/v1/workers", NoQuery, WorkersForm)
+LIST_CREDENTIALS: Final = ReadRoute("/v1/credentials", NoQuery, list[CredentialForm])
+LIST_SCHEDULES: Final = ReadRoute("/v1/schedules", SchedulesQuery, list[ScheduleForm])
+COUNT_SCHEDULES: Final = ReadRoute("/v1/schedules/count", CountQuery, CountForm)
+GET_DEFINITION: Final = ReadRoute("/v1/schedules/{namespace}/{name}", NoQuery, ApplyBody)
+LIST_ENDPOINTS: Final = ReadRoute("/v1/endpoints", NamesQuery, list[EndpointForm])
+LIST_RULES: Final = ReadRoute("/v1/notify", NamesQuery, list[NotifyForm])
+LIST_DELIVERIES: Final = ReadRoute("/v1/deliveries", DeliveriesQuery, list[DeliveryOrRange])
+LIST_RUNS: Final = ReadRoute("/v1/runs", RunsQuery, list[RunOrRange])
+GET_RUN: Final = ReadRoute("/v1/runs/{id}", NoQuery, ShowForm)
+READ_OUTPUT: Final = ReadRoute("/v1/runs/{id}/output", OutputQuery, OutputForm)
+LIST_EVENTS: Final = ReadRoute("/v1/events", EventsQuery, list[EventForm])
+LIST_UNKNOWN: Final = ReadRoute("/v1/unknown", UnknownQuery, list[UnknownForm])
+COUNT_HISTORY: Final = ReadRoute("/v1/history", HistoryQuery, list[SpanForm])
+LIST_NEXT: Final = ReadRoute("/v1/next", NextQuery, list[ExplainedForm | PlannedForm])
+LIST_UPCOMING: Final = ReadRoute("/v1/upcoming", UpcomingQuery, list[UpcomingForm])
+EXPLAIN_RANGE: Final = ReadRoute("/v1/why", WhyQuery, list[WhyForm])
+LIST_JOBS: Final = ReadRoute("/v1/jobs", JobsQuery, list[JobForm])
+GET_JOB: Final = ReadRoute("/v1/job", JobQuery, JobForm)
