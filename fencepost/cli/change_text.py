@@ -12,8 +12,15 @@ from fencepost.models.common import Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm
 from fencepost.models.deliveries import NotSent, RedeliveryForm
 from fencepost.models.recovery import Attested, AttestedAttempt, IncarnationAttested, SkippedMeanwhile
-from fencepost.models.schedules import Backfilled, BackfillForm, LeftForm, Triggered, UnresolvedForm
-from fencepost.runner.checkpoint.states.occurrence import MAY_HAVE_RUN_REASONS, REPLAYABLE
+from fencepost.models.schedules import (
+    MAY_HAVE_RUN_REASONS,
+    REPLAYABLE,
+    Backfilled,
+    BackfillForm,
+    LeftForm,
+    Triggered,
+    UnresolvedForm,
+)
 
 NO_OCCURRENCES: Final = "no occurrences in this range"
 _OMITTED: Final = {

@@ -12,6 +12,10 @@ from fencepost.models.params import ParamValues
 ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
 
 
+REPLAYABLE: Final = ("overlap", "queue_full", "missed_window", "superseded", "frozen")
+"""Skip reasons that `--include-skipped` replays. The state machine uses these, so a change needs a cluster version."""
+MAY_HAVE_RUN_REASONS: Final = ("pruned", "restored", "earlier_definition")
+"""Reasons that `--force` overrides."""
 WAITING: Final = frozenset({"frozen", "no_task"})
 """Conditions under which occurrences wait instead of being skipped."""
 

@@ -7,7 +7,7 @@ from typing import Final, Literal, get_args
 
 from fencepost.errors import InputError
 from fencepost.models.definitions import PoolBody
-from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL, DEFAULT_POOL_LIMIT
+from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT
 from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing import crontab, dkron, kubernetes, pod_template, systemd
 from fencepost.schedules.importing.documents import is_json, parse_documents

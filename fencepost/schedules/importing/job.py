@@ -10,7 +10,7 @@ from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.zones import canonical_name, zone
-from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL
+from fencepost.runner.checkpoint.limits import DEFAULT_POOL
 from fencepost.runner.ids import NAME
 
 DAY_S: Final = 86_400

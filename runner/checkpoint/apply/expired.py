@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS, key_time_ms
-from fencepost.runner.checkpoint.apply.limits import MAX_WINDOW_S
+from fencepost.runner.checkpoint.limits import MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import RunState, Schedule

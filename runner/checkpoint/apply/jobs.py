@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.idempotency import key_time_ms
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
@@ -206,7 +207,7 @@ def _refusal_reason(commit: Commit, job: Job, *, bounded: bool) -> str | None:
         "bad_name": NAME.fullmatch(spec.namespace) is None or not spec.is_job,
         "malformed_plan": not isinstance(spec.target, TaskTarget | WebhookTarget),
         "out_of_range": not isinstance(spec.trigger, At) or not 0 <= job.at_ms <= MAX_TIMESTAMP_MS,
-        "target_too_large": job.size > payloads.MAX_TARGET_BYTES,
+        "target_too_large": job.size > MAX_TARGET_BYTES,
         "unknown_pool": commit.cache.pool(spec.pool) is None,
         endpoints.UNKNOWN_ENDPOINT: endpoints.names_unknown_endpoint(commit, spec, ()),
         "schedule_id_taken": queries.has_schedule(commit.cache.db, spec.schedule_id),

@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.apply import (
 )
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, materialise, redeliver
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
+from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, LoseOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
@@ -82,7 +83,7 @@ class Checkpoint:
         for statement in schema.STATEMENTS:
             db.execute(statement)
         db.execute(_FIRST_HEAD, (self._cluster_id, self._generation))
-        pool = (schedules.DEFAULT_POOL, schedules.DEFAULT_POOL_LIMIT)
+        pool = (DEFAULT_POOL, DEFAULT_POOL_LIMIT)
         db.execute("INSERT INTO pools (name, capacity, revision) VALUES (?, ?, 0)", pool)
 
     def upgrade_schema(self, db: sqlite3.Connection) -> None:

@@ -7,8 +7,8 @@ from msgspec import Struct
 
 from fencepost.models.common import Overlap
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, RunState, Schedule
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables import queries, slot_queue

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.apply.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
+from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult

@@ -12,19 +12,19 @@ from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply import dependencies, endpoints, notifications, overlap, quota
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
-from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_waiting_occurrences
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_TARGET_BYTES, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries
-from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, delete_unused, store
+from fencepost.runner.checkpoint.tables.payloads import delete_unused, store
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp
@@ -50,8 +50,6 @@ _PUT_COVERAGE: Final = (
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
-DEFAULT_POOL: Final = "default"
-DEFAULT_POOL_LIMIT: Final = 64
 DELETED: Final = "schedule_deleted"
 UNKNOWN_POOL: Final = "unknown_pool"
 HAS_DEPENDANTS: Final = "has_dependants"

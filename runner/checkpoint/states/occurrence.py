@@ -12,7 +12,7 @@ from msgspec import Struct
 from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, SUPERSEDED
+from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.ids import uuid7_ms
 from fencepost.runner.schedule_spec import AnyOf, Every, ScheduleSpec
 
@@ -25,10 +25,6 @@ UNPLANNED: Final = "unplanned"
 NOT_SUCCEEDED: Final = "not_succeeded"
 REDEFINED: Final = "redefined"
 
-REPLAYABLE: Final = ("overlap", "queue_full", MISSED_WINDOW, SUPERSEDED, "frozen")
-"""Skip reasons that `--include-skipped` replays."""
-MAY_HAVE_RUN_REASONS: Final = (PRUNED, RESTORED, EARLIER_DEFINITION)
-"""Reasons that `--force` overrides."""
 DELIBERATE: Final = ("excluded", "dst_gap", "shadow")
 """Skip reasons that no option overrides."""
 

@@ -4,13 +4,12 @@ import hashlib
 from collections.abc import Sequence
 from typing import Final
 
+from fencepost.runner.checkpoint.limits import MAX_BACKOFF_MS
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.states.attempt import was_launched
 
 UNLAUNCHED_DELAY_MS: Final = 1_000
 MAX_UNLAUNCHED_DELAY_MS: Final = 60_000
-MAX_BACKOFF_MS: Final = 7 * 86_400_000
-"""Upper bound on any backoff, which keeps retry times representable."""
 
 # Even the smallest factor, 1.001, grows 1 ms to the maximum within this many steps.
 _MAX_STEPS: Final = 21_000

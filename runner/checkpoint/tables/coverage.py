@@ -6,6 +6,7 @@ import sqlite3
 from typing import Final
 
 from fencepost.models.common import Launch
+from fencepost.models.schedules import REPLAYABLE
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, Evidence, Verdict
@@ -30,7 +31,7 @@ _SAME_TARGET_PRUNED: Final = (
 _SKIPPED: Final = f"""
     SELECT IFNULL(MIN(first_ms), 0), IFNULL(MAX(last_ms), 0), IFNULL(SUM(count), 0) FROM (
         SELECT first_ms, last_ms, count FROM skips WHERE schedule_id = :id AND last_ms > :after
-            AND reason IN {occurrence.REPLAYABLE} AND (blocked_by = :run OR last_ms >= :since)
+            AND reason IN {REPLAYABLE} AND (blocked_by = :run OR last_ms >= :since)
         UNION ALL
         SELECT scheduled_for_ms, scheduled_for_ms, 1 FROM runs INDEXED BY runs_of_schedule
             WHERE schedule_id = :id AND state = 'Skipped' AND run_id > :run

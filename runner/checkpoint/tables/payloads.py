@@ -3,8 +3,6 @@
 import sqlite3
 from typing import Final
 
-MAX_TARGET_BYTES: Final = 64 * 1024
-
 _UNUSED: Final = (
     "DELETE FROM payloads WHERE digest = ?1 AND NOT EXISTS (SELECT 1 FROM runs WHERE digest = ?1)"
     " AND NOT EXISTS (SELECT 1 FROM schedules WHERE digest = ?1)"

@@ -13,7 +13,6 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.schedules import BackfillBody, BackfillForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     DELETED,
     backfill_unsupported_reason,
@@ -23,6 +22,7 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     select_occurrences_v1,
 )
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Unplanned
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange

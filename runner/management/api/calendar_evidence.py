@@ -9,7 +9,7 @@ from typing import Final
 from fencepost.runner.calendar import Timing, next_occurrence, occurrences, timing_of
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.tally import unmerged_tallies
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.schedule_ops import SkipSlice
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reproducible

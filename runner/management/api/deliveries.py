@@ -15,8 +15,8 @@ from fencepost.runner import ids
 from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing_of
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs import redeliver
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange

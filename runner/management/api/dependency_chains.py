@@ -16,7 +16,8 @@ from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.management.api.request_kinds import (
     DiagnoseTarget,
 )
-from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker, schedule_name
+from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker
+from fencepost.runner.management.forms.occurrence_lists import schedule_name
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.runner.workers.task_fit import TargetProblem

@@ -10,7 +10,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.models.common import Launch
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, WhyForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries

@@ -3,7 +3,7 @@
 from typing import Final
 
 from fencepost.models.definitions import EndpointBody
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.schedule_spec import EndpointSpec
 from fencepost.worker.protocol import Endpoint, Value

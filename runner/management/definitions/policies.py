@@ -4,8 +4,7 @@ from typing import Final
 
 from fencepost.models.common import Overlap
 from fencepost.models.definitions import CatchUpBody, RetryBody
-from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
-from fencepost.runner.checkpoint.states.retry_backoff import MAX_BACKOFF_MS
+from fencepost.runner.checkpoint.limits import MAX_BACKOFF_MS, MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.schedule_spec import DEFAULT_DEADLINE_S, CatchUp, Retry
 
 MAX_INTEGER: Final = 2**31 - 1

@@ -7,7 +7,7 @@ import msgspec
 
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar.zones import canonical_name
-from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
+from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.management.definitions.params import checked_params
 from fencepost.runner.management.definitions.policies import (
     MAX_INTEGER,

@@ -2,16 +2,17 @@
 
 from typing import Final, Literal
 
-from fencepost.models.schedules import BlockedForm
+from fencepost.models.schedules import BlockedForm, ExplainedForm
+from fencepost.runner.calendar.local_clock import format_local_time
+from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import UNRESOLVED
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
-from fencepost.runner.schedule_spec import LATENESS_MS, Every, ScheduleSpec, max_lateness_ms
+from fencepost.runner.management.forms.occurrence_lists import schedule_name
 from fencepost.runner.workers.task_fit import TargetProblem
 
-_UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 _STATES: Final = {
     RunState.PENDING: "is waiting to start",
     RunState.ACTIVE: "is still running",
@@ -69,30 +70,9 @@ def _form_from_advice(
     return BlockedForm(why, run_id, str(advice), advice.summary, advice.command)
 
 
-def describe_catch_up_after_freeze(spec: ScheduleSpec) -> str:
-    """Describe how a schedule will catch up after a freeze."""
-    late_s = max_lateness_ms(spec) // 1_000
-    late = next(f"up to {late_s // size_s} {unit} late" for size_s, unit in _UNITS if late_s % size_s == 0)
-    is_dense = isinstance(spec.trigger, Every) and spec.trigger.interval_s * 1_000 < LATENESS_MS
-    if spec.is_delivery:
-        then = f"all are sent, {late}"
-    elif spec.catch_up.policy == "all":
-        then = f"the latest {spec.catch_up.limit} run, {late}"
-    elif spec.catch_up.policy == "none" or is_dense:
-        then = f"only those of the last {LATENESS_MS // 1_000} s run"
-    else:
-        then = f"the latest one runs, {late}"
-    return f"waits for the unfreeze; then {then}; `fencepost unfreeze` ends the freeze"
-
-
 def describe_missing_worker(problem: TargetProblem) -> str:
     """Explain that a schedule's runs wait because no worker can run its task."""
     return f"{problem.message}; its runs wait for a compatible worker"
-
-
-def schedule_name(row: Schedule) -> str:
-    """Return NAMESPACE/NAME."""
-    return f"{row.spec.namespace}/{row.spec.name}"
 
 
 def describe_blocker(run: Run) -> Advice:
@@ -108,3 +88,12 @@ def describe_run(run: Run) -> Advice:
     is_unresolved = run.state is RunState.CANCELLING and run.reason == UNRESOLVED
     state = "was cancelled, and its stop is not confirmed" if is_unresolved else _STATES[run.state]
     return Advice(state, "see {}", f"fencepost show {run.run_id}")
+
+
+def waiting_for_upstream_form(run: Run, timezone: str) -> ExplainedForm:
+    """Describe the dependent occurrence that waits for this upstream run."""
+    assert run.scheduled_for_ms is not None, "only planned runs are waited for"
+    skipped = "blocked" if run.state is RunState.UNKNOWN else None
+    because = f"waits for {run.namespace}/{run.schedule}: its run {describe_run(run)}"
+    local = format_local_time(run.scheduled_for_ms, zone(timezone))
+    return ExplainedForm(format_timestamp(run.scheduled_for_ms), local, None, skipped, because)

@@ -24,14 +24,14 @@ from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.zones import zone
-from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule
+from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.forms.blocked import describe_catch_up_after_freeze, describe_run, schedule_name
-from fencepost.runner.schedule_spec import Cron, max_lateness_ms
+from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpec, max_lateness_ms
 
 MAX_COUNTED: Final = 1_000
 """How many runs are counted to project the remaining `max_runs`."""
 MINUTE_MS: Final = 60_000
+_UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 StartMs = Callable[[int], int]
 
@@ -76,7 +76,7 @@ def occurrence_forms(
         form = _explained_form(timing, occurrence, start_ms)
         if occurrence.at_ms > planned_ms and occurrence.skipped is None:
             if blocked is not None and blocked.why == "frozen":
-                message = "; ".join(filter(None, (describe_catch_up_after_freeze(row.spec), slot_note)))
+                message = "; ".join(filter(None, (_describe_catch_up_after_freeze(row.spec), slot_note)))
                 form = replace(form, skipped=blocked.why, because=message, starts=UNSET)
             elif blocked is not None:
                 form = replace(form, skipped=blocked.why, because=blocked.says, starts=UNSET)
@@ -127,15 +127,6 @@ def with_upstream_note(
             yield at_ms, replace(form, because=because, starts=UNSET)
         else:
             yield at_ms, form
-
-
-def waiting_for_upstream_form(run: Run, timezone: str) -> ExplainedForm:
-    """Describe the dependent occurrence that waits for this upstream run."""
-    assert run.scheduled_for_ms is not None, "only planned runs are waited for"
-    skipped = "blocked" if run.state is RunState.UNKNOWN else None
-    because = f"waits for {run.namespace}/{run.schedule}: its run {describe_run(run)}"
-    local = format_local_time(run.scheduled_for_ms, zone(timezone))
-    return ExplainedForm(format_timestamp(run.scheduled_for_ms), local, None, skipped, because)
 
 
 def planned_forms(timing: Timing, after_ms: int) -> Iterator[PlannedForm]:
@@ -225,3 +216,24 @@ def _with_jitter_note(message: str | None, at_ms: int, starts: int | None) -> st
         return message
     delay = f"jitter delays the start by {(starts - at_ms) / 1000:g} s"
     return delay if message is None else f"{message}; {delay}"
+
+
+def _describe_catch_up_after_freeze(spec: ScheduleSpec) -> str:
+    """Describe how a schedule will catch up after a freeze."""
+    late_s = max_lateness_ms(spec) // 1_000
+    late = next(f"up to {late_s // size_s} {unit} late" for size_s, unit in _UNITS if late_s % size_s == 0)
+    is_dense = isinstance(spec.trigger, Every) and spec.trigger.interval_s * 1_000 < LATENESS_MS
+    if spec.is_delivery:
+        then = f"all are sent, {late}"
+    elif spec.catch_up.policy == "all":
+        then = f"the latest {spec.catch_up.limit} run, {late}"
+    elif spec.catch_up.policy == "none" or is_dense:
+        then = f"only those of the last {LATENESS_MS // 1_000} s run"
+    else:
+        then = f"the latest one runs, {late}"
+    return f"waits for the unfreeze; then {then}; `fencepost unfreeze` ends the freeze"
+
+
+def schedule_name(row: Schedule) -> str:
+    """Return NAMESPACE/NAME."""
+    return f"{row.spec.namespace}/{row.spec.name}"

@@ -10,7 +10,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.apply.jobs import MAX_JOB_BYTES, MAX_JOBS
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.fact_text import report_sentence

@@ -25,7 +25,8 @@ from fencepost.runner.checkpoint.states.occurrence import (
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.forms.blocked import describe_run, schedule_name
+from fencepost.runner.management.forms.blocked import describe_run
+from fencepost.runner.management.forms.occurrence_lists import schedule_name
 from fencepost.runner.schedule_spec import After
 
 _WAS_DISABLED: Final = "the schedule was disabled then"

@@ -21,9 +21,13 @@ from fencepost.runner.calendar.duration import parse_duration_ms
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES
 from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
-from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
-from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL_LIMIT
-from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
+from fencepost.runner.checkpoint.limits import (
+    DEFAULT_POOL_LIMIT,
+    MAX_JITTER_MS,
+    MAX_TARGET_BYTES,
+    MAX_WAITING,
+    MAX_WINDOW_S,
+)
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT, DEFAULT_QUEUED

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner.checkpoint.apply import quota
-from fencepost.runner.checkpoint.apply.limits import MAX_WINDOW_S
+from fencepost.runner.checkpoint.limits import MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete
 from fencepost.runner.checkpoint.tables import queries

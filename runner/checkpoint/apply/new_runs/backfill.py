@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill

@@ -11,10 +11,11 @@ from itertools import groupby, pairwise
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.models.schedules import REPLAYABLE
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.schedule_ops import SkipSlice
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import REPLAYABLE, Verdict
+from fencepost.runner.checkpoint.states.occurrence import Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp

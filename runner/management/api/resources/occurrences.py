@@ -36,10 +36,10 @@ from fencepost.runner.management.api.permissions import live_schedule, may_acces
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget, OwnerRequest, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.forms.blocked import waiting_for_upstream_form
 from fencepost.runner.management.forms.occurrence_lists import (
     occurrence_forms,
     planned_until_ms,
-    waiting_for_upstream_form,
     with_upstream_note,
 )
 from fencepost.runner.planning.due_schedules import due_after_unfreeze

@@ -1,4 +1,4 @@
-"""Size limits for operations and namespaces.
+"""Limits and defaults of the state machine, which commands also check offline.
 
 A voter cannot send or receive while it applies an operation, so operations must stay small.
 """
@@ -13,3 +13,8 @@ MAX_WAITING: Final = 1_000
 """Queued, concurrent or catch-up runs per schedule."""
 MAX_WINDOW_S: Final = 30 * 86_400
 MAX_JITTER_MS: Final = 86_400_000
+MAX_BACKOFF_MS: Final = 7 * 86_400_000
+"""Upper bound on any backoff, which keeps retry times representable."""
+MAX_TARGET_BYTES: Final = 64 * 1024
+DEFAULT_POOL: Final = "default"
+DEFAULT_POOL_LIMIT: Final = 64
