@@ -1,5 +1,6 @@
-"""Internal typed client of the management API, the base of `fencepost.client.application`. It imports no server code.
+"""Clients of the management API. They import nothing from the runner.
 
+`application` has the public ones. The rest serves them, the CLI and the console:
 `api` and the mutations in `fencepost.models` build typed calls. `sync.Client` and `aio.AsyncClient` send them, both by
 the rules in `failover`. `health` evaluates a status response.
 """

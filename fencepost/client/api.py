@@ -18,7 +18,6 @@ from fencepost.models.deliveries import (
     RedeliverBody,
     RedeliveryForm,
 )
-from fencepost.models.queries import DeliveryOrRange as DeliveryOrRange  # noqa: PLC0414 - re-export
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     BackfillBody,

@@ -7,8 +7,8 @@ from http import HTTPStatus
 from types import MappingProxyType
 from typing import Final
 
-from fencepost.client.api import DeliveryOrRange
 from fencepost.models.deliveries import EndpointForm
+from fencepost.models.queries import DeliveryOrRange
 
 _LABELS: Final = MappingProxyType(
     {"well": ("Healthy", "succeeded"), "failing": ("Failing", "failed"), "off": ("Disabled", "cancelled")}

@@ -1,11 +1,15 @@
 """A command line imports only its own command."""
 
 import pkgutil
+import subprocess
+import sys
 
 import pytest
 
 from fencepost import commands
 from fencepost.commands import MODULES, parser
+from fencepost.models.cluster import StatusForm
+from tests.support.scripted_voter import ScriptedVoter, responds, write_operator_config
 
 WHOLE = parser()
 
@@ -20,3 +24,15 @@ def test_a_command_loaded_alone_is_the_same_as_in_the_whole_parser(name):
     assert [each.format_help() for each in (alone, *alone.commands)] == [
         each.format_help() for each in (whole, *whole.commands)
     ]
+
+
+@pytest.mark.slow
+def test_status_loads_few_modules(tmp_path):
+    program = "import sys; from fencepost.main import main; assert main() == 0; print(*sys.modules)"
+    with ScriptedVoter(responds(StatusForm, {})) as voter:
+        words = [sys.executable, "-c", program, "status", "--config", write_operator_config(tmp_path, voter.url)]
+        loaded = subprocess.run(words, capture_output=True, text=True, check=True).stdout.splitlines()[-1].split()
+    own = [name for name in loaded if name.startswith("fencepost.")]
+    assert [name for name in own if name.startswith("fencepost.commands.")] == ["fencepost.commands.status"]
+    assert len(own) <= 80, own  # the standard library's count depends on the Python version
+    assert not {"asyncio", "sqlite3", "importlib.metadata", "fencepost.runner.calendar"} & set(loaded)
