@@ -192,6 +192,7 @@ def _success_response(operation: Operation, *, via_owner: bool) -> dict[str, Any
     headers = (STALE if operation.stale else {}) | (NEXT if operation.paged else {})
     if via_owner and (operation.body or not operation.stale):
         headers |= RELAYED
+    content: dict[str, Any]
     if operation.file is not None:
         headers |= VOTER | DIGEST
         content = {operation.file: {"schema": {"type": "string", "format": "binary"}}}  # generators need a schema
@@ -235,10 +236,10 @@ def _schemas() -> dict[str, Any]:
     return schemas | {"Problem": refusal}
 
 
-def _schema(form: dict[str, Any], struct: type) -> dict[str, Any]:
+def _schema(form: dict[str, Any], struct: type[msgspec.Struct]) -> dict[str, Any]:
     """Adjust a struct's `required` list: a request's tag is optional, and a response requires all it always sends."""
     if struct.__name__ in _REQUEST_SCHEMAS:
-        tag = struct.__struct_config__.tag_field  # type: ignore[attr-defined] -- every struct has one
+        tag = struct.__struct_config__.tag_field
         return {
             key: [each for each in said if each != tag] if key == "required" else said for key, said in form.items()
         }
