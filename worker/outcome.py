@@ -27,6 +27,8 @@ class Outcome(Struct, frozen=True):
         evidence: further details for the operator.
         before_stop: a cancellation did not decide the outcome, so it stands even if one was recorded.
         result: what the work itself reported, a `protocol.WorkResult`; None if an earlier release stored the outcome.
+        output_sizes: the bytes that the work wrote to stdout and stderr, so that missing files are not read as silence.
+        output_loss: why the stored output is, or may be, incomplete.
     """
 
     succeeded: bool
@@ -39,6 +41,8 @@ class Outcome(Struct, frozen=True):
     http_status: int | None = None
     retry_after_ms: int | None = None
     result: str | None = None
+    output_sizes: tuple[int, int] = (0, 0)
+    output_loss: str = ""
 
     @property
     def is_interrupted(self) -> bool:

@@ -65,6 +65,10 @@ class StubEngine(HostEngine):
         del run_id, attempt, stream, max_bytes
         return 0 if back else offset, b""
 
+    def output_loss(self, _run_id: str, _attempt: int) -> str:
+        """Report no loss."""
+        return ""
+
     def delete_files(self, run_id: str, attempt: int) -> None:
         """Do nothing: the stub stores no state."""
 

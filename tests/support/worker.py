@@ -410,6 +410,9 @@ class World:
     def has_disk_space(self) -> bool:
         return self.disk_has_space
 
+    def output_loss(self, _run_id, _attempt):
+        return ""
+
     def read_output(
         self, run_id: str, attempt: int, stream: str, offset: int, most: int, *, back: bool = False
     ) -> tuple[int, bytes]:

@@ -23,7 +23,7 @@ class OutputSender:
         engine: HostEngine,
         admission: Admission,
         incarnation: Incarnation,
-        refresh: Callable[[Key], Awaitable[None]] | None = None,
+        refresh: Callable[[Key], Awaitable[str]] | None = None,
     ) -> None:
         """`refresh` downloads the latest stdout of an attempt that runs elsewhere."""
         self._refresh = refresh

@@ -175,6 +175,10 @@ class HostEngine(Engine, Protocol):
         """
         ...
 
+    def output_loss(self, run_id: str, attempt: int) -> str:
+        """Return why the output of work without an outcome is not being stored; empty if it is."""
+        ...
+
     def delete_files(self, run_id: str, attempt: int) -> None:
         """Delete the files of an attempt whose run was pruned. Idempotent."""
         ...

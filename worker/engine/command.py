@@ -9,6 +9,7 @@ from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from types import MappingProxyType
 from typing import Final, Self
+from weakref import WeakValueDictionary
 
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
@@ -26,6 +27,7 @@ from fencepost.worker.engine.command_tree import leftover_warning
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.keeper_pool import Keeper, KeeperPool
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
+from fencepost.worker.engine.output import not_stored_warning
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
@@ -77,6 +79,7 @@ class CommandEngine:
         self._limits = limits if limits is not None else Limits()
         self._boot = host.boot_id()
         self._keepers = KeeperPool(data_dir / "keepers", self._limits)
+        self._observed = WeakValueDictionary[tuple[str, int], CommandWork]()
 
     def __enter__(self) -> Self:
         """Start the pool of supervisor processes (keepers), logging a warning if the kernel lacks pidfds."""
@@ -146,7 +149,8 @@ class CommandEngine:
             raise TemporarilyRefused(f"cannot create a supervisor process: {fault.strerror}") from fault
         record = await keeper.next_record()
         if record is not None and record.state == "running":
-            return CommandWork(keeper, record, self._limits)
+            self._observed[key] = work = CommandWork(keeper, record, self._limits)
+            return work
         has_begun = record is None and keeper.may_have_started(*key)
         keeper.release()
         if has_begun:
@@ -166,6 +170,13 @@ class CommandEngine:
         """Return the start offset and data of stored output from `offset` on or, with `back`, before it."""
         read = self._output.read_backward if back else self._output.read
         return read(run_id, attempt, stream, offset, max_bytes)
+
+    def output_loss(self, run_id: str, attempt: int) -> str:
+        """Return why a running command's output is not being stored (see `base.HostEngine`)."""
+        if (work := self._observed.get((run_id, attempt))) is not None:
+            return work.output_loss
+        record = self._keepers.detached_record(run_id, attempt)
+        return "" if record is None else not_stored_warning(record.output_error)
 
     def delete_files(self, run_id: str, attempt: int) -> None:
         """Delete an attempt's output and keeper record."""
@@ -226,6 +237,7 @@ class CommandWork:
         self._record = record
         self._limits = limits
         self._is_released = False
+        self.output_loss = ""
 
     @property
     def receipt(self) -> Receipt | None:
@@ -252,7 +264,12 @@ class CommandWork:
 
         If the keeper dies, the job's processes are killed first.
         """
-        record = await self._keeper.next_record()
+        while (record := await self._keeper.next_record()) is not None:
+            if record.output_error and not self.output_loss:
+                self.output_loss = not_stored_warning(record.output_error)
+                _log.warning("output_not_stored", run_id=record.run_id, attempt=record.attempt, why=record.output_error)
+            if record.is_final or record.trouble:
+                break
         if record is None:
             await _kill_orphans(self._record.run_id, self._record.attempt, self._limits)
             raise OutcomeUnknown(
@@ -292,13 +309,16 @@ def command_outcome(record: Record) -> Outcome:
         return refused_outcome(record.why, record.started_ms, job_at_fault=not record.not_now)
     cause = STOP_CAUSES.get(record.cause)
     success = Ending.COMPLETED if cause is None else Ending.SUCCESS_AFTER_STOP
+    output_loss = not_stored_warning(record.output_error)
     observed = Outcome(
         succeeded=False,
         reason="exit",
         exit_code=record.exit_code,
         ended_ms=record.ended_ms,
         tail=record.tail,
-        evidence=leftover_warning(record.ended) if record.ended else "",
+        evidence="; ".join(filter(None, (leftover_warning(record.ended) if record.ended else "", output_loss))),
+        output_sizes=record.output_sizes,
+        output_loss=output_loss,
     )
     return apply_verdict(observed, "command", success if record.exit_code == 0 else Ending.FAILED, cause)
 

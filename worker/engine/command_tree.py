@@ -58,10 +58,14 @@ class CommandTree:
 
     def drain(self, source: int) -> bool:
         """Store the output available on one pipe; at EOF, stop tracking the pipe and return False."""
-        if self._open_streams[source].drain():
-            return True
-        del self._open_streams[source]
-        return False
+        stream = self._open_streams[source]
+        is_open = stream.drain()
+        if stream.files.error and not self._record.output_error:
+            self._record.output_error = stream.files.error
+            self._publish()
+        if not is_open:
+            del self._open_streams[source]
+        return is_open
 
     def supervise(self, *, stop_requested: bool) -> float | None:
         """Reap and signal processes; return the seconds until the next call, or None once the record is final."""
@@ -89,6 +93,8 @@ class CommandTree:
             err.annotate(leftover_warning(record.ended))
         out.close()
         err.close()
+        record.output_sizes = (out.files.size, err.files.size)
+        record.output_error = out.files.error or err.files.error
 
     def _reap(self) -> bool:
         """Reap exited children and record the command's exit code; return True if no children remain."""

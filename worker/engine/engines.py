@@ -62,6 +62,10 @@ class Engines:
         """Return the start offset and data of stored output from `offset` on or, with `back`, before it."""
         return self._host.read_output(run_id, attempt, stream, offset, max_bytes, back=back)
 
+    def output_loss(self, run_id: str, attempt: int) -> str:
+        """Return why the output of work without an outcome is not being stored; empty if it is."""
+        return self._host.output_loss(run_id, attempt)
+
     def delete_files(self, run_id: str, attempt: int) -> None:
         """Delete the stored output and keeper record of a pruned attempt."""
         self._host.delete_files(run_id, attempt)

@@ -188,7 +188,8 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
     if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:
         cause = None
     result = Result(stored.succeeded, "; ".join(filter(None, (stored.evidence, *notes))), stored.tail)
-    return task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
+    outcome = task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
+    return replace(outcome, output_sizes=process.output_sizes, output_loss=process.output_loss)
 
 
 def _classify_result(stored: _StoredResult, cause: StopCause | None) -> tuple[Ending, StopCause | None]:

@@ -24,6 +24,10 @@ class BoundedOutput:
     """Rotating files that keep the head and tail of a stream. Files and their directory are created on demand.
 
     After a write error, such as a full disk, further output is discarded and the job continues.
+
+    Attributes:
+        size: the length of the whole stream, including what was discarded.
+        error: why output could not be stored; empty if all of it could.
     """
 
     def __init__(self, path: str, *, part_bytes: int = PART_BYTES) -> None:
@@ -34,7 +38,9 @@ class BoundedOutput:
         self._part_free = 0
         self._written = 0
         self._parts = deque[str]()
-        self._failed = False
+        self._is_closed = False
+        self.size = 0
+        self.error = ""
         self._last = b""
 
     @property
@@ -45,29 +51,36 @@ class BoundedOutput:
     def write(self, chunk: bytes) -> None:
         """Append a chunk, rotating files as needed. After a write error, only the in-memory tail is updated."""
         self._last = (self._last + chunk[-_LAST_BYTES:])[-_LAST_BYTES:]
+        self.size += len(chunk)
         rest = memoryview(chunk)
         try:
-            while rest and not self._failed:
+            while rest and not (self.error or self._is_closed):
                 if not self._part_free:
                     self._rotate()
                 written = os.write(self._handle, rest[: self._part_free])
                 self._part_free -= written
                 self._written += written
                 rest = rest[written:]
-        except OSError:
-            self._failed = True
+        except OSError as fault:
+            self.error = fault.strerror or type(fault).__name__
 
     def close(self) -> None:
         """Close the current file and discard later writes. Idempotent."""
-        if self._handle >= 0:
-            os.close(self._handle)
-        self._handle, self._failed = -1, True
+        self._is_closed = True
+        try:
+            self._close_part()
+        except OSError as fault:  # NFS reports a failed write only now
+            self.error = self.error or fault.strerror or type(fault).__name__
+
+    def _close_part(self) -> None:
+        handle, self._handle = self._handle, -1
+        if handle >= 0:
+            os.close(handle)
 
     def _rotate(self) -> None:
         """Open the next output file, deleting the oldest part beyond `KEPT_PARTS`. The first file is always kept."""
         if self._handle >= 0:
-            os.close(self._handle)
-            self._handle = -1
+            self._close_part()
             self._parts.append(f"{self._path}.{self._written}")
         else:
             os.makedirs(os.path.dirname(self._path), mode=0o700, exist_ok=True)  # noqa: PTH103, PTH120 - preserves the path as given
@@ -85,12 +98,13 @@ class Stream:
     Attributes:
         source: the read end.
         write_end: the command's end.
+        files: where the stream is stored.
     """
 
     def __init__(self, path: str, secrets: Collection[str]) -> None:
         """Create the pipe. Raises OSError."""
         self.source, self.write_end = os.pipe2(os.O_CLOEXEC)
-        self._files = BoundedOutput(path)
+        self.files = BoundedOutput(path)
         self._secrets = secrets
         self._masker = Masker(secrets)
 
@@ -101,23 +115,28 @@ class Stream:
     @property
     def last(self) -> bytes:
         """The last bytes of the stream so far, at most 1 KiB."""
-        return self._files.last
+        return self.files.last
 
     def drain(self) -> bool:
         """Read one chunk and store it with secrets masked; return False at EOF. Blocks if the pipe is empty."""
         chunk = os.read(self.source, _CHUNK_BYTES)
-        self._files.write(self._masker.feed(chunk) if chunk else self._masker.flush())
+        self.files.write(self._masker.feed(chunk) if chunk else self._masker.flush())
         return bool(chunk)
 
     def annotate(self, message: str) -> None:
         """Append `fencepost: MESSAGE` to the command's output on its own line, with secrets masked."""
         separator = "" if self.last[-1:] in {b"", b"\n"} else "\n"
-        self._files.write(f"{separator}fencepost: {mask_text(message, self._secrets)}\n".encode(errors="replace"))
+        self.files.write(f"{separator}fencepost: {mask_text(message, self._secrets)}\n".encode(errors="replace"))
 
     def close(self) -> None:
         """Close the pipe's read end and the output file. Call once."""
         os.close(self.source)
-        self._files.close()
+        self.files.close()
+
+
+def not_stored_warning(error: str) -> str:
+    """Return the warning for a `BoundedOutput.error`; empty without one."""
+    return error and f"output could not be stored on the worker: {error}"
 
 
 def tail_text(*streams: bytes) -> str:

@@ -95,6 +95,8 @@ class Record:
         not_now: the refusal is not the job's fault.
         tail: the end of a failed command's output.
         stopped_mono_s: when a stop request or the timeout took effect, on `CLOCK_MONOTONIC`.
+        output_sizes: the bytes written to stdout and stderr; set when the state becomes `over`.
+        output_error: why output could not be stored. It is published as soon as it happens.
     """
 
     run_id: str
@@ -114,6 +116,8 @@ class Record:
     not_now: bool = False
     tail: str = ""
     stopped_mono_s: float | None = None
+    output_sizes: tuple[int, int] = (0, 0)
+    output_error: str = ""
 
     @property
     def is_final(self) -> bool:

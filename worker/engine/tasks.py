@@ -130,6 +130,10 @@ class TaskEngine:
         """Return nothing: in-process tasks write to the application's log (see `base.HostEngine`)."""
         return 0 if back else offset, b""
 
+    def output_loss(self, _run_id: str, _attempt: int) -> str:
+        """Return nothing: in-process tasks store no output (see `base.HostEngine`)."""
+        return ""
+
     def delete_files(self, run_id: str, attempt: int) -> None:
         """Do nothing: in-process tasks leave no files (see `base.HostEngine`)."""
 

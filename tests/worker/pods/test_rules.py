@@ -1,7 +1,8 @@
 """The pod engine's safety rules, without an API server. Statuses have the shapes that Kubernetes components write."""
 
 import asyncio
-from contextlib import suppress
+import re
+from contextlib import nullcontext, suppress
 from unittest.mock import AsyncMock, Mock
 
 import msgspec
@@ -209,6 +210,38 @@ async def test_an_unavailable_log_does_not_look_empty(engine, tmp_path, pod):
     with suppress(OutcomeUnknown):
         await job.observe()
     assert b"log may be missing" in OutputFolder(tmp_path / "output").read(*KEY, "err", 0, 1000)[1]
+
+
+ONE, TWO = b"2026-01-01T00:00:01.5Z one\n", b"2026-01-01T00:00:02.5Z two\n"
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "loss"),
+    [
+        (ONE, ONE + TWO, "^$"),
+        (ONE, TWO, "rotated the pod's log between downloads"),
+        (ONE, b"", "rotated the pod's log between downloads"),
+        (b"", b"", "returned no log lines"),
+        (ONE, b"unable to retrieve container logs\n", "could not be downloaded completely: unable to retrieve"),
+        (None, ONE, "could not be stored on the worker: Not a directory"),
+    ],
+)
+async def test_a_log_that_may_be_incomplete_says_why(engine, tmp_path, first, last, loss):
+    async def chunks(data):
+        yield data
+
+    def serve(pod, data):
+        engine.api.get.return_value = pod
+        engine.api.open_log = lambda *_: nullcontext(Mock(iter_any=lambda: chunks(data)))
+
+    job = await submit(engine, TARGET)
+    if first is None:
+        (tmp_path / "output").touch()
+    serve(bound("Running", RUNNING), first or b"")
+    assert await observe_one_step(job) is None
+    await engine.refresh_log(KEY)
+    serve(bound("Succeeded", exited(0)), last)
+    assert re.search(loss, (await job.observe()).output_loss)
 
 
 @pytest.mark.parametrize(("timeout_ms", "note"), [("0", "deleted and its timeout has expired;"), ("1", "deleted;")])

@@ -139,10 +139,9 @@ class PodEngine:
             return Liveness("the pod is missing or the Kubernetes API is unavailable", alive=False)
         return Liveness(describe(pod), alive=is_running(pod))
 
-    async def refresh_log(self, key: AttemptKey) -> None:
-        """Bring an unfinished pod's output files up to date. Does nothing for other attempts."""
-        if key in self._jobs:
-            await self._jobs[key].refresh_log()
+    async def refresh_log(self, key: AttemptKey) -> str:
+        """Bring an unfinished pod's output files up to date, and return why they may be incomplete. Ignores others."""
+        return await self._jobs[key].refresh_log() if key in self._jobs else ""
 
     def _cached_pod(self, ref: WorkRef) -> Pod | None:
         """Return the attempt's cached pod, unless its UID differs from the receipt's."""

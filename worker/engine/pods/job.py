@@ -83,10 +83,11 @@ class PodJob:
         self._log.close()
         self._context.released(self._key)
 
-    async def refresh_log(self) -> None:
-        """Copy the pod's new log lines, giving up silently after a short time."""
+    async def refresh_log(self) -> str:
+        """Copy the pod's new log lines, giving up after a short time. Return why the copy may be incomplete."""
         if self._last_seen is not None:
             await self._log.update(self._last_seen, _LIVE_LOG_S)
+        return self._log.loss
 
     async def observe(self, *, is_lost: bool = False) -> Outcome:
         """Start, stop or time out the pod as required, and return its proven outcome (see `base.Work`).
@@ -208,6 +209,8 @@ class PodJob:
             ended_ms=now_ms,
             tail=self._log.tail if ending is Ending.FAILED else "",
             evidence=evidence if log_failure is None else f"{evidence}; logs are incomplete: {log_failure}",
+            output_sizes=(self._log.size, 0),
+            output_loss=self._log.loss,
         )
         return apply_verdict(observed, "pod", ending, cause)
 
