@@ -380,6 +380,9 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
             f"{first}{and_more}: accessible to other users, so jobs cannot use them: run chmod 600 on each",
         )
     yield from _check_disk(facts.disk, WORKER_LOW_BYTES)
+    if facts.output_error is not None:
+        fix = f"make {config.data_dir / 'output'} a directory with free space, and `chown -R` it to the worker's user"
+        yield "output", "wrong", f"job output is lost, because {facts.output_error}: {fix}"
     yield (
         ("limits", "wrong", facts.limits_error)
         if facts.limits_error

@@ -196,6 +196,7 @@ def _collect_worker_facts(file: Path, clocks: Clocks) -> WorkerFacts:
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
         limits_error=host.check_limits(config),
         kernel_warning=kernel_warning(),
+        output_error=host.find_unwritable_output(config.data_dir),
         exposed_secrets=host.exposed_secrets(config.secrets),
         stopped=host.has_stopped(config.data_dir, "ledger.db"),
         certificates=certificates,

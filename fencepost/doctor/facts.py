@@ -124,6 +124,7 @@ class WorkerFacts:
         voters: probes of the admission listeners.
         limits_error: why the host cannot support its slots or users, if it cannot.
         kernel_warning: what the kernel lacks, if anything.
+        output_error: why it cannot store job output, if it cannot.
         exposed_secrets: secret files that other users can access.
         stopped: see `NodeFacts`.
         certificates: see `NodeFacts`.
@@ -136,6 +137,7 @@ class WorkerFacts:
     limits_error: str | None
     exposed_secrets: tuple[Path, ...]
     kernel_warning: str | None = None
+    output_error: str | None = None
     stopped: bool = False
     certificates: Mapping[str, int] = field(default_factory=dict)
 

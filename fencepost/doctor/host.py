@@ -21,6 +21,7 @@ SYNCS: Final = 20
 MAX_SECRETS: Final = 10_000
 _BLOCK: Final = bytes(4096)
 _OTHERS: Final = 0o077
+_FULL_ACCESS: Final = os.R_OK | os.W_OK | os.X_OK
 _CONNECT_TIMEOUT_S: Final = 1.0
 _LOCKS: Final = Path("/proc/locks")
 _ANY: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 -- compared, never bound
@@ -81,6 +82,29 @@ def _time_fdatasync(descriptor: int, mono_s: Callable[[], float]) -> float:
     started_s = mono_s()
     os.fdatasync(descriptor)
     return mono_s() - started_s
+
+
+def find_unwritable_output(data_dir: Path) -> str | None:
+    """Describe the first directory under a worker's `output` in which it cannot store job output, if any.
+
+    Root can write anywhere, so permissions are then judged for the owner of `data_dir`, who runs the worker.
+    """
+    root = folder = data_dir / "output"
+    try:
+        owner = data_dir.stat()
+        for folder in [root, *sorted(filter(Path.is_dir, root.iterdir()))]:
+            found = folder.stat()
+            shift = 6 if found.st_uid == owner.st_uid else 3 if found.st_gid == owner.st_gid else 0
+            is_denied = (
+                os.geteuid() == 0 and owner.st_uid != 0 and found.st_mode >> shift & _FULL_ACCESS != _FULL_ACCESS
+            )
+            if is_denied or not os.access(folder, _FULL_ACCESS):
+                return f"the worker's user cannot write to {folder}"
+        return None if os.statvfs(root).f_bavail else f"{root} has no free space"
+    except FileNotFoundError:  # the worker creates and prunes these directories
+        return None
+    except OSError as error:
+        return f"{folder} cannot be used ({error.strerror})"
 
 
 def check_limits(config: WorkerConfig) -> str | None:

@@ -284,3 +284,8 @@ async def test_failing_endpoints_are_reported():
     failing = status | {"held_up": [{"name": "shop/orders", "waiting": 2, "says": "it returns 500"}]}
     assert "endpoint" not in told(client(Probe(outcome="answered", status=200, body=status)))
     assert "endpoint shop/orders: it returns 500" in told(client(Probe(outcome="answered", status=200, body=failing)))
+
+
+def test_a_worker_that_cannot_store_output_is_wrong():
+    text = told(worker(*[SILENT] * len(WORKER.admission_urls), output_error="/w/output has no free space"))
+    assert "wrong  worker.toml: job output is lost, because /w/output has no free space: make " in text

@@ -1,0 +1,28 @@
+import os
+
+import pytest
+
+from fencepost.doctor.host import find_unwritable_output
+
+
+def test_a_new_or_writable_output_directory_is_fine(tmp_path):
+    assert find_unwritable_output(tmp_path) is None
+    (tmp_path / "output/2026-01-01").mkdir(parents=True)
+    assert find_unwritable_output(tmp_path) is None
+
+
+def test_a_file_in_place_of_the_output_directory_is_found(tmp_path):
+    (tmp_path / "output").touch()
+    assert find_unwritable_output(tmp_path) == f"{tmp_path}/output cannot be used (Not a directory)"
+
+
+@pytest.mark.parametrize("name", ["output", "output/2026-01-01"])
+def test_a_directory_that_the_workers_user_cannot_write_is_found(tmp_path, name):
+    """As root, this is a directory left by a worker that was once started as root."""
+    (tmp_path / "output/2026-01-01").mkdir(parents=True)
+    if os.geteuid() == 0:
+        for each in {".", "output", "output/2026-01-01"} - {name}:
+            os.chown(tmp_path / each, 7100, 7100)
+    else:
+        (tmp_path / name).chmod(0o500)
+    assert find_unwritable_output(tmp_path) == f"the worker's user cannot write to {tmp_path / name}"
