@@ -14,25 +14,28 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
+from fencepost.worker.engine import host
 from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.command import STOP_CAUSES, CommandEngine, CommandWork, command_outcome
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import Record
 from fencepost.worker.engine.signature import BadArguments, Signature
-from fencepost.worker.engine.task_process import EXIT_SAW_STOP, REQUEST, RESULT, Request, import_object
+from fencepost.worker.engine.task_process import EXIT_SAW_STOP, REQUEST, RESULT, UNCALLED, Request, import_object
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.tasks import task_outcome
 from fencepost.worker.errors import Unfit
-from fencepost.worker.outcome import Outcome, Receipt
+from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
 from fencepost.worker.task import Function, isolated_modules, registered_hooks, registered_setups
 
 _BOOTSTRAP: Final = (
     "import sys; _, _, folder, *sys.path[:] = sys.argv; del sys.argv[1:];"
-    " from fencepost.worker.engine.task_process import main; main(folder)"
+    " import os; from fencepost.worker.engine import task_process as process;"
+    f" hasattr(process, 'UNCALLED') or os.unlink(os.path.join(folder, '{UNCALLED}')); process.main(folder)"
 )
+"""After a rollback, the code on disk may be a release that would call the task without deleting the marker."""
 _SCRIPTS: Final = frozenset({"__main__", "__mp_main__"})
 
 
@@ -102,7 +105,10 @@ class IsolatedTaskEngine:
             raise
         argv = (sys.executable, "-u", "-c", _BOOTSTRAP, target.task, str(folder), *map(str, sys.path))  # name: for ps
         command = CommandTarget(argv, env={**os.environ}, timeout_ms=target.timeout_ms)
-        return IsolatedWork(await self._commands.submit(capability, replace(claim, target=command)), folder)
+        try:
+            return IsolatedWork(await self._commands.submit(capability, replace(claim, target=command)), folder)
+        except Refused as refusal:  # the command line and environment are the worker's, not the job's
+            raise TemporarilyRefused(f"cannot start the task's process: {refusal}") from refusal
 
     def reattach(self, ref: WorkRef) -> "IsolatedWork | None":
         """Resume observing a process that an earlier incarnation started (see `base.Engine`)."""
@@ -119,14 +125,14 @@ class IsolatedTaskEngine:
         return self._commands.check_liveness(ref)
 
     def _write_request(self, target: TaskTarget, folder: Path) -> None:
-        """Validate the arguments and create the task's request file, keeping an existing one. Raises Refused."""
+        """Validate the arguments and create the task's request and marker files, unless the request exists. Raises Refused."""
         try:
             self._tasks[target.task].convert_arguments(target.args)
             module, setups, hooks = _required_imports(target.task)
         except BadArguments as fault:
             raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault
         except Unfit as fault:
-            raise Refused(str(fault)) from fault
+            raise TemporarilyRefused(str(fault)) from fault
         request = Request(
             task=target.task,
             args=target.args,
@@ -140,6 +146,7 @@ class IsolatedTaskEngine:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             with suppress(FileExistsError), (folder / REQUEST).open("x", encoding="ascii") as file:
                 json.dump(request, file)
+                (folder / UNCALLED).write_text(host.boot_id(), encoding="ascii")
         except OSError as fault:
             raise TemporarilyRefused(f"cannot write to {folder}: {fault.strerror}") from fault
 
@@ -176,13 +183,18 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
     """
     process, cause = command_outcome(record), STOP_CAUSES.get(record.cause)
     if record.state == "refused":
-        return process
+        return refused_outcome(record.why, record.started_ms, job_at_fault=False)
     notes = [process.evidence]
     if process.exit_code is not None and process.exit_code < 0:
         notes.insert(0, f"killed by signal {-process.exit_code} ({signal.strsignal(-process.exit_code)})")
-    try:
-        stored = msgspec.json.decode((folder / RESULT).read_bytes(), type=_StoredResult)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    stored = _read_result(folder)
+    if _was_never_called(folder):
+        failure = f"exit status {process.exit_code}" if stored is None else stored.evidence
+        stop = "" if cause is None else f"stopped by {cause.value}"
+        evidence = "; ".join(filter(None, ("the task was not called", stop, failure, *notes)))
+        result = Result(succeeded=False, evidence=evidence, tail=process.tail if stored is None else stored.tail)
+        return task_outcome(result, Ending.NOT_STARTED, cause, process.ended_ms)
+    if stored is None:
         observed = replace(process, reason="exit", evidence="; ".join(filter(None, notes)))
         return apply_verdict(observed, "task", *_classify_exit(record.exit_code, cause))
     if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:
@@ -190,6 +202,24 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
     result = Result(stored.succeeded, "; ".join(filter(None, (stored.evidence, *notes))), stored.tail)
     outcome = task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
     return replace(outcome, output_sizes=process.output_sizes, output_loss=process.output_loss)
+
+
+def _read_result(folder: Path) -> _StoredResult | None:
+    try:
+        return msgspec.json.decode((folder / RESULT).read_bytes(), type=_StoredResult)
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        return None
+
+
+def _was_never_called(folder: Path) -> bool:
+    """Return whether the marker proves, once the process tree has exited, that the function was not entered.
+
+    Its deletion is not synced to disk, so a marker from before a reboot proves nothing.
+    """
+    try:
+        return (folder / UNCALLED).read_bytes() == host.boot_id().encode()
+    except OSError:
+        return False
 
 
 def _classify_result(stored: _StoredResult, cause: StopCause | None) -> tuple[Ending, StopCause | None]:

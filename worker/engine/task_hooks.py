@@ -97,7 +97,7 @@ def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool)
     _exit_if_forked(pid, task_result.exit_status(fault))
     result = task_result.from_exception(fault, run, exit_succeeds=called)
     if not called:
-        result = result.with_note("a hook raised this before the task was called")
+        result = result.with_note("a hook raised this before the task was called")._replace(called=False)
     return result, (None, None, None) if result.succeeded else sys.exc_info()
 
 

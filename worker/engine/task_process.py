@@ -14,7 +14,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from functools import partial
 from importlib import import_module
@@ -31,6 +31,8 @@ from fencepost.worker.task import Function, Hook, Run, registered, registered_ho
 
 REQUEST: Final = "request.json"
 RESULT: Final = "result.json"
+UNCALLED: Final = "uncalled"
+"""A marker file that the worker creates and this process deletes just before the call. It holds the boot ID."""
 EXIT_SAW_STOP: Final = 117
 """The exit status of a task that saw a stop request and returned. It counts only if `RESULT` cannot be written."""
 IN_TASK_PROCESS: Final = Event()
@@ -63,7 +65,7 @@ def main(folder: str) -> NoReturn:
     request: Request = json.loads(Path(folder, REQUEST).read_bytes())
     run = _build_run(request)
     try:
-        result = _load_and_call(request, run)
+        result = _load_and_call(request, run, Path(folder, UNCALLED))
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
         result = task_result.from_exception(fault, run, exit_succeeds=False)
     record = partial(_write_result, Path(folder, RESULT), result, run, os.getpid())
@@ -95,7 +97,7 @@ def _build_run(request: Request) -> Run:
     )
 
 
-def _load_and_call(request: Request, run: Run) -> Result:
+def _load_and_call(request: Request, run: Run, marker: Path) -> Result:
     """Load and call the task. SIGTERM kills the process while it loads, and cancels the task afterwards.
 
     First takes the request's shared file lock, if any, and runs its setup functions.
@@ -111,12 +113,19 @@ def _load_and_call(request: Request, run: Run) -> Result:
             " the worker after changing its code"
         )
     hooks = list(dict.fromkeys([*map(import_object, request["hooks"]), *registered_hooks()]))
+    hooks.append(partial(_delete_marker, marker))
     task = signatures({run.task: registered()[run.task]})[run.task]
     function = partial(task.function, run, **task.convert_arguments(request["args"]))
     if task.is_async:
         return _call_on_new_loop(function, run, hooks)
     _cancel_on_sigterm(run)
     return call_blocking(function, run, hooks)
+
+
+def _delete_marker(marker: Path, _run: Run) -> nullcontext[None]:
+    """As the innermost hook, withdraw the proof that the task was not called. If this raises, it is not called."""
+    marker.unlink(missing_ok=True)  # an earlier release's worker creates none
+    return nullcontext()
 
 
 def _call_on_new_loop(function: Callable[[], object], run: Run, hooks: list[Hook]) -> Result:

@@ -24,11 +24,13 @@ class Result(NamedTuple):
     Attributes:
         evidence: one line about the return value or exception.
         tail: the end of the traceback.
+        called: False only if a hook raised before the function was called.
     """
 
     succeeded: bool
     evidence: str = ""
     tail: str = ""
+    called: bool = True
 
     def with_note(self, note: str) -> "Result":
         """Return the same outcome with more evidence."""

@@ -283,7 +283,7 @@ class Call:
     def _ending(self, result: Result) -> Ending:
         """Classify the function's result. Its tracked work can still see a stop request after it has returned."""
         if not result.succeeded:
-            return Ending.FAILED
+            return Ending.FAILED if result.called else Ending.NOT_STARTED
         saw_stop = self._cause is not None and stop_request(self._run).was_seen
         return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED
 
@@ -306,11 +306,12 @@ class Call:
 
 
 def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_ms: int) -> Outcome:
-    """Return the outcome of a function that ran, in process or isolated. The evidence names any stop request."""
+    """Return the outcome of a function's result, in process or isolated. The evidence names any stop request."""
     if cause is not None and result.succeeded:
         noticed = "without seeing" if ending is Ending.COMPLETED else "after seeing"
         result = result.with_note(f"finished {noticed} the stop request ({cause.value})")
+    reason = "not_started" if ending is Ending.NOT_STARTED else "raised"
     observed = Outcome(
-        succeeded=False, reason="raised", exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence
+        succeeded=False, reason=reason, exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence
     )
     return apply_verdict(observed, "task", ending, cause)

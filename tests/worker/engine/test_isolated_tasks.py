@@ -11,7 +11,7 @@ import pytest
 
 from fencepost.worker import task as registry
 from fencepost.worker.engine import host
-from fencepost.worker.engine.base import Refused, WorkRef
+from fencepost.worker.engine.base import Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable, isolated_outcome
 from fencepost.worker.engine.record import Limits, Record
 from fencepost.worker.engine.signature import signatures
@@ -102,9 +102,17 @@ async def test_cancellation_stops_the_process(folder, name, grace_s, evidence):
 
 
 async def test_a_timeout_stops_the_process(folder):
-    work = await submit(engine(folder, 0.05), "deaf", folder.name, timeout_ms=300, folder=str(folder))
-    assert (await work.observe()).reason == "timeout"
-    assert commands.live_processes(folder) == []
+    for timeout_ms in (500, 2_000, 8_000, 30_000):  # on a busy host, the first may expire before the call
+        work = await submit(engine(folder, 0.05), "deaf", folder.name, timeout_ms=timeout_ms, folder=str(folder))
+        reason = (await work.observe()).reason
+        assert commands.live_processes(folder) == []
+        if reason != "not_started":
+            break
+        work.release()
+        commands.cleanup_stack.close()
+        shutil.rmtree(folder)
+        folder.mkdir()
+    assert reason == "timeout"
 
 
 async def test_the_next_incarnation_collects_the_result(folder):
@@ -159,3 +167,70 @@ def test_a_process_of_an_earlier_release_is_assumed_to_have_seen_a_stop_request(
     outcome = isolated_outcome(final_record(cause), tmp_path)
     assert (outcome.succeeded, outcome.reason) == (reason is None, reason)
     assert outcome.evidence.startswith("returned -15")
+
+
+def prepend(path, code):
+    path.write_text(f"{code}\n{path.read_text()}")
+
+
+FAILING_HOOK = "import fencepost; fencepost.around_task(lambda run: 1 / 0)"
+
+
+@pytest.mark.parametrize(
+    ("file", "code", "detail"),
+    [
+        ("isolated_jobs.py", "import newdependency", "No module named 'newdependency'"),
+        ("isolated_jobs.py", "def broken(:", "SyntaxError"),
+        ("isolated_jobs.py", "import os; os._exit(0)", "exit status 0"),
+        ("isolated_jobs.py", "import os; os.kill(os.getpid(), 9)", "killed by signal 9"),
+        ("isolated_jobs.py", FAILING_HOOK, "ZeroDivisionError"),
+        ("isolated_setup.py", "open('/missing/settings')", "/missing/settings"),
+        ("isolated_jobs.py", None, "No module named 'isolated_jobs'"),
+    ],
+)
+async def test_a_failure_before_the_call_did_not_start(folder, tmp_path, file, code, detail):
+    prepend(tmp_path / file, code) if code else (tmp_path / file).unlink()
+    outcome = await run(folder, "die", how="raise")
+    assert (outcome.succeeded, outcome.reason, outcome.result) == (False, "not_started", "not_started")
+    assert detail in outcome.evidence
+
+
+async def test_code_on_disk_that_rejects_the_arguments_did_not_start(folder, tmp_path):
+    path = tmp_path / "isolated_jobs.py"
+    path.write_text(path.read_text().replace("def die(_run, how):", "def die(_run, how: int):"))
+    outcome = await run(folder, "die", how="raise")
+    assert (outcome.reason, "argument `how`" in outcome.evidence) == ("not_started", True)
+
+
+async def test_a_timeout_during_the_import_did_not_start(folder, tmp_path):
+    prepend(tmp_path / "isolated_jobs.py", "import signal; signal.pause()")
+    assert (await run(folder, "die", how="raise", timeout_ms=100)).reason == "not_started"
+
+
+@pytest.mark.parametrize("cause", ["interpreter", "environment"])
+async def test_a_process_that_cannot_start_is_not_the_jobs_fault(folder, monkeypatch, cause):
+    isolated = engine(folder)
+    if cause == "interpreter":
+        monkeypatch.setattr(sys, "executable", "/missing/python")
+    else:
+        monkeypatch.setenv("LARGE", "x" * 200_000)
+    with pytest.raises(TemporarilyRefused, match="cannot start the task's process"):
+        await submit(isolated, "die", folder.name, how="raise")
+
+
+async def test_a_release_without_the_marker_gives_no_proof(folder, tmp_path):
+    package = tmp_path / "fencepost/worker/engine"
+    package.mkdir(parents=True)
+    for each in (package, *package.parents[:2]):
+        (each / "__init__.py").touch()
+    (package / "task_process.py").write_text("def main(folder): raise SystemExit('the task ran and failed')")
+    outcome = await run(folder, "die", how="raise")
+    assert (outcome.reason, outcome.tail.strip()) == ("exit", "the task ran and failed")
+
+
+async def test_a_marker_that_reappears_after_a_reboot_is_no_proof(folder):
+    await run(folder, "die", how="sigkill")
+    directory, ref = commands.output(folder).parent, WorkRef(folder.name, 1, None)
+    for boot_id, reason in (("an earlier boot", "exit"), (host.boot_id(), "not_started")):
+        (directory / "uncalled").write_text(boot_id)
+        assert engine(folder).late_outcome(ref).reason == reason

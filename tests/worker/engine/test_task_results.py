@@ -192,5 +192,5 @@ async def test_a_hook_that_fails_on_entry_skips_the_task_and_unwinds(tmp_path, a
             raise
 
     around_task(lambda _: sys.exit(0))
-    assert (await outcome_of(tmp_path, as_task(lambda: events.append("task")))).reason == "raised"
+    assert (await outcome_of(tmp_path, as_task(lambda: events.append("task")))).reason == "not_started"
     assert events == ["unwound"]
