@@ -172,7 +172,8 @@ class ScheduleFollower:
             events = self._client.read(api.events(limit=MAX_RUNS)).value
             changed_ids = {row.run_id for row in events if row.run_id is not None and row.at >= self._last_event_at}
             earlier = sorted(changed_ids - {row.run_id for row in rows})  # caught up, backfilled, or started earlier
-            for row in [*map(self._fetch_run, earlier), *reversed(rows)]:
+            fetched = [run for run in map(self._fetch_run, earlier) if run is not None]
+            for row in [*fetched, *reversed(rows)]:
                 key = f"{row.run_id or row.schedule_id + first_due(row)} {row.state}"
                 if row.state not in IN_PROGRESS and key not in self._reported:
                     self._reported.add(key)
@@ -188,9 +189,14 @@ class ScheduleFollower:
                 self._write(cell(line))
             self._reported_unrunnable = messages
 
-    def _fetch_run(self, run_id: str) -> AnyRun:
-        """Fetch a run's details from the cluster; raise Failure if the request fails."""
-        return self._client.read(api.run(run_id)).value
+    def _fetch_run(self, run_id: str) -> AnyRun | None:
+        """Fetch a run; None if it was pruned, or if its job is not due yet. Raises Failure on any other error."""
+        try:
+            return self._client.read(api.run(run_id)).value
+        except Failure as error:
+            if error.code == "no_such_run":
+                return None
+            raise
 
     def _fetch_output_lines(self, row: AnyRun) -> Iterator[str]:
         """Fetch and yield, indented, the first lines of a run's output or else its failure tail; ignore API errors."""

@@ -144,6 +144,21 @@ def test_a_backfilled_run_is_reported_when_it_finishes(tmp_path: Path) -> None:
     assert [line.partition("  ")[2] for line in said] == ["a/one Succeeded"]
 
 
+def test_a_job_that_is_not_due_does_not_hide_other_results(tmp_path):
+    lines = []
+    run = {"run_id": "r2", "namespace": "a", "schedule": "one", "state": "Succeeded", "reason": None, "attempts": []}
+    script = [
+        responds(list[RunForm], [run | {"scheduled_for": "1970-01-01T00:00:08Z"}]),
+        responds(list[EventForm], [{"run_id": "r1", "at": "1970-01-01T00:00:07.000000Z"}]),
+        responds_json(404, {"certainty": "not_done", "code": "no_such_run"}),
+    ]
+    with ScriptedVoter(*script) as voter:
+        config = load_client(Path(write_operator_config(tmp_path, voter.url)))
+        client = http_client(config, RetryPolicy(lambda: 0.0, lambda _: None))
+        ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, lines.append, lambda: 0).report_runs()
+    assert [line.partition("  ")[2] for line in lines] == ["a/one Succeeded"]
+
+
 @pytest.mark.parametrize("dies_at", ["/v1/apply", "/v1/schedules", "/v1/notify", "/v1/disable"])
 def test_a_removed_schedule_is_disabled_despite_a_crash_at_any_point(tmp_path: Path, dies_at: str) -> None:
     file, voter = tmp_path / "schedules.toml", Voter({"a/zero": True})
