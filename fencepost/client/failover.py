@@ -3,10 +3,14 @@
 A voter that refuses the connection has done nothing, so the next one is tried. Once any byte of a change may have been
 sent, only a complete response determines its outcome. Without one the outcome is unknown, and the caller decides whether
 to repeat the change with the same key. A read fails over after any lost response.
+
+An error without Fencepost's `certainty` field comes from an intermediary, such as a reverse proxy, and is never taken as
+the cluster's answer.
 """
 
 import http.client
 import json
+import time
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -18,6 +22,7 @@ from fencepost.client.results import Result
 from fencepost.errors import Failure, Forbidden, NoResponse, StaleNotFound, Unauthenticated, Uncertain, Unprocessable
 from fencepost.models.calls import Call, Change, Read
 from fencepost.models.common import LOST_RESULT_CODES
+from fencepost.worker.protocol.retry_after import retry_after_ms
 
 T = TypeVar("T")
 
@@ -32,6 +37,8 @@ RETRY_TIMEOUT_S: Final = 10.0
 RETRY_DELAY_S: Final = 0.3
 """Delay between two rounds over the voters."""
 UNREACHABLE_ADVICE: Final = "check that one is running and reachable from this host. If all disks are lost, see docs/how-to/disaster-recovery.md"
+_MAY_FOLLOW_FORWARDING: Final = frozenset({HTTPStatus.FOUND, HTTPStatus.SEE_OTHER, HTTPStatus.REQUEST_TIMEOUT})
+"""Statuses below 500 that an intermediary may send after it has forwarded a request."""
 _ERRORS: Final[dict[int, type[Failure]]] = {
     HTTPStatus.FORBIDDEN: Forbidden,
     HTTPStatus.UNPROCESSABLE_ENTITY: Unprocessable,
@@ -72,6 +79,7 @@ class Response:
     status: int
     headers: Mapping[str, str]
     body: bytes
+    received_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000, compare=False)
 
     @property
     def problem(self) -> Problem:
@@ -83,14 +91,21 @@ class Response:
 
     @property
     def retry_after_s(self) -> float:
-        """The Retry-After header, or 0."""
-        value = self.headers.get("retry-after", "")
-        return float(value) if value.isascii() and value.isdigit() else 0.0
+        """The delay that the Retry-After header requests, or 0."""
+        headers = self.headers
+        return (retry_after_ms(headers.get("retry-after"), headers.get("date"), now_ms=self.received_ms) or 0) / 1_000
+
+    @property
+    def is_from_intermediary(self) -> bool:
+        """Whether this is a redirect or an error that Fencepost did not write."""
+        return self.status >= HTTPStatus.MULTIPLE_CHOICES and not self.problem.certainty
 
     def error_message(self, voter: str) -> str:
         """Return the error as one printable line that names the voter."""
         problem = self.problem
         detail = problem.detail or problem.title or http.client.responses.get(self.status, "no details")
+        if self.is_from_intermediary:
+            detail += "; this is not a Fencepost response, so check the URL and any proxy"
         stale = (
             f", stale: local state at applied index {self.headers[STALE_HEADER]}"
             if STALE_HEADER in self.headers
@@ -128,8 +143,12 @@ def read_steps(
             continue
         if response is None:
             continue
-        if response.status < HTTPStatus.BAD_REQUEST:
-            return parse_result(call, response, invalid=Failure(f"{voter}: the response is not JSON"))
+        if response.status < HTTPStatus.MULTIPLE_CHOICES:
+            try:
+                return parse_result(call, response, invalid=NoResponse(f"{voter}: the response is not JSON"))
+            except NoResponse as invalid:
+                error = invalid
+                continue
         error = refusal_error(voter, response)
         if response.status < HTTPStatus.INTERNAL_SERVER_ERROR and not _is_transient(response):
             raise error
@@ -179,14 +198,14 @@ def _try_each_voter(voters: Sequence[str], call: Change[T], key: str) -> Steps[R
             raise Uncertain(key, f"{voter}: {str(lost) or 'interrupted'}") from lost
         if response is None:
             continue
-        if response.status < HTTPStatus.BAD_REQUEST:
+        if response.status < HTTPStatus.MULTIPLE_CHOICES:
             return parse_result(call, response, invalid=Uncertain(key, f"{voter}: the response is not JSON"))
         is_final = response.problem.code in LOST_RESULT_CODES  # older voters report two of these as `not_done`
         if is_final or is_uncertain(response):
             raise Uncertain(key, response.error_message(voter), is_final=is_final)
         if not _is_transient(response):
             raise refusal_error(voter, response)
-        if response.status == HTTPStatus.UNAUTHORIZED:
+        if response.status == HTTPStatus.UNAUTHORIZED and not response.is_from_intermediary:
             unauthorized = unauthorized or refusal_error(voter, response)
         else:
             last = voter, response
@@ -219,6 +238,8 @@ def _parse_json(body: bytes) -> object:
 
 def refusal_error(voter: str, response: Response) -> Failure:
     """Return, without raising it, the exception that corresponds to an error response."""
+    if response.is_from_intermediary:
+        return NoResponse(response.error_message(voter))
     if response.status == HTTPStatus.UNAUTHORIZED:  # the server gives unauthenticated callers no details
         return Unauthenticated(
             f"the credential is invalid, expired or revoked; ask its issuer for a new one (HTTP 401 from {voter})"
@@ -229,15 +250,16 @@ def refusal_error(voter: str, response: Response) -> Failure:
 
 
 def is_uncertain(response: Response) -> bool:
-    """Return whether a change may have been applied despite this error. Without `certainty`, only 4xx rules that out."""
-    certainty = response.problem.certainty
-    return certainty == "unknown" or (not certainty and response.status >= HTTPStatus.INTERNAL_SERVER_ERROR)
+    """Return whether a change may have been applied despite this error."""
+    if response.is_from_intermediary:
+        return response.status >= HTTPStatus.INTERNAL_SERVER_ERROR or response.status in _MAY_FOLLOW_FORWARDING
+    return response.problem.certainty == "unknown"
 
 
 def _is_transient(response: Response) -> bool:
-    """Return whether a retry may succeed: there is no owner, it is overloaded, or this voter lacks a new credential."""
+    """Return whether a retry may succeed: the owner is absent or overloaded, the voter lags, or a proxy answered."""
     statuses = {HTTPStatus.UNAUTHORIZED, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.TOO_MANY_REQUESTS}
-    return response.status in statuses or _is_stale_not_found(response)
+    return response.status in statuses or _is_stale_not_found(response) or response.is_from_intermediary
 
 
 def _is_stale_not_found(response: Response) -> bool:

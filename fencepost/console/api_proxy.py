@@ -14,7 +14,7 @@ import aiohttp
 from aiohttp import web
 from yarl import URL
 
-from fencepost.client.failover import NEXT_PAGE_HEADER, STALE_HEADER, Response, ResponseLost
+from fencepost.client.failover import NEXT_PAGE_HEADER, STALE_HEADER, Response, ResponseLost, is_uncertain
 from fencepost.cluster.http.listener import normalize_headers, read_body
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, malformed_request, unauthorized
 from fencepost.cluster.http.routing import RouteTable
@@ -78,6 +78,9 @@ class ApiProxy:
             if response is None:
                 continue
             self.unresponsive.discard(url)
+            if response.is_from_intermediary and (method == "GET" or not is_uncertain(response)):
+                declined = declined or response
+                continue
             if not _another_voter_may_accept(response):
                 return response
             if declined is None or response.status != HTTPStatus.UNAUTHORIZED:  # a lagging voter's 401 is not final

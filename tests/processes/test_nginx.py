@@ -1,15 +1,17 @@
-"""nginx, configured by deploy/nginx, terminates TLS for workers in front of a voter."""
+"""nginx, configured by deploy/nginx, terminates TLS for workers, and clients fail over from a broken nginx."""
 
 import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+import fencepost
 from tests.support.certificates import ClusterCA
 from tests.support.processes import ROOT, Cluster, events, free_base_port, running_cluster, wait_for
 
@@ -95,3 +97,23 @@ there = http.client.HTTPSConnection("127.0.0.1", int(sys.argv[1]), context=tls)
 there.request("POST", "/v1/poll", b"{}")
 print(there.getresponse().read().decode())
 """
+
+
+@pytest.mark.parametrize("action", ["return 404", "return 302 /sign-in", "deny all"])
+def test_clients_fail_over_from_a_proxy_that_answers_itself(tmp_path, action):
+    port, own = free_base_port(1), tmp_path / "nginx"
+    own.mkdir()
+    proxy = f"http://127.0.0.1:{port}"
+    site = f"server {{ listen 127.0.0.1:{port}; location / {{ {action}; }} }}"
+    with running_cluster(tmp_path, voters=1) as cluster, nginx(own, site):
+        config = cluster.dir / "operator.toml"
+        operator = tomllib.loads(config.read_text())
+        token, (voter,) = (cluster.dir / operator["credential"]).read_text().strip(), operator["management_urls"]
+        with fencepost.Client([proxy, voter], token) as client:
+            assert client.submit("charge", namespace="shop", id="Order-42", delay=3_600).created
+        with fencepost.Client(proxy, token, timeout=0.5) as client, pytest.raises(fencepost.Unavailable):
+            client.job("Order-42", namespace="shop").status()
+        config.write_text(config.read_text().replace(f'"{voter}"', f'"{proxy}", "{voter}"'))
+        assert cluster.json("job", "show", "shop/Order-42")["state"] == "Scheduled"
+        with fencepost.Client([proxy, voter], token) as client:
+            assert client.job("Order-42", namespace="shop").cancel().state == "Cancelled"

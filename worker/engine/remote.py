@@ -28,10 +28,10 @@ from fencepost.worker.engine.remote_response import (
 )
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import build_request
-from fencepost.worker.engine.webhook_response import retry_after_ms
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, RemoteTarget, SecretName
+from fencepost.worker.protocol.retry_after import retry_after_ms
 
 SUBMISSION_KEY: Final = "X-Submission-Key"
 FENCING_TOKEN: Final = "X-Fencing-Token"  # noqa: S105 - a header's name

@@ -100,6 +100,10 @@ class _Tries(Generic[T]):
         message = str(failover.refusal_error(url, response))
         self.retry_after_s = max(self.retry_after_s, response.retry_after_s)
         self.maybe_done |= self.key is not None and failover.is_uncertain(response)
+        if response.is_from_intermediary:
+            if not isinstance(self.cause, Refused):  # a voter's own refusal is more informative
+                self.cause = Unavailable(message, status=status)
+            return
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
             self.cause = Unavailable(message, code=problem.code, status=status)
             return
@@ -186,7 +190,8 @@ class Retrier:
             if response is not None:
                 if (result := tries.record_response(url, response)) is not None:
                     return result
-                statuses.add(response.status)
+                if not response.is_from_intermediary:
+                    statuses.add(response.status)
             # The owner enforces rate limits, so another address would only repeat the 429.
             if HTTPStatus.TOO_MANY_REQUESTS in statuses or self.mono_s() >= tries.deadline_s:
                 return None
@@ -213,9 +218,14 @@ class Retrier:
     def _rank(self, url: str, response: Response | None) -> None:
         """Move `url` back in the order of tries if it relayed the request, so that the owner ends up first.
 
-        After no response, a 5xx or stale data, it goes behind the working addresses for `AVOID_S`.
+        After no response, a 5xx, a proxy's error or stale data, it goes behind the working addresses for `AVOID_S`.
         """
-        if response is None or response.status >= HTTPStatus.INTERNAL_SERVER_ERROR or STALE_HEADER in response.headers:
+        if (
+            response is None
+            or response.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+            or response.is_from_intermediary
+            or STALE_HEADER in response.headers
+        ):
             self._avoid_until_s[url] = self.mono_s() + AVOID_S
         elif RELAYED_HEADER in response.headers:
             self._avoid_until_s[url] = self.mono_s()

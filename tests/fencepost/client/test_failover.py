@@ -277,3 +277,17 @@ def test_ctrl_c_while_connecting_is_not_an_unknown_outcome():
 
     with pytest.raises(KeyboardInterrupt):
         replace(client(), voters={"node1": interrupted}).change(CANCEL, KEY)
+
+
+@pytest.mark.parametrize("status", [301, 401, 404])
+def test_a_proxys_own_error_fails_over(status):
+    proxy_error = responds_raw(status, b"<html>")
+    with ScriptedVoter(proxy_error, proxy_error) as proxy, ScriptedVoter(*[responds_json(200, [])] * 2) as voter:
+        both = client(proxy.url, voter.url)
+        assert (both.change(CANCEL, KEY).json, both.read(api.runs()).json) == ([], [])
+
+
+@pytest.mark.parametrize("status", [302, 303, 408])
+def test_a_change_that_a_proxy_may_have_forwarded_is_uncertain(status):
+    with ScriptedVoter(responds_raw(status, b"")) as proxy, pytest.raises(Uncertain):
+        client(proxy.url).change(CANCEL, KEY)

@@ -100,6 +100,8 @@ async def test_an_unknown_outcome_is_reported_and_the_change_is_not_resent(act):
         ("POST", "/v1/trigger", problem(503, "not_done")),
         ("POST", "/v1/trigger", problem(401, "not_done")),
         ("GET", "/v1/runs", hangs_up),
+        ("GET", "/v1/runs", problem(502, None)),
+        ("POST", "/v1/trigger", problem(404, None)),
     ],
 )
 async def test_a_request_without_effect_fails_over(method, path, act):

@@ -4,8 +4,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from fencepost.worker.engine.webhook_response import response_outcome, retry_after_ms
+from fencepost.worker.engine.webhook_response import response_outcome
 from fencepost.worker.protocol import MAX_RETRY_AFTER_MS
+from fencepost.worker.protocol.retry_after import retry_after_ms
 
 NOW_MS = int(datetime(1994, 11, 6, 8, 49, 7, tzinfo=UTC).timestamp() * 1000)
 

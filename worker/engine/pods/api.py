@@ -19,8 +19,8 @@ from fencepost.worker.engine.masking import mask_text
 from fencepost.worker.engine.outgoing import describe_error, read_limited
 from fencepost.worker.engine.pods.model import FINALIZER, GATE, Metadata, Pod, Resource
 from fencepost.worker.engine.pods.settings import KubernetesSettings
-from fencepost.worker.engine.webhook_response import retry_after_ms
 from fencepost.worker.ports import Clock
+from fencepost.worker.protocol.retry_after import retry_after_ms
 
 _REQUEST_TIMEOUT_S: Final = 30.0
 _WATCH_S: Final = 60

@@ -2,6 +2,7 @@
 
 import json
 import pickle
+from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from uuid import UUID, uuid4
@@ -71,6 +72,33 @@ def test_retry_after_is_honored_without_asking_other_addresses():
     assert (script.addresses, int(script.now_s)) == ("aa", 7)
 
 
+@pytest.mark.parametrize("status", [301, 302, 401, 404, 408, 409, 429])
+def test_an_error_from_a_proxy_fails_over_and_demotes_its_address(status):
+    script = Script(Response(status, {}, b"<html>"), ok(created=True))
+    assert [script.submit().created for _ in range(2)] == [True, True]
+    assert script.addresses == "abb"
+
+
+@pytest.mark.parametrize("status", [302, 303, 408, 502])
+def test_a_change_that_a_proxy_may_have_forwarded_is_unknown(status):
+    with pytest.raises(OutcomeUnknown, match="not a Fencepost response"):
+        Script(Response(status, {}, b"")).submit()
+
+
+def test_a_revoked_token_is_reported_although_a_proxy_also_fails():
+    with pytest.raises(Refused, match="revoked"):
+        Script(error(401), Response(404, {}, b"")).submit()
+
+
+@pytest.mark.parametrize("date", [{"date": "Sun, 06 Nov 1994 08:49:37 GMT"}, {}])
+def test_retry_after_may_be_a_date(date):
+    headers = {"retry-after": "Sun, 06 Nov 1994 08:49:49 GMT", **date}
+    received_ms = 0 if date else 784_111_777_000  # date -ud '1994-11-06 08:49:37' +%s
+    script = Script(replace(error(429, headers=headers), received_ms=received_ms), ok())
+    script.submit()
+    assert int(script.now_s) == 12
+
+
 def test_later_calls_go_to_the_owner():
     script = Script(DOWN, ok(headers={"fencepost-relayed": "true"}), ok())
     for _ in range(4):
@@ -84,7 +112,9 @@ FAILURES = [
     (error(429, headers={"retry-after": "3600"}), Unavailable),
     (error(401), Refused),
     (error(403), Refused),
-    (Response(302, {}, b""), Refused),
+    (Response(301, {}, b""), Unavailable),
+    (Response(404, {}, b"404 page not found"), Unavailable),
+    (Response(403, {}, b'{"message":"Forbidden"}'), Unavailable),
     (error(404), NotFound),
     (error(409, code="key_before_restore", again=False), Conflict),
 ]
