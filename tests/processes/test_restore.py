@@ -107,7 +107,7 @@ def test_workers_continue_after_a_restore_and_nothing_is_launched_twice(tmp_path
         cluster.wait_for_owner()
 
         again = cluster.cli("trigger", "test/asked", "--key", key)
-        assert (again.returncode, "predates a restore" in again.stderr) == (1, True), again.stderr
+        assert (again.returncode, "predates a restore" in again.stderr) == (3, True), again.stderr
         wait_for("work of the new generation", lambda: len(launched(tmp_path)) > len(at_loss) + 8)
         assert {name: process.pid for name, process in cluster.processes.items() if name in workers} == workers
         for line in lines_of("After the restore"):
