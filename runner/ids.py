@@ -11,6 +11,7 @@ from urllib.parse import quote, unquote
 from fencepost.models.uuid7 import uuid7 as uuid7  # noqa: PLC0414 - re-export
 from fencepost.models.uuid7 import uuid7_ms as uuid7_ms  # noqa: PLC0414 - re-export
 from fencepost.worker.protocol import COPY_PATTERN, NAME_PATTERN
+from fencepost.worker.protocol import NOTIFICATION_PREFIX as NOTIFICATION_PREFIX  # noqa: PLC0414 - re-export
 
 NAME: Final = re.compile(NAME_PATTERN)
 """Valid names for namespaces, schedules, endpoints, secrets, pools, voters, workers and principals."""
@@ -21,8 +22,6 @@ MAX_TIMESTAMP_MS: Final = 253_402_300_799_999
 MIN_TIMESTAMP_MS: Final = -62_135_596_800_000
 """0001-01-01T00:00:00Z."""
 
-NOTIFICATION_PREFIX: Final = "notice/"
-"""The prefix reserved for occurrences of notifications."""
 JOB_PREFIX: Final = "job:"
 """The prefix of the schedule names of one-off jobs. It is invalid in any other name."""
 

@@ -30,7 +30,7 @@ from fencepost.worker.output_log import OutputLog
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
 from fencepost.worker.protocol.kinds import Kind
-from fencepost.worker.protocol.slots import MAX_SLOTS, Occupancy, Places
+from fencepost.worker.protocol.slots import MAX_SLOTS, NOTIFICATION_RESERVE, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
@@ -76,7 +76,7 @@ class Worker:
         me = _new_incarnation(ledger, randomness)
         self.incarnation = me.id
         self._ledger, self._engine, self._timing = ledger, engine, timing
-        self._live, self._occupied = dict[Key, ActiveAttempt](), Occupancy(places)
+        self._live, self._occupied, self._in_reserve = dict[Key, ActiveAttempt](), Occupancy(places), set[Key]()
         self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
         self._drain_s: float | None = timing.drain_s
         self._hands_over, self._host, self._output_log = hands_over, host, output_log
@@ -112,6 +112,10 @@ class Worker:
     def live(self) -> KeysView[Key]:
         """The attempts that this incarnation is handling."""
         return self._live.keys()
+
+    @property
+    def free_reserve(self) -> int:
+        return NOTIFICATION_RESERVE - len(self._in_reserve)
 
     async def run(self) -> None:
         """Recover earlier attempts, then work until drained. Cancellation leaves jobs running and rows unchanged.
@@ -234,9 +238,13 @@ class Worker:
             self.drain()
 
     def _occupy_slot(self, active: ActiveAttempt) -> None:
-        """Register an attempt as live and count it against the slots of its kind and pool."""
+        """Register an attempt as live and count it against the notification reserve or the slots of its kind and pool."""
         self._live[active.key] = active
-        self._occupied.add(active.kind, active.pool)
+        row = self._ledger.row(*active.key)
+        if row is not None and row.binding.is_notification and self.free_reserve > 0:
+            self._in_reserve.add(active.key)
+        else:
+            self._occupied.add(active.kind, active.pool)
 
     async def _run_and_free_slot(self, active: ActiveAttempt) -> None:
         """Run an attempt and finish its output log, then free its slot and notify the poller and any waiters."""
@@ -246,7 +254,10 @@ class Worker:
                 self._output_log.finish(active.key)
         finally:
             del self._live[active.key]
-            self._occupied.add(active.kind, active.pool, -1)
+            if active.key in self._in_reserve:
+                self._in_reserve.remove(active.key)
+            else:
+                self._occupied.add(active.kind, active.pool, -1)
             row = self._ledger.row(*active.key)
             if row is not None and row.state is RowState.LOST:
                 self._poller.on_attempt_lost()

@@ -1547,6 +1547,12 @@ components:
             maxLength: 64
           maxItems: 256
           default: []
+        reserve:
+          description: number of notifications that it can accept beyond `slots`.
+          type: integer
+          minimum: 0
+          maximum: 10000
+          default: 0
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'

@@ -34,6 +34,7 @@ from fencepost.runner.workers.assignment import Assignment
 from fencepost.runner.workers.failure_detector import StateTimer
 from fencepost.runner.workers.output_requests import OutputRequests
 from fencepost.runner.workers.registry import AttemptKey, ServedTime, WorkerRegistry
+from fencepost.runner.workers.run_order import Overtakers
 from fencepost.worker.protocol.kinds import Kind
 
 DEADLINE_CHECK_INTERVAL_S: Final = 0.2
@@ -75,6 +76,8 @@ class OwnedEpoch:
         unreported_runs: runs whose workers have not yet reported to this owner; used only just after takeover.
         scan_cursors: cursors of the scans for claimable runs.
         delivery_cursor: the same for deliveries.
+        notification_cursors: the same two for notifications.
+        overtakers: the schedules that went ahead of waiting jobs.
         last_claims: the sequence number of each namespace's latest claim.
         deadline_check_mono_s: when to check attempt deadlines next.
         silence_unchecked: operations were queued at the last check, so it could not declare workers lost.
@@ -104,6 +107,8 @@ class OwnedEpoch:
     unreported_runs: set[str] = field(default_factory=set)
     scan_cursors: Mapping[Kind, ScanCursor] = field(default_factory=dict)
     delivery_cursor: EndpointKey | None = None
+    notification_cursors: tuple[ScanCursor, EndpointKey | None] = (ScanCursor(), None)
+    overtakers: Overtakers = field(default_factory=dict)
     health: HealthWatch = field(default_factory=HealthWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
     deadline_check_mono_s: float = 0.0

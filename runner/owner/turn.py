@@ -24,6 +24,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
 from fencepost.runner.checkpoint.records import AttemptState
+from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.owner.edits import edited_schedules, is_noop_edit
 from fencepost.runner.owner.health_watch import find_problems
 from fencepost.runner.owner.notification_claims import with_notifications
@@ -83,11 +84,12 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         ),
         budget=budget,
         quarantined_claims=owned.quarantine.count(ClaimOp, served_s),
-        available_workers=tuple(one for one in owned.workers if one.slots > 0),
+        available_workers=tuple(one for one in owned.workers if one.slots > 0 or one.reserve > 0),
         served_s=served_s,
         poll_s=timing.poll_s,
         scan_cursors=owned.scan_cursors,
         delivery_cursor=owned.delivery_cursor,
+        notification_cursors=owned.notification_cursors,
         check_health=served_s >= owned.health.next_check_s,
         cluster_version=owned.cluster_version,
         retention_after=owned.retention_after,
@@ -130,6 +132,7 @@ def update_epoch(owned: OwnedEpoch, view: TurnView, timing: Timing, *, check_dea
         owned.workers.prune_permit_requests(owned.attempt_timers)
         owned.workers.evict_gone({attempt.worker for attempt in view.attempts}, owned.served.served_s)
     owned.scan_cursors, owned.delivery_cursor = view.scan_cursors, view.delivery_cursor
+    owned.notification_cursors = view.notification_cursors
     owned.next_job_ms = view.jobs.next_ms
     if view.expired is not None:
         owned.retention.record_scan(view.expired, owned.served.served_s)
@@ -230,7 +233,7 @@ def plan_turn(
 ) -> TurnBatch:
     """Choose this turn's operations, without I/O.
 
-    This also updates the health watch in `owned`. Edits that must wait are returned in `put_back`.
+    This also updates the health watch and the jobs' turns in `owned`. Edits that must wait are returned in `put_back`.
     It sets `should_transfer`, rather than declaring workers lost, if most are silent and another voter can take over.
 
     Args:
@@ -400,9 +403,11 @@ def _claim_costs(view: TurnView) -> Counter[str]:
     """Return each namespace's charge against the planning limit: half its claimable runs that fit their pool.
 
     The limit counts new runs, which take two operations each, whereas an existing run needs only a claim.
+    One-off jobs are not charged, or a batch would delay the planning of its namespace's schedules.
     """
     costs = Counter[str]()
-    for (namespace, pool), ready in Counter((run.namespace, run.pool) for run in view.claimable).items():
+    scopes = Counter((run.namespace, run.pool) for run in view.claimable if run.lane == Lane.SCHEDULE)
+    for (namespace, pool), ready in scopes.items():
         if pool in view.pools:
             costs[namespace] += min(ready, max(view.pools[pool].limit - view.pools[pool].held, 0)) // 2
     return costs
@@ -422,7 +427,9 @@ def _claim_ready(
         return []
     limit = max(context.budget - len({op.schedule_id for op in planned}), context.budget // 2)
     demand = slot_demand(view.planned, view.attempts, owned.workers.get)
-    batch.claimed = assign_runs(offered, view.capacities, view.pools, owned.last_claims, demand, limit=limit)
+    batch.claimed = assign_runs(
+        offered, view.capacities, view.pools, owned.last_claims, demand, limit=limit, overtakers=owned.overtakers
+    )
     if len(batch.claimed) == limit:
         taken = {each.op.run_id for each in batch.claimed}
         batch.unclaimed = {one.namespace for one in offered if one.run_id not in taken}

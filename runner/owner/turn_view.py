@@ -1,18 +1,28 @@
 """Reads the data for one turn of the owner from the checkpoint."""
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final
 
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Head, Pool, Schedule
 from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, find_claimable
+from fencepost.runner.checkpoint.tables.claimable import (
+    ONLY_NOTIFICATIONS,
+    Claimable,
+    ScanCursor,
+    find_claimable,
+    has_pending_notifications,
+)
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey, find_deliverable
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
+from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.owner.due_jobs import DueJobs, find_due_jobs
 from fencepost.runner.owner.health_watch import HealthProblem
 from fencepost.runner.owner.retention import ScanResult, scan_expired
@@ -21,11 +31,14 @@ from fencepost.runner.workers.assignment import (
     WorkerCapacity,
     worker_capacities,
 )
-from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
+from fencepost.runner.workers.claim_filters import delivery_filter, notification_filters, run_filters
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.target_support import TargetSupport
 from fencepost.worker.protocol.kinds import Kind
 
+NotificationCursors = tuple[ScanCursor, EndpointKey | None]
+
+_WORK: Final = (Lane.SCHEDULE, Lane.JOB)
 MAX_OWNER_OPS: Final = 500
 """The largest budget for the owner's own operations."""
 MAX_LISTED: Final = 5_000
@@ -41,10 +54,11 @@ class TurnQuery:
         edited: namespace and name of the schedules that queued operations edit.
         enabled: whether to list the IDs of the next `MAX_LISTED` enabled schedules after `enabled_after`.
         schedules: IDs of the schedules to load.
-        available_workers: latest polls of workers that may have free slots. Without any, no claimable runs are read.
+        available_workers: latest polls of workers that may have free slots or reserve. Without any, no claimable runs are read.
         poll_s: the workers' poll interval.
         scan_cursors: cursors of the scans for claimable runs.
         delivery_cursor: the same for deliveries.
+        notification_cursors: the same two for notifications.
         check_health: whether a cluster health check is due.
         retention_after: the retention scan's cursor; None to skip it.
         ended_ms: runs that finished later are not pruned.
@@ -70,6 +84,7 @@ class TurnQuery:
     budget: int = MAX_OWNER_OPS
     quarantined_claims: int = 0
     enabled_after: str = ""
+    notification_cursors: NotificationCursors = (ScanCursor(), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +122,7 @@ class TurnView:
     overdue: tuple[str, ...]
     health: ClusterView | None
     expired: ScanResult | None
+    notification_cursors: NotificationCursors = (ScanCursor(), None)
     resuming: tuple[str, ...] = ()
     jobs: DueJobs = field(default_factory=DueJobs)
     drafts: Mapping[str, Draft] = field(default_factory=dict)
@@ -117,7 +133,45 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     head = queries.head(db)
     by_worker = memory.open_attempts(db)
     capacities = _worker_capacity(db, query, by_worker)
-    pools = memory.pools(db) if capacities else {}
+    notifying = bool(capacities) and has_pending_notifications(db)
+    with_slots = tuple(each for each in capacities if each.free > 0)
+    pools = memory.pools(db) if with_slots or notifying else {}
+    found, scan_cursors, delivery_cursor = _find_work(db, query, () if head.frozen else with_slots, pools)
+    notifications, notification_cursors = _find_notifications(db, query, capacities if notifying else (), pools)
+    claimable = _merge_scans(notifications, found)
+    edited = {name: queries.schedule_named(db, *name) for name in sorted(query.edited)}
+    return TurnView(
+        head=head,
+        edited={name: row for name, row in edited.items() if row is not None},
+        attested_runs={run_id: queries.attempts(db, run_id) for run_id in sorted(query.attested_runs)},
+        enabled=queries.enabled_ids(db, query.enabled_after, MAX_LISTED) if query.enabled else {},
+        schedules=_load_schedules(db, query.schedules, memory),
+        attempts=tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values())),
+        claimable=claimable,
+        planned=scopes_with_work(db) if with_slots else (),
+        scan_cursors=scan_cursors,
+        delivery_cursor=delivery_cursor,
+        notification_cursors=notification_cursors,
+        pools=pools,
+        capacities=capacities if notifications else with_slots,
+        closing=tuple(queries.expired_pending_run_ids(db, query.now_ms, MAX_CLOSING)),
+        overdue=tuple(queries.overdue_schedule_ids(db, query.now_ms, MAX_CLOSING)),
+        health=(
+            ClusterView(queries.waiting_pools(db), queries.drained_workers(db), queries.cluster_problems(db))
+            if query.check_health
+            else None
+        ),
+        resuming=tuple(coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)),
+        drafts=drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
+        jobs=find_due_jobs(db, query.now_ms, query.ended_ms),
+        expired=_scan_retention(db, query),
+    )
+
+
+def _find_work(
+    db: sqlite3.Connection, query: TurnQuery, capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]
+) -> tuple[list[Claimable], Mapping[Kind, ScanCursor], EndpointKey | None]:
+    """Return the ready runs of schedules and jobs for which these workers have a slot, and the next cursors."""
     support = TargetSupport(db, [each.contact for each in capacities])
     found: list[Claimable] = []
     scan_cursors = dict(query.scan_cursors)  # kinds without a free slot keep their position
@@ -131,45 +185,53 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
             spare=query.quarantined_claims,
             capabilities=runs.capabilities,
             is_runnable=support.is_runnable,
-            only_notifications=head.frozen,
+            lanes=_WORK,
         )
         found += ready
-    webhooks = delivery_filter(capacities, pools)
-    deliveries, delivery_cursor = find_deliverable(
+    hooks, after = delivery_filter(capacities, pools), query.delivery_cursor
+    deliveries, after = find_deliverable(
+        db, hooks.served, query.now_ms, after, hooks.by_pool, is_runnable=support.is_runnable, lanes=_WORK
+    )
+    return [*map(support.with_extensions, (*found, *deliveries))], scan_cursors, after
+
+
+def _find_notifications(
+    db: sqlite3.Connection, query: TurnQuery, capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]
+) -> tuple[list[Claimable], NotificationCursors]:
+    """Return the ready notifications that these workers can take, also during a freeze, and the next cursors."""
+    if not capacities:
+        return [], query.notification_cursors
+    exempt = Feature.EXEMPT_NOTIFICATIONS.is_in(query.cluster_version)
+    support = TargetSupport(db, [each.contact for each in capacities])
+    (commands, hooks), (cursor, after) = (
+        notification_filters(capacities, pools, exempt=exempt),
+        query.notification_cursors,
+    )
+    found, cursor = find_claimable(
         db,
-        webhooks.served,
+        commands.served,
         query.now_ms,
-        query.delivery_cursor,
-        webhooks.by_pool,
+        cursor,
+        commands.free_slots,
+        spare=query.quarantined_claims,
         is_runnable=support.is_runnable,
-        only_notifications=head.frozen,
+        lanes=ONLY_NOTIFICATIONS,
     )
-    edited = {name: queries.schedule_named(db, *name) for name in sorted(query.edited)}
-    return TurnView(
-        head=head,
-        edited={name: row for name, row in edited.items() if row is not None},
-        attested_runs={run_id: queries.attempts(db, run_id) for run_id in sorted(query.attested_runs)},
-        enabled=queries.enabled_ids(db, query.enabled_after, MAX_LISTED) if query.enabled else {},
-        schedules=_load_schedules(db, query.schedules, memory),
-        attempts=tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values())),
-        claimable=tuple(map(support.with_extensions, (*found, *deliveries))),
-        planned=scopes_with_work(db) if capacities else (),
-        scan_cursors=scan_cursors,
-        delivery_cursor=delivery_cursor,
-        pools=pools,
-        capacities=capacities,
-        closing=tuple(queries.expired_pending_run_ids(db, query.now_ms, MAX_CLOSING)),
-        overdue=tuple(queries.overdue_schedule_ids(db, query.now_ms, MAX_CLOSING)),
-        health=(
-            ClusterView(queries.waiting_pools(db), queries.drained_workers(db), queries.cluster_problems(db))
-            if query.check_health
-            else None
-        ),
-        resuming=tuple(coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)),
-        drafts=drafts(db, [each.run_id for each in (*found, *deliveries)]),
-        jobs=find_due_jobs(db, query.now_ms, query.ended_ms),
-        expired=_scan_retention(db, query),
+    deliveries, after = find_deliverable(
+        db, hooks.served, query.now_ms, after, hooks.by_pool, is_runnable=support.is_runnable, lanes=ONLY_NOTIFICATIONS
     )
+    return [replace(support.with_extensions(run), exempt=exempt) for run in (*found, *deliveries)], (cursor, after)
+
+
+def _merge_scans(notifications: Sequence[Claimable], work: Sequence[Claimable]) -> tuple[Claimable, ...]:
+    """Return each run once. A retried notification probes only in its turn, or it could keep a circuit breaker open."""
+    probes = {(run.namespace, run.endpoint): run.run_id for run in work if run.is_probe}
+    first = {
+        run.run_id: run
+        for run in notifications
+        if run.attempt == 1 or probes.get((run.namespace, run.endpoint)) in {None, run.run_id}
+    }
+    return (*first.values(), *(run for run in work if run.run_id not in first))
 
 
 def _worker_capacity(

@@ -1,6 +1,6 @@
 """Pure functions that assign claimable runs to workers with free slots."""
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
@@ -12,9 +12,11 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.params import default_target
 from fencepost.runner.workers.registry import Contact
+from fencepost.runner.workers.run_order import NamespaceQueue, Overtakers
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
 from fencepost.runner.workers.task_fit import accepts_arguments
 from fencepost.worker.protocol import TaskTarget
@@ -33,18 +35,24 @@ class WorkerCapacity:
 
     Attributes:
         occupied: slot use by kind and pool; None if the worker has only an overall limit.
+        reserve: further slots, for exempt notifications.
     """
 
     contact: Contact
     free: int
     occupied: Occupancy | None = None
+    reserve: int = 0
 
-    def free_for(self, kind: Kind, pool: str) -> int:
+    def free_for(self, kind: Kind, pool: str, *, exempt: bool = False) -> int:
         """Return the free slots for a kind and pool; zero or less means none."""
-        return self.free if self.occupied is None else min(self.free, self.occupied.free(kind, pool))
+        free = self.free if self.occupied is None else min(self.free, self.occupied.free(kind, pool))
+        return max(free, 0) + self.reserve if exempt else free
 
-    def occupy_slot(self, kind: Kind, pool: str) -> None:
-        """Decrement the free slot count, and count the slot against any limits for this kind and pool."""
+    def occupy_slot(self, kind: Kind, pool: str, *, exempt: bool = False) -> None:
+        """Take a slot as the worker will: from the reserve if possible, else under the limits of its kind and pool."""
+        if exempt and self.reserve > 0:
+            self.reserve -= 1
+            return
         self.free -= 1
         if self.occupied is not None:
             self.occupied.add(kind, pool)
@@ -69,7 +77,7 @@ def worker_capacities(
     served_s: float,
     poll_s: float,
 ) -> list[WorkerCapacity]:
-    """Return recently seen workers with free slots, most first, except `excluded` (worker, incarnation) pairs.
+    """Return recently seen workers with free slots or reserve, most first, except `excluded` (worker, incarnation) pairs.
 
     Open attempts missing from a worker's poll occupy slots too, since they may have been claimed after it was sent.
     Unresolved stops do not: the worker has abandoned them, and they may await attestation indefinitely.
@@ -80,13 +88,12 @@ def worker_capacities(
         open_here = attempts.get(contact.worker, {})
         unlisted = (open_here[key] for key in set(open_here).difference(contact.held))
         claimed = [each for each in unlisted if each.incarnation == contact.incarnation and not each.unresolved]
-        free = contact.slots - len(claimed)
-        if free > 0 and name not in excluded and served_s - contact.served_s <= FRESH_POLLS * poll_s:
-            occupied = contact.occupancy()
-            if occupied is not None:
-                for attempt in claimed:
-                    occupied.add(attempt.kind, attempt.authority)
-            capacities.append(WorkerCapacity(contact, free, occupied))
+        if name not in excluded and served_s - contact.served_s <= FRESH_POLLS * poll_s:
+            capacity = WorkerCapacity(contact, contact.slots, contact.occupancy(), contact.reserve)
+            for attempt in claimed:
+                capacity.occupy_slot(attempt.kind, attempt.authority, exempt=bool(attempt.exempt))
+            if capacity.free > 0 or capacity.reserve > 0:
+                capacities.append(capacity)
     return sorted(capacities, key=lambda capacity: (-capacity.free, capacity.contact.worker))
 
 
@@ -125,7 +132,16 @@ def predict_new_runs(
             if start_ms <= now_ms:
                 new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)
                 predicted.append(
-                    Claimable(new_run_id, row.spec.namespace, row.spec.pool, 1, needs, call, extensions=extensions)
+                    Claimable(
+                        new_run_id,
+                        row.spec.namespace,
+                        row.spec.pool,
+                        1,
+                        needs,
+                        call,
+                        extensions=extensions,
+                        schedule_id=op.schedule_id,
+                    )
                 )
     return predicted
 
@@ -138,10 +154,11 @@ def assign_runs(
     demand: SlotDemand = NO_COMPETITION,
     *,
     limit: int | None = None,
+    overtakers: Overtakers | None = None,
 ) -> list[Assignment]:
     """Assign runs, round-robin by namespace, to the eligible workers with the most free slots.
 
-    Each namespace's runs go oldest first. The namespace with the oldest last claim starts, with ties going to the
+    Notifications go before all other runs. `NamespaceQueue` orders each namespace's runs. The namespace with the oldest last claim starts, with ties going to the
     oldest run. The last free slot is reserved for a namespace that has none (`fencepost.runner.workers.sharing`). The
     checkpoint validates every claim again, so these checks only avoid wasted proposals.
 
@@ -150,27 +167,39 @@ def assign_runs(
         last_claims: the sequence number of each namespace's latest claim, if any.
         demand: the namespaces with scheduled or running work.
         limit: the maximum number of claims, if any.
+        overtakers: the state of the jobs' turns, which this updates.
     """
     remaining = [each.copy() for each in capacities]
     workers, pool_capacity = WorkerSlotHolders(demand), pool_slots(pools, demand)
     assignments: list[Assignment] = []
-    rotation = _namespace_queues(claimable, last_claims)
-    while rotation and len(assignments) != limit and any(each.free > 0 for each in remaining):
-        candidates = rotation.popleft()
-        while candidates:
-            candidate = candidates.popleft()
-            pool = pool_capacity.get(candidate.pool)
-            if pool is None or not pool.has_slot_for(candidate.namespace):
-                continue  # capacity only shrinks within a turn
-            chosen = _choose_worker(candidate, remaining, workers)
-            if chosen is None:
-                continue
-            chosen.occupy_slot(candidate.kind, candidate.pool)
-            workers.holders_for(chosen.contact, candidate.kind, candidate.pool).take(candidate.namespace)
-            pool.take(candidate.namespace)
-            assignments.append(Assignment(candidate.namespace, _claim_op(candidate, chosen.contact)))
-            rotation.append(candidates)
-            break
+    sending = Counter[tuple[str, str | None]]()
+
+    def assign(run: Claimable) -> bool:
+        pool = None if run.exempt else pool_capacity.get(run.pool)
+        if not run.exempt and (pool is None or not pool.has_slot_for(run.namespace)):
+            return False
+        if run.endpoint_slots is not None and sending[run.namespace, run.endpoint] >= run.endpoint_slots:
+            return False
+        if (chosen := _choose_worker(run, remaining, workers)) is None:
+            return False
+        chosen.occupy_slot(run.kind, run.pool, exempt=run.exempt)
+        sending[run.namespace, run.endpoint] += 1
+        if pool is not None:
+            workers.holders_for(chosen.contact, run.kind, run.pool).take(run.namespace)
+            pool.take(run.namespace)
+        assignments.append(Assignment(run.namespace, _claim_op(run, chosen.contact)))
+        return True
+
+    oldest_first = sorted(claimable, key=lambda run: run.run_id)
+    for notifying in (True, False):
+        runs = (run for run in oldest_first if (run.lane == Lane.NOTIFICATION) is notifying)
+        rotation = _namespace_queues(runs, last_claims, {} if overtakers is None else overtakers)
+        while rotation and len(assignments) != limit and (notifying or any(each.free > 0 for each in remaining)):
+            queue = rotation.popleft()
+            # Runs that do not fit are dropped, because capacity only shrinks within a turn.
+            if (claimed := next(filter(assign, iter(queue.pop, None)), None)) is not None:
+                queue.record_claim(claimed)
+                rotation.append(queue)
     return assignments
 
 
@@ -182,10 +211,10 @@ def _choose_worker(
     eligible = [
         (free, each)
         for each in remaining
-        if each.free > 0 and _can_run(each.contact, candidate) and (free := each.free_for(kind, pool)) > 0
+        if (free := each.free_for(kind, pool, exempt=candidate.exempt)) > 0 and _can_run(each.contact, candidate)
     ]
     max_free, chosen = max(eligible, key=lambda one: one[0], default=(0, None))
-    if max_free != 1:
+    if max_free != 1 or candidate.exempt:
         return chosen
     trackers = [workers.holders_for(each.contact, kind, pool) for _, each in eligible]  # each has exactly one free slot
     return next(
@@ -198,12 +227,15 @@ def _choose_worker(
     )
 
 
-def _namespace_queues(claimable: Iterable[Claimable], last_claims: Mapping[str, int]) -> deque[deque[Claimable]]:
-    """Return the runs of each namespace, oldest first, in the order in which the namespaces take turns."""
-    waiting: dict[str, deque[Claimable]] = {}
-    for candidate in sorted(claimable, key=lambda one: one.run_id):
-        waiting.setdefault(candidate.namespace, deque()).append(candidate)
-    return deque(sorted(waiting.values(), key=lambda runs: last_claims.get(runs[0].namespace, 0)))
+def _namespace_queues(
+    oldest_first: Iterable[Claimable], last_claims: Mapping[str, int], overtakers: Overtakers
+) -> deque[NamespaceQueue]:
+    """Return the runs of each namespace, in the order in which the namespaces take turns."""
+    waiting: dict[str, list[Claimable]] = {}
+    for run in oldest_first:
+        waiting.setdefault(run.namespace, []).append(run)
+    names = sorted(waiting, key=lambda name: last_claims.get(name, 0))
+    return deque(NamespaceQueue(waiting[name], overtakers) for name in names)
 
 
 def _can_run(contact: Contact, candidate: Claimable) -> bool:

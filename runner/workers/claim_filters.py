@@ -28,6 +28,7 @@ class ClaimFilter:
 
 
 _DELIVERIES: Final = tuple(kind for kind, row in TARGET_KINDS.items() if row.is_delivery)
+_COMMANDS: Final[tuple[Kind, ...]] = ("command",)
 _RUNS: Final = tuple(kind for kind in TARGET_KINDS if kind not in _DELIVERIES)
 
 
@@ -47,11 +48,21 @@ def run_filters(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool])
     return {"command": _build_filter(_RUNS, capacities, pools)}
 
 
+def notification_filters(
+    capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool], *, exempt: bool
+) -> tuple[ClaimFilter, ClaimFilter]:
+    """Return the filters for notification commands and webhooks. If `exempt`, reserves and full pools count too."""
+    return (
+        _build_filter(_COMMANDS, capacities, pools, exempt=exempt),
+        _build_filter(_DELIVERIES, capacities, pools, exempt=exempt),
+    )
+
+
 def _build_filter(
-    kinds: Collection[Kind], capacities: Iterable[WorkerCapacity], pools: Mapping[str, Pool]
+    kinds: Collection[Kind], capacities: Iterable[WorkerCapacity], pools: Mapping[str, Pool], *, exempt: bool = False
 ) -> ClaimFilter:
     """Combine the workers' scopes, capabilities and free slots for `kinds`, leaving out full pools."""
-    open_pools = {name for name, pool in pools.items() if pool.held < pool.limit}
+    open_pools = {name for name, pool in pools.items() if exempt or pool.held < pool.limit}
     served: dict[str, frozenset[str] | None] = {}
     by_pool: dict[str, int] = {}
     capabilities, free_slots = set[str](), 0
@@ -59,7 +70,7 @@ def _build_filter(
         contact, max_free = each.contact, 0
         launches = [kind for kind in kinds if contact.can_launch(kind)]
         for pool in open_pools if contact.pools is None else open_pools & contact.pools:
-            free = {kind: count for kind in launches if (count := each.free_for(kind, pool)) > 0}
+            free = {kind: count for kind in launches if (count := each.free_for(kind, pool, exempt=exempt)) > 0}
             if not free:
                 continue
             before = served.get(pool, frozenset())

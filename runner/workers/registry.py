@@ -79,6 +79,7 @@ class Contact:
         revoked: a token of its credential was revoked since the poll, so the next process to poll gets the name.
         places: its slot limits; None if it reports only the free count in `slots`.
         taken: its occupied slots.
+        reserve: its free slots that only notifications may use.
         leaves: it is shutting down gracefully.
         extensions: the target extensions that it supports (`worker.protocol.targets`).
     """
@@ -103,6 +104,7 @@ class Contact:
     known: bool = True
     places: Places | None = None
     taken: Sequence[Taken] = ()
+    reserve: int = 0
     leaves: bool = False
     extensions: frozenset[str] = frozenset()
     denied_pools: frozenset[str] = frozenset()
@@ -217,8 +219,7 @@ class WorkerRegistry:
             IncarnationRefused: another process holds the name, and this is not a later start of its ledger.
             NotApplied: the credential exceeds a quota; the poll is discarded.
         """
-        previous = self._contacts.get(worker)
-        if previous is None:
+        if (previous := self._contacts.get(worker)) is None:
             self._enforce_instance_limit(credential_of(worker), served_s - contact_s)
         same = previous if previous is not None and _is_same_process(previous, poll) else None
         if same is not None and poll.number <= same.number:
@@ -255,6 +256,7 @@ class WorkerRegistry:
             tasks=tasks,
             places=poll.places,
             taken=poll.taken,
+            reserve=poll.reserve,
             leaves=poll.leaves,
         )
         return contact
@@ -330,7 +332,7 @@ class WorkerRegistry:
         """
         for name, contact in self._contacts.items():
             if credential_of(name) == credential:
-                self._contacts[name] = replace(contact, slots=0, revoked=True)
+                self._contacts[name] = replace(contact, slots=0, reserve=0, revoked=True)
                 self.polls.wake(name, answer=True)
 
     def evict_gone(self, busy: Collection[str], served_s: float) -> None:

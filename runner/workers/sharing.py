@@ -56,7 +56,7 @@ def slot_demand(
     in_pools: dict[str, set[str]] = {}
     for attempt in attempts:
         key = (attempt.worker, attempt.kind, attempt.authority, attempt.namespace)
-        if key in occupied:
+        if key in occupied or attempt.exempt:
             continue
         in_pools.setdefault(attempt.authority, set()).add(attempt.namespace)
         contact = contact_of(attempt.worker)

@@ -136,6 +136,7 @@ class FakeWorker:
     ledger: str = "l1"
     life: int = 1
     slots: int = 4
+    reserve: int = 0
     number: int = 0
     epoch: int = 0
     held: dict[tuple[str, int], Held] = field(default_factory=dict)
@@ -165,6 +166,7 @@ class FakeWorker:
             number=self.next_number(),
             epoch=self.epoch,
             slots=self.slots,
+            reserve=self.reserve,
             held=rows,
             wait_s=wait_s,
             serves=self.serves,

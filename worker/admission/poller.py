@@ -43,6 +43,11 @@ class ClaimHandler(Protocol):
         """The attempts that this incarnation is handling."""
         ...
 
+    @property
+    def free_reserve(self) -> int:
+        """The free slots of the notification reserve."""
+        ...
+
     async def start_claims(self, claims: Sequence[Claim]) -> bool:
         """Durably reserve claims and start handling them; return whether any was started."""
         ...
@@ -103,7 +108,7 @@ class Poller:
         self._closed = False
         self._in_contact = True
         self._poll_timeout: asyncio.Timeout | None = None
-        self._offered_slots = 0
+        self._offered_slots = self._offered_reserve = 0
         self._full_groups: frozenset[SlotGroup] = frozenset()
         self._close_acknowledged = asyncio.Event()
 
@@ -117,7 +122,7 @@ class Poller:
         self._interrupt_poll()
 
     def on_slot_freed(self) -> None:
-        """Restart the current poll if a slot has become free in a kind or pool that it reported as full.
+        """Restart the current poll if a slot has become free in the reserve, or in a kind or pool reported as full.
 
         During shutdown, always restart it: this is the last chance to update the list of held attempts.
         """
@@ -126,7 +131,8 @@ class Poller:
         is_outdated = self._offered_slots == 0 or (
             self._full_groups and not self._full_groups <= self._occupied.full_groups
         )
-        if self._closed or (is_outdated and self._free_slots() > 0):  # last, because it queries the file system
+        has_more = self._offered_reserve < self._handler.free_reserve or (is_outdated and self._occupied.total_free > 0)
+        if self._closed or (has_more and self._max_offered() > 0):  # last, because it queries the file system
             self._interrupt_poll()
 
     def on_attempt_lost(self) -> None:
@@ -177,7 +183,7 @@ class Poller:
         listed, since = self._listing.next_entries(), self._listing.since
         is_complete = len(listed) < MAX_ITEMS
         announces_shutdown = self._closed and not self._close_acknowledged.is_set()
-        self._full_groups = self._occupied.full_groups
+        self._full_groups, at_most = self._occupied.full_groups, self._max_offered()
         return Poll(
             version=VERSION,
             incarnation=self._incarnation.id,
@@ -185,7 +191,8 @@ class Poller:
             life=self._incarnation.life,
             number=self._incarnation.next_number(),
             epoch=self._incarnation.epoch,
-            slots=self._free_slots(),
+            slots=min(self._occupied.total_free, at_most),
+            reserve=min(self._handler.free_reserve, at_most),
             held=listed,
             wait_s=self._timing.poll_wait_s if is_complete and not announces_shutdown else 0.0,
             cluster_id=self._incarnation.lineage.cluster_id,
@@ -200,10 +207,10 @@ class Poller:
             extensions=sorted(supported_extensions()),
         )
 
-    def _free_slots(self) -> int:
-        """Return the number of slots to offer, limited by unacknowledged rows; 0 during shutdown or on a full disk."""
-        free = min(self._occupied.total_free, MAX_SLOTS - self._ledger.unanswered_count)
-        return 0 if self._closed or not self._handler.has_disk_space() else max(0, free)
+    def _max_offered(self) -> int:
+        """Return the limit on offered slots, which unacknowledged rows reduce; 0 during shutdown or on a full disk."""
+        has_room = not self._closed and self._handler.has_disk_space()
+        return max(0, MAX_SLOTS - self._ledger.unanswered_count) if has_room else 0
 
     def _poll_entry(self, row: LedgerRow) -> Held:
         """Describe a ledger row for a poll, including whether this process is observing the attempt."""
@@ -214,7 +221,7 @@ class Poller:
         """Send one poll; return None if it was interrupted because its content became outdated."""
         try:
             async with asyncio.timeout(None) as waiting:
-                self._poll_timeout, self._offered_slots = waiting, message.slots
+                self._poll_timeout, self._offered_slots, self._offered_reserve = waiting, message.slots, message.reserve
                 return await self._admission.poll(message)
         except TimeoutError:
             return None
@@ -244,10 +251,13 @@ class Poller:
 
     def _claims_that_fit(self, claims: Sequence[Claim]) -> list[Claim]:
         """Return the claims that fit into the free slots. The owner resends the others."""
-        occupancy, found = self._occupied.copy(), list[Claim]()
+        occupancy, reserve, found = self._occupied.copy(), self._handler.free_reserve, list[Claim]()
         for claim in claims:
             kind, pool = kind_of(claim.target), claim.binding.authority
-            if occupancy.free(kind, pool) > 0:
+            if claim.binding.is_notification and reserve > 0:
+                reserve -= 1
+                found.append(claim)
+            elif occupancy.free(kind, pool) > 0:
                 occupancy.add(kind, pool)
                 found.append(claim)
         return found

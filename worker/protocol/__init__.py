@@ -28,6 +28,8 @@ from fencepost.worker.protocol.targets import WebhookTarget as WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
 
 VERSION: Final = 1
+NOTIFICATION_PREFIX: Final = "notice/"
+"""The prefix reserved for occurrences of notifications."""
 MAX_ITEMS: Final = 1_000
 MAX_BODY_BYTES: Final = 1 << 20
 MAX_POLL_S: Final = 5.0
@@ -80,6 +82,10 @@ class Binding(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
     ledger: Id
     digest: Id
     authority: Id
+
+    @property
+    def is_notification(self) -> bool:
+        return self.occurrence.startswith(NOTIFICATION_PREFIX)
 
 
 class Claim(Struct, frozen=True):
@@ -142,6 +148,7 @@ class Poll(Struct, frozen=True):
         tasks: its registered Python tasks; it is assigned no others.
         leaves: it is shutting down gracefully and accepts no more work.
         extensions: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`.
+        reserve: number of notifications that it can accept beyond `slots`.
     """
 
     version: Count
@@ -163,6 +170,7 @@ class Poll(Struct, frozen=True):
     taken: Annotated[list[Taken], Meta(max_length=MAX_ITEMS)] = []
     leaves: bool = False
     extensions: Annotated[list[Word], Meta(max_length=256)] = []
+    reserve: Annotated[int, Meta(ge=0, le=MAX_SLOTS)] = 0
 
 
 class Stop(Struct, frozen=True):

@@ -9,6 +9,8 @@ from msgspec import Meta, Struct
 MAX_SLOTS: Final = 10_000
 """The maximum number of slots per worker, across all kinds."""
 MAX_POOLS: Final = 100
+NOTIFICATION_RESERVE: Final = 4
+"""Slots that every worker has beyond its own, for notifications only. Two hanging endpoints still leave one free."""
 
 KindName = Annotated[str, Meta(max_length=64)]
 """A kind in messages and ledgers, where newer releases may use unknown ones."""

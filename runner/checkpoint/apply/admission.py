@@ -79,6 +79,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         namespaces=_optional_set(op.namespaces),
         timeout_ms=None if endpoint is None else endpoint.spec.timeout_ms,
         kind=run.kind,
+        exempt=_is_exempt(commit, run),
     )
     existing = find_attempt(history.attempts, op.attempt)
     facts = _claim_facts(commit, run, history, op, endpoint)
@@ -172,13 +173,18 @@ def _claim_facts(
         next_n=next_attempt_number(commit.head, run, history.attempts),
         attempt_open=any(attempt_states.holds_capacity(attempt) for attempt in history.attempts),
         slot_free_or_own=run.beside or _may_take_slot(commit, run),
-        capacity_free=commit.has_free_slot(run.pool),
+        capacity_free=_is_exempt(commit, run) or commit.has_free_slot(run.pool),
         due_ms=_due_ms(run, history, endpoint),
         endpoint=None if endpoint is None else endpoint_states.denial_reason(endpoint, commit.now_ms),
         closing_ms=run_states.expiry_ms(history),
         retired=commit.cache.is_retired(op.worker, op.incarnation),
         frozen=commit.head.frozen and not run.is_notification,
     )
+
+
+def _is_exempt(commit: Commit, run: Run) -> bool:
+    """Return whether a run neither waits for a slot of its pool nor takes one."""
+    return run.is_notification and commit.has(Feature.EXEMPT_NOTIFICATIONS)
 
 
 def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None) -> int:

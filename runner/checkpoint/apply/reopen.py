@@ -64,17 +64,17 @@ def reopen_run(
 ) -> OpResult:
     """Make a finished run Pending again and audit that, or refuse with `illegal_move`.
 
-    A delivery runs concurrently. Any other run takes the overlap slot or queues by run id, ahead of newer runs, even if
+    A delivery or one-off job runs concurrently. Any other run takes the overlap slot or queues by run id, ahead of newer runs, even if
     it originally ran concurrently.
     """
     after, status = run_states.step(history, reopen, now_ms=commit.now_ms)
     if status is None:
         return OpResult("refused", "illegal_move", detail={"run_id": run.run_id, "state": run.state.value})
-    is_webhook = run.is_delivery
-    reopened = replace(run, reopened_after=after.reopened_after, beside=is_webhook, apart=is_webhook)
+    is_concurrent = run.is_delivery or (run.is_job and commit.has(Feature.CONCURRENT_JOB_RERUNS))
+    reopened = replace(run, reopened_after=after.reopened_after, beside=is_concurrent, apart=is_concurrent)
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
-    if schedule.slot_run_id is None and not is_webhook:
+    if schedule.slot_run_id is None and not is_concurrent:
         commit.set_slot_holder(run.schedule_id, run.run_id)
         reopened = replace(reopened, holds_slot=True)
     stored = write_transition(commit, reopened, history, after, cause)

@@ -89,3 +89,7 @@ class Feature(Enum):
     """A one-off job that succeeds after a notified problem raises `recovered`."""
     STOP_RESULTS = 3
     """A cancelled attempt keeps the result that its work reported, and an interrupted one is Quiesced."""
+    EXEMPT_NOTIFICATIONS = 3
+    """A notification neither waits for a slot of its pool nor takes one."""
+    CONCURRENT_JOB_RERUNS = 3
+    """A rerun of a one-off job waits with the other jobs, instead of in an overlap queue of its own."""

@@ -38,6 +38,7 @@ class Claim(Struct, frozen=True, gc=False):
         authorities: the pools that the worker's credential is bound to.
         timeout_ms: a delivery's request timeout at the time of the claim; None for other work.
         kind: of the run's target.
+        exempt: the pool's limit does not apply.
     """
 
     run_id: str
@@ -55,6 +56,7 @@ class Claim(Struct, frozen=True, gc=False):
     namespaces: frozenset[str] | None
     timeout_ms: int | None = None
     kind: Kind = "command"
+    exempt: bool = False
 
 
 class Admit(Struct, frozen=True, gc=False):

@@ -26,6 +26,7 @@ def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
         epoch=claim.epoch,
         timeout_ms=claim.timeout_ms,
         kind=claim.kind,
+        exempt=claim.exempt or None,
     )
 
 

@@ -20,7 +20,7 @@ _AWAITED: Final = (
 _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0"  # noqa: S608 -- the same
 _BY_POOL: Final = (
     "SELECT authority, COUNT(*) FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- the same
-    f" WHERE {ATTESTABLE} AND released = 0 GROUP BY authority ORDER BY authority"
+    f" WHERE {ATTESTABLE} AND released = 0 AND exempt IS NULL GROUP BY authority ORDER BY authority"
 )
 
 Cursor = tuple[str, str, str, int]
@@ -45,7 +45,7 @@ def count_unresolved(db: sqlite3.Connection) -> int:
 
 
 def unresolved_by_pool(db: sqlite3.Connection) -> dict[str, int]:
-    """Return `count_unresolved` for each pool that has any, ordered by name."""
+    """Count the slots that such attempts hold in each pool that has any, ordered by name."""
     return dict(db.execute(_BY_POOL).fetchall())
 
 

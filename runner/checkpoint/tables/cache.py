@@ -307,7 +307,7 @@ class Cache:
         others, key = self.attempts(attempt.run_id), (attempt.run_id, attempt.n)
         before = find_attempt(others, attempt.n)
         held = holds_capacity(attempt) - (before is not None and holds_capacity(before))
-        if held != 0 and (pool := self.pool(attempt.authority)) is not None:
+        if held != 0 and not attempt.exempt and (pool := self.pool(attempt.authority)) is not None:
             self._cached.pools[pool.name] = replace(pool, held=pool.held + held)
         if before is None:
             self._changes.new_attempts[key] = None

@@ -13,9 +13,19 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.tables.schema import CONCURRENT, HOLDING, IN_SLOT_QUEUE, NEXT_ATTEMPT, NOT_DELIVERY
-from fencepost.runner.ids import NOTIFICATION_PREFIX
+from fencepost.runner.checkpoint.tables.schema import (
+    CONCURRENT,
+    HOLDING,
+    IN_LANE,
+    IN_SLOT_QUEUE,
+    LANE,
+    NEXT_ATTEMPT,
+    NOT_DELIVERY,
+    Lane,
+    pending_in,
+)
 from fencepost.worker.protocol.kinds import Kind, kind_of_run
 
 MAX_SCHEDULES: Final = 1_000
@@ -33,8 +43,13 @@ _START: Final = (EARLIEST_MS, "")
 ServedScopes = Mapping[str, frozenset[str] | None]
 """Pools that workers in contact serve, each with the namespaces; None for all of them."""
 
-_NEXT_NAMESPACE: Final = "SELECT MIN(namespace) FROM runs WHERE state = 'Pending' AND pool = ? AND namespace > ?"
-_HAS_PENDING: Final = "SELECT 1 FROM runs WHERE state = 'Pending' AND pool = ? AND namespace = ? LIMIT 1"
+ALL_LANES: Final = tuple(Lane)
+ONLY_NOTIFICATIONS: Final = (Lane.NOTIFICATION,)
+
+_PENDING: Final = "WHERE state = 'Pending'"
+_NOTIFICATIONS: Final = pending_in(Lane.NOTIFICATION)
+_NEXT_NAMESPACE: Final = "SELECT MIN(namespace) FROM runs {} AND pool = ? AND namespace > ?"
+_HAS_PENDING: Final = "SELECT 1 FROM runs {} AND pool = ? AND namespace = ? LIMIT 1"
 _NEXT_SCHEDULE: Final = (
     "SELECT MIN(waits.schedule_id) FROM runs AS waits"
     " WHERE waits.state = 'Pending' AND waits.beside = 0 AND waits.pool = :pool AND waits.namespace = :namespace"
@@ -51,7 +66,7 @@ _HEADS: Final = f"""
         {_NEXT_SCHEDULE} :after
         UNION ALL SELECT ({_NEXT_SCHEDULE} heads.schedule_id) FROM heads WHERE heads.schedule_id IS NOT NULL
         LIMIT :limit)
-    SELECT heads.schedule_id, runs.run_id, runs.namespace, runs.pool,
+    SELECT heads.schedule_id, {LANE}, runs.run_id, runs.namespace, runs.pool,
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
     FROM heads JOIN schedules ON schedules.schedule_id = heads.schedule_id
     LEFT JOIN runs ON runs.run_id = COALESCE(schedules.slot_run_id, ({_QUEUE_HEAD}))
@@ -62,13 +77,12 @@ _HEADS: Final = f"""
             < schedules.beside_limit
     WHERE heads.schedule_id IS NOT NULL"""
 _CONCURRENT: Final = f"""
-    SELECT runs.not_before_ms, {_SUPPORTED}, runs.run_id, runs.namespace, runs.pool,
+    SELECT runs.not_before_ms, {_SUPPORTED}, runs.schedule_id, runs.run_id, runs.namespace, runs.pool,
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
-    FROM runs
-    WHERE runs.state = 'Pending' AND runs.beside = 1 AND {NOT_DELIVERY}
+    FROM runs INDEXED BY runs_by_lane
+    WHERE {IN_LANE} AND {LANE} = :lane AND {NOT_DELIVERY}
         AND runs.pool = :pool AND runs.namespace = :namespace
         AND (runs.not_before_ms, runs.run_id) > (:after_ms, :after)
-        AND (NOT :only_notices OR runs.occurrence GLOB '{NOTIFICATION_PREFIX}*')
         AND runs.not_before_ms <= :now_ms AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
         AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})
     ORDER BY runs.not_before_ms, runs.run_id"""
@@ -84,6 +98,9 @@ class Claimable(Struct, frozen=True, gc=False):
         call: the encoded task target; None for other work.
         endpoint: the endpoint name of a webhook delivery; None for other work.
         extensions: those that its target uses; filled in only where they matter (`workers.target_support`).
+        exempt: a notification that needs no slot of its pool, and may use a worker's reserve.
+        endpoint_slots: how many deliveries to its endpoint may start now, across lanes; None for other work.
+        is_probe: its endpoint's circuit breaker is open.
     """
 
     run_id: str
@@ -94,6 +111,11 @@ class Claimable(Struct, frozen=True, gc=False):
     call: bytes | None = None
     endpoint: str | None = None
     extensions: frozenset[str] = frozenset()
+    lane: int = Lane.SCHEDULE
+    schedule_id: str = ""
+    exempt: bool = False
+    endpoint_slots: int | None = None
+    is_probe: bool = False
 
     @property
     def kind(self) -> Kind:
@@ -108,12 +130,12 @@ class ScanCursor:
     Attributes:
         scope: the last pool and namespace scanned; None after a complete scan.
         within: the last schedule seen in each one that has more.
-        concurrent: the position reached in each one that has many concurrent runs that no worker accepts.
+        concurrent: the position reached in each of their lanes that has many concurrent runs that no worker accepts.
     """
 
     scope: Scope | None = None
     within: Mapping[Scope, str] = field(default_factory=dict)
-    concurrent: Mapping[Scope, RunPosition] = field(default_factory=dict)
+    concurrent: Mapping[tuple[Scope, Lane], RunPosition] = field(default_factory=dict)
 
 
 def find_claimable(
@@ -125,26 +147,29 @@ def find_claimable(
     *,
     capabilities: Collection[str] = ("",),
     is_runnable: Callable[[Claimable], bool] = lambda _: True,
-    only_notifications: bool = False,
+    lanes: Collection[Lane] = ALL_LANES,
     spare: int = MAX_SCHEDULES,
 ) -> tuple[tuple[Claimable, ...], ScanCursor]:
     """Return claimable runs and the cursor for the next scan. Successive scans cover all runs.
 
     `served` must list only pools with capacity. `free_slots` is the number of free worker slots, `capabilities` the supported
-    `Run.needs` values ("" for commands), and `is_runnable` a further filter. Set `only_notifications` during a freeze.
-    Up to `spare` concurrent runs beyond `free_slots` are returned, because the oldest may be quarantined.
+    `Run.needs` values ("" for commands), and `is_runnable` a further filter.
+    Each of `lanes` yields up to `spare` concurrent runs beyond `free_slots`, because the oldest may be quarantined.
     """
     if not served:
         return (), cursor
-    scopes, more = _pending_scopes(db, served, cursor.scope)
+    scopes, more = _pending_scopes(
+        db, _NOTIFICATIONS if lanes == ONLY_NOTIFICATIONS else _PENDING, served, cursor.scope
+    )
     capability_list = "\n".join(("", *sorted(capabilities), ""))  # a name holds no newline
     per_scope = max(MAX_SCHEDULES // max(len(scopes), 1), 1)
     found: dict[str, Claimable] = {}
     # A scope that is not scanned keeps its position. Restarting would starve its later schedules when slots are scarce.
-    unscanned = {each for each in (*cursor.within, *cursor.concurrent) if more or not _is_served(each, served)}
+    positioned = (*cursor.within, *(scope for scope, _ in cursor.concurrent))
+    unscanned = {each for each in positioned if more or not _is_served(each, served)}
     unscanned.difference_update(scopes)
     within = {scope: position for scope, position in cursor.within.items() if scope in unscanned}
-    concurrent = {scope: position for scope, position in cursor.concurrent.items() if scope in unscanned}
+    concurrent = {key: position for key, position in cursor.concurrent.items() if key[0] in unscanned}
     for pool, namespace in scopes:
         values = {
             "pool": pool,
@@ -152,20 +177,24 @@ def find_claimable(
             "limit": min(per_scope, free_slots),
             "now_ms": now_ms,
             "does": capability_list,
-            "only_notices": only_notifications,
         }
-        resume = cursor.concurrent.get((pool, namespace))
-        runs, resume = _concurrent_runs(db, values, min(per_scope, free_slots + spare), is_runnable, resume)
-        found.update((one.run_id, one) for one in runs)
-        if resume is not None:
-            concurrent[pool, namespace] = resume
-        if only_notifications:
+        for lane in lanes:
+            key, limit = ((pool, namespace), lane), min(per_scope, free_slots + spare)
+            runs, resume = _concurrent_runs(db, values | {"lane": lane}, limit, is_runnable, cursor.concurrent.get(key))
+            found.update((one.run_id, one) for one in runs)
+            if resume is not None:
+                concurrent[key] = resume
+        if Lane.SCHEDULE not in lanes:
             continue
         heads, end = _queue_heads(db, values, cursor.within.get((pool, namespace), ""), per_scope, is_runnable)
         found.update((one.run_id, one) for one in heads)
         if end is not None:
             within[pool, namespace] = end
     return tuple(found.values()), ScanCursor(scopes[-1] if more else None, within, concurrent)
+
+
+def has_pending_notifications(db: sqlite3.Connection) -> bool:
+    return db.execute(f"SELECT 1 FROM runs {_NOTIFICATIONS} LIMIT 1").fetchone() is not None
 
 
 def _is_served(scope: Scope, served: ServedScopes) -> bool:
@@ -210,8 +239,8 @@ def _scan_segment(
     """
     found: list[Claimable] = []
     with closing(db.execute(query, {**values, "after_ms": after[0], "after": after[1]})) as rows:
-        for seen, (not_before_ms, is_supported, *fields) in enumerate(rows, 1):
-            run = Claimable(*fields)
+        for seen, (not_before_ms, is_supported, schedule_id, *fields) in enumerate(rows, 1):
+            run = replace(Claimable(*fields), lane=values["lane"], schedule_id=schedule_id)
             if is_supported and is_runnable(run):
                 found.append(run)
             if len(found) >= limit:
@@ -240,7 +269,11 @@ def _queue_heads(
     while seen < max_scanned and len(found) < values["limit"]:
         limit = min(values["limit"], max_scanned - seen)
         rows = db.execute(_HEADS, {**values, "after": after, "limit": limit}).fetchall()
-        ready = (Claimable(run_id, *rest) for _, run_id, *rest in rows if run_id is not None)
+        ready = (
+            replace(Claimable(run_id, *rest), lane=lane, schedule_id=schedule_id)
+            for schedule_id, lane, run_id, *rest in rows
+            if run_id is not None
+        )
         found += filter(is_runnable, ready)
         seen += len(rows)
         if len(rows) == limit:
@@ -252,14 +285,16 @@ def _queue_heads(
     return found, after
 
 
-def _pending_scopes(db: sqlite3.Connection, served: ServedScopes, after: Scope | None) -> tuple[list[Scope], bool]:
+def _pending_scopes(
+    db: sqlite3.Connection, among: str, served: ServedScopes, after: Scope | None
+) -> tuple[list[Scope], bool]:
     """Return pool and namespace pairs with Pending runs, wrapping around from `after`, and whether there are more.
 
-    At most `MAX_SCOPES` pairs are returned, all of them in `served`.
+    At most `MAX_SCOPES` pairs are returned, all of them in `served`. `among` is the SQL that selects the runs.
     """
     found: list[Scope] = []
     for start in (after, None) if after is not None else (None,):
-        for scope in _scopes_after(db, served, start):
+        for scope in _scopes_after(db, among, served, start):
             if found and scope == found[0]:
                 return found, False  # all the way round
             if len(found) == MAX_SCOPES:
@@ -268,22 +303,24 @@ def _pending_scopes(db: sqlite3.Connection, served: ServedScopes, after: Scope |
     return found, False
 
 
-def _scopes_after(db: sqlite3.Connection, served: ServedScopes, after: Scope | None) -> Iterator[Scope]:
+def _scopes_after(db: sqlite3.Connection, among: str, served: ServedScopes, after: Scope | None) -> Iterator[Scope]:
     """Yield the served (pool, namespace) pairs that have pending runs, in order, starting after `after`."""
     for pool in sorted(served):
         if after is not None and pool < after[0]:
             continue
         latest = after[1] if after is not None and pool == after[0] else ""
-        yield from ((pool, namespace) for namespace in _pending_namespaces(db, pool, served[pool], latest))
+        yield from ((pool, namespace) for namespace in _pending_namespaces(db, among, pool, served[pool], latest))
 
 
-def _pending_namespaces(db: sqlite3.Connection, pool: str, only: frozenset[str] | None, latest: str) -> Iterator[str]:
+def _pending_namespaces(
+    db: sqlite3.Connection, among: str, pool: str, only: frozenset[str] | None, latest: str
+) -> Iterator[str]:
     """Yield the namespaces after `latest` with pending runs in the pool, in order, limited to `only` if given."""
     if only is None:
-        while (found := db.execute(_NEXT_NAMESPACE, (pool, latest)).fetchone()[0]) is not None:
+        while (found := db.execute(_NEXT_NAMESPACE.format(among), (pool, latest)).fetchone()[0]) is not None:
             yield found
             latest = found
     else:
         for namespace in sorted(only):
-            if namespace > latest and db.execute(_HAS_PENDING, (pool, namespace)).fetchone() is not None:
+            if namespace > latest and db.execute(_HAS_PENDING.format(among), (pool, namespace)).fetchone() is not None:
                 yield namespace

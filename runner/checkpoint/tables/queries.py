@@ -67,6 +67,8 @@ _ENDPOINTS: Final = (
     f"SELECT {ENDPOINT_COLUMNS}, (SELECT COUNT(*) FROM runs WHERE runs.namespace = endpoints.namespace"
     f" AND runs.endpoint = endpoints.name AND {SENDING}) FROM endpoints"
 )
+_HELD: Final = f"SELECT COUNT(*) FROM attempts WHERE authority = pools.name AND {HOLDING}"
+_POOLS: Final = f"SELECT name, capacity, ({_HELD}) - ({_HELD} AND exempt = 1) FROM pools"  # each has a covering index
 
 MAX_CHAIN: Final = 16
 """Maximum length of a dependency chain."""
@@ -242,8 +244,7 @@ def verified_target(db: sqlite3.Connection, digest: str) -> Target | None:
 
 def pools(db: sqlite3.Connection) -> list[Pool]:
     """Return all pools by name, with how many attempts hold capacity in each."""
-    held = f"SELECT COUNT(*) FROM attempts WHERE authority = pools.name AND {HOLDING}"
-    return [Pool(*row) for row in db.execute(f"SELECT name, capacity, ({held}) FROM pools ORDER BY name")]
+    return [Pool(*row) for row in db.execute(f"{_POOLS} ORDER BY name")]
 
 
 def pool_limits(db: sqlite3.Connection) -> dict[str, int]:
@@ -253,8 +254,7 @@ def pool_limits(db: sqlite3.Connection) -> dict[str, int]:
 
 def pool(db: sqlite3.Connection, name: str) -> Pool | None:
     """Return a pool with its occupied slots, or None."""
-    held = f"SELECT COUNT(*) FROM attempts WHERE authority = ?1 AND {HOLDING}"
-    row = db.execute(f"SELECT name, capacity, ({held}) FROM pools WHERE name = ?1", (name,)).fetchone()
+    row = db.execute(f"{_POOLS} WHERE name = ?", (name,)).fetchone()
     return None if row is None else Pool(*row)
 
 

@@ -6,10 +6,12 @@ Booleans are 0 and 1, times are Unix milliseconds, and `revision` is the one tha
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from enum import IntEnum
 from functools import cache
 from typing import Final
 
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
+from fencepost.runner.ids import JOB_PREFIX, NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 
 _HEAD: Final = """
@@ -117,6 +119,7 @@ CREATE TABLE attempts (
     claimed_ms INTEGER NOT NULL, admitted_ms INTEGER, started_ms INTEGER, ended_ms INTEGER, cancelling_ms INTEGER,
     handed_by TEXT, handed_ms INTEGER, last_word TEXT, timeout_ms INTEGER, http_status INTEGER,
     kind TEXT NOT NULL, tail TEXT NOT NULL, evidence TEXT NOT NULL, revision INTEGER NOT NULL,
+    exempt INTEGER,
     PRIMARY KEY (run_id, n),
     CHECK (token IS NULL OR fenced = 0)
 ) STRICT, WITHOUT ROWID"""
@@ -173,7 +176,7 @@ IS_DELIVERY: Final = "endpoint IS NOT NULL"
 NOT_DELIVERY: Final = "endpoint IS NULL"
 
 HOLDING: Final = "ended_ms IS NULL AND released = 0"
-"""SQL: the attempt holds capacity of its pool (`checkpoint.states.attempt.holds_capacity` says the same; a test compares them)."""
+"""SQL: the attempt holds capacity of its pool, unless it is `exempt` (`checkpoint.states.attempt.holds_capacity` says the same; a test compares them)."""
 OPEN: Final = "ended_ms IS NULL AND state != 'Unknown'"
 """SQL: the attempt has a deadline that the owner watches."""
 IN_SLOT_QUEUE: Final = "ended_ms IS NULL AND beside = 0 AND apart = 0"
@@ -194,6 +197,20 @@ SENDING: Final = f"{IS_DELIVERY} AND state IN ('Active', 'Cancelling')"
 """SQL: a delivery attempt is in flight and holds one of its endpoint's slots."""
 TO_SEND: Final = f"{IS_DELIVERY} AND state = 'Pending'"
 """SQL: the run is a delivery that waits for its next attempt."""
+
+
+class Lane(IntEnum):
+    """The source of a run. Each lane is scanned separately, so that a backlog in one cannot hide the others."""
+
+    SCHEDULE = 0
+    JOB = 1
+    NOTIFICATION = 2
+
+
+LANE: Final = f"IIF(occurrence GLOB '{NOTIFICATION_PREFIX}*', 2, schedule GLOB '{JOB_PREFIX}*')"
+"""SQL: the run's `Lane`."""
+IN_LANE: Final = "state = 'Pending' AND beside = 1"
+"""SQL: the run waits, and needs no overlap slot."""
 
 TARGET_ENDPOINT: Final = "json_extract(spec, '$.target.endpoint')"
 """SQL: the endpoint of a schedule of webhooks; NULL for one of commands."""
@@ -274,6 +291,7 @@ _INDEXES: Final = (
     "CREATE INDEX runs_waiting ON runs (pool, namespace, beside, schedule_id) WHERE state = 'Pending'",
     f"CREATE INDEX runs_beside ON runs (pool, namespace, not_before_ms, run_id) WHERE state = 'Pending' AND beside = 1 AND {NOT_DELIVERY}",
     f"CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE {IS_DELIVERY}",
+    f"CREATE INDEX runs_by_lane ON runs ({LANE}, pool, namespace, endpoint, not_before_ms, run_id) WHERE {IN_LANE}",
     f"CREATE INDEX runs_to_send ON runs (pool, namespace, endpoint, not_before_ms) WHERE {TO_SEND}",
     f"CREATE INDEX runs_tried ON runs (pool, namespace, endpoint, revision) WHERE {TO_SEND}",
     "CREATE INDEX runs_closing ON runs (closing_ms) WHERE state = 'Pending' AND closing_ms IS NOT NULL",
@@ -298,6 +316,7 @@ _INDEXES: Final = (
     "CREATE INDEX skips_of_schedule ON skips (schedule_id, last_ms)",
     "CREATE INDEX skips_of_namespace ON skips (namespace, last_ms, schedule_id)",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
+    f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
     "CREATE INDEX attempts_open ON attempts (worker, incarnation) WHERE ended_ms IS NULL",
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
     "CREATE INDEX operations_by_age ON operations (kept_from_ms)",
@@ -335,6 +354,11 @@ STATEMENTS: Final = (
     *_INDEXES,
     *_TRIGGERS,
 )
+
+
+def pending_in(lane: Lane) -> str:
+    """Return the SQL after `FROM runs` that selects the runs of a lane that wait and need no overlap slot."""
+    return f"INDEXED BY runs_by_lane WHERE {IN_LANE} AND {LANE} = {lane}"
 
 
 def listens_of(spec: ScheduleSpec) -> int:

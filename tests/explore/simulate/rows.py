@@ -145,7 +145,7 @@ class Rows:
                 loose = [
                     each["n"]
                     for each in self.attempts_of(run_id)
-                    if each["state"] not in ENDED and not each["released"]
+                    if each["state"] not in ENDED and not (each["released"] or each["exempt"])
                 ]
                 self._expect(not loose, f"run {run_id} is forgotten, the ends of its attempts {loose} are not known")
         known = {f"{run_id}.{n}" for run_id, n in db.execute("SELECT run_id, n FROM attempts")}
@@ -227,10 +227,10 @@ class Rows:
     def _check_capacity(self, key: Key) -> None:
         """Check that a new claim does not exceed its pool's limit."""
         row = self.attempts[key]
-        if row["state"] == "Claimed" and row["revision"] == self.head["revision"]:
+        if row["state"] == "Claimed" and row["revision"] == self.head["revision"] and not row["exempt"]:
             pool = row["authority"]
             held = sum(
-                each["authority"] == pool and each["state"] in HOLDING and not each["released"]
+                each["authority"] == pool and each["state"] in HOLDING and not (each["released"] or each["exempt"])
                 for each in self.attempts.values()
             )
             self._expect(held <= self.pools.get(pool, 64), f"{held} attempts hold {pool}: {self.pools.get(pool)}")

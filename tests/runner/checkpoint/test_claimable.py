@@ -128,14 +128,16 @@ def test_a_run_that_is_not_due_closed_or_held_is_not_offered() -> None:
 def test_every_step_of_a_scan_is_an_index_seek() -> None:
     driver = owned_checkpoint(spec())
     values = {"pool": "p", "namespace": "n", "after_ms": 0, "after": "", "limit": 5, "now_ms": 0, "does": ""}
-    values["only_notices"] = False
+    values["lane"] = 1
     beside = [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {waiting._CONCURRENT}", values)]
     assert [step for step in beside if step.startswith("SCAN") or "TEMP B-TREE" in step] == []
-    assert "runs_beside" in beside[0], "in order, and no further than the limit"
+    assert "runs_by_lane (<expr>=? AND pool=? AND namespace=? AND endpoint=? AND" in beside[0], (
+        "in order, and no further than the limit"
+    )
     plan = [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {waiting._HEADS}", values)]
     assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in plan) == 2, "the line is not walked"
     for statement, given in ((waiting._NEXT_NAMESPACE, ("p", "n")), (waiting._HAS_PENDING, ("p", "n"))):
-        plan += [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {statement}", given)]
+        plan += [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {statement.format(waiting._PENDING)}", given)]
     scans = [step for step in plan if step.startswith("SCAN") and step != "SCAN heads"]
     assert scans == []
     assert sum("runs_waiting" in step for step in plan) == 4

@@ -1,0 +1,43 @@
+"""The order in which one namespace's ready runs are offered to workers."""
+
+from collections import deque
+from collections.abc import Iterable
+
+from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables.schema import Lane
+
+Overtakers = dict[tuple[str, str, str | None], set[str]]
+"""The schedules that got a slot ahead of waiting jobs since the jobs' last turn, by the jobs' namespace, pool and task.
+
+The pool and task are part of the key, so that jobs for other workers cannot use up the turn.
+"""
+
+
+class NamespaceQueue:
+    """A namespace's ready runs, oldest first, except that its one-off jobs together take one turn among its schedules.
+
+    Schedules go first. The jobs get a slot when the next schedule has already had one since their last.
+    """
+
+    def __init__(self, runs: Iterable[Claimable], overtakers: Overtakers) -> None:
+        """`runs` are oldest first. `overtakers` outlasts the owner's turn, and `record_claim` updates it."""
+        self._scheduled, self._jobs = deque[Claimable](), deque[Claimable]()
+        for run in runs:
+            (self._jobs if run.lane == Lane.JOB else self._scheduled).append(run)
+        self._job_groups = {(job.namespace, job.pool, job.needs) for job in self._jobs}
+        self._overtakers = overtakers
+
+    def pop(self) -> Claimable | None:
+        if self._jobs and (not self._scheduled or self._has_overtaken(self._scheduled[0])):
+            return self._jobs.popleft()
+        return self._scheduled.popleft() if self._scheduled else None
+
+    def record_claim(self, run: Claimable) -> None:
+        for group in self._job_groups:
+            if run.lane == Lane.JOB:
+                self._overtakers.pop(group, None)
+            elif self._jobs:
+                self._overtakers.setdefault(group, set()).add(run.schedule_id)
+
+    def _has_overtaken(self, run: Claimable) -> bool:
+        return any(run.schedule_id in self._overtakers.get(group, ()) for group in self._job_groups)
