@@ -27,6 +27,10 @@ TYPES: Final[dict[str, str]] = {
 _ALL_TYPES: Final = TYPES | {"endpoint_failing": "endpoint.failing", "endpoint_recovered": "endpoint.recovered"}
 _TEXTS: Final = {
     "failed": ("{name} failed{cause}: run scheduled for {at}", "See `fencepost show {run_id}`."),
+    "failed:interrupted": (
+        "{name} was interrupted and may not have finished: run scheduled for {at}",
+        "It will not be retried automatically. See `fencepost show {run_id}`.",
+    ),
     "recovered": ("{name} recovered: the run scheduled for {at} succeeded", ""),
     "succeeded": ("{name} succeeded: run scheduled for {at}", ""),
     "unknown": (
@@ -170,7 +174,8 @@ def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
         if event.until_ms is None
         else f"{event.count} runs from {at} to {format_timestamp(event.until_ms)}"
     )
-    variant = "over" if event.is_over else "job" if is_job(event.of) else event.reason
+    is_missed_job = event.kind == "missed" and is_job(event.of)
+    variant = "over" if event.is_over else "job" if is_missed_job else event.reason
     headline, advice = _TEXTS.get(f"{event.kind}:{variant}", _TEXTS[event.kind])
     name = _shortened(event.subject, _NAME_CHARS)
     fields = {"name": name, "cause": _cause_suffix(event), "at": at, "runs": runs, "run_id": event.run_id}

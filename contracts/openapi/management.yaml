@@ -5025,6 +5025,8 @@ components:
       - submitted_at
       - ended_at
       - maybe_delivered
+      - started
+      - reported_result
       properties:
         namespace:
           type: string
@@ -5080,6 +5082,17 @@ components:
           description: a webhook job is not Succeeded, but its receiver may have accepted it, because an attempt
             got no response or the job was unfinished during a restore.
           type: boolean
+        started:
+          description: whether a Cancelled job's work had started; null if that is unknown, and in other states.
+          type:
+          - boolean
+          - 'null'
+        reported_result:
+          description: '`succeeded` or `failed`, if a Cancelled job''s work reported a result; otherwise null. Work
+            that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
+          type:
+          - string
+          - 'null'
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -5942,7 +5955,7 @@ components:
           maxLength: 64
           minLength: 1
         succeeded:
-          description: rerun it even if it succeeded.
+          description: rerun it even if its work reported success, also after a cancellation.
           type: boolean
           default: false
         despite_evidence:
@@ -6082,6 +6095,8 @@ components:
       - beside
       - pool
       - endpoint
+      - started
+      - reported_result
       - attempts
       properties:
         namespace:
@@ -6128,6 +6143,17 @@ components:
           type: string
         endpoint:
           description: destination of a delivery; null for other runs.
+          type:
+          - string
+          - 'null'
+        started:
+          description: whether a Cancelled run's work had started; null if that is unknown, and in other states.
+          type:
+          - boolean
+          - 'null'
+        reported_result:
+          description: '`succeeded` or `failed`, if a Cancelled run''s work reported a result; otherwise null. Work
+            that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
           type:
           - string
           - 'null'
@@ -6682,6 +6708,8 @@ components:
       - beside
       - pool
       - endpoint
+      - started
+      - reported_result
       - not_before
       - attempts_allowed
       - retry
@@ -6740,6 +6768,17 @@ components:
           type: string
         endpoint:
           description: destination of a delivery; null for other runs.
+          type:
+          - string
+          - 'null'
+        started:
+          description: whether a Cancelled run's work had started; null if that is unknown, and in other states.
+          type:
+          - boolean
+          - 'null'
+        reported_result:
+          description: '`succeeded` or `failed`, if a Cancelled run''s work reported a result; otherwise null. Work
+            that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
           type:
           - string
           - 'null'

@@ -12,6 +12,7 @@ from fencepost.client.formatting import cell, format_duration
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
+    describe_cancelled_work,
     duration_s,
     first_due,
     is_attestable,
@@ -141,6 +142,8 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
         page += ["", "This result comes from a backup; the job may have run between that backup and the restore."]
     if details.maybe_delivered:
         page += ["", "This webhook may have been delivered. Check the receiver for its idempotency key."]
+    if details.reported_result == "succeeded" and not details.endpoint:
+        page += ["", "The work may be complete. Check its effects before `fencepost rerun --succeeded` repeats it."]
     if details.unknown_because:
         first, *more = details.uncertainty or [details.unknown_because]
         page += ["", Bad(f"Unknown because: {first}") if details.state == "Unknown" else f"Unconfirmed: {first}", *more]
@@ -163,6 +166,8 @@ def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
     yield "state", _styled_state(details)
     if notes := "; ".join(_notes(details)):
         yield "why", notes
+    if work := describe_cancelled_work(details):
+        yield "work", work
     yield ("triggered" if is_manual(details) else "planned for"), first_due(details)
     if details.caught_up:
         yield "caught up", f"{format_duration(details.late_s or 0)} late, under policy {details.caught_up}"

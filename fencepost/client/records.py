@@ -69,3 +69,14 @@ def parameter_assignments(run: ShowForm) -> list[str]:
     """Return `NAME=JSON` for each parameter of a manual run; empty if the caller may not read the run's evidence."""
     values = next((each.fact.params for each in run.events if each.fact and each.fact.params), {})
     return [f"{name}={json.dumps(value, ensure_ascii=False)}" for name, value in values.items()]
+
+
+def describe_cancelled_work(run: AnyRun) -> str | None:
+    """Describe whether a Cancelled run's work started and what it reported; None for other runs."""
+    if isinstance(run, RangeForm) or run.state != "Cancelled":
+        return None
+    if run.reported_result == "succeeded":
+        return "started and reported success; possibly complete"
+    if run.started:
+        return "started and did not succeed" if run.reported_result else "started; result unknown"
+    return "may have started" if run.started is None else "never started"

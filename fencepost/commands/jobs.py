@@ -49,7 +49,9 @@ def _job_table(jobs: Sequence[JobForm]) -> output.Page:
 
 
 def _job_fields(job: JobForm) -> output.Page:
-    """Format a job's fields other than null and false, and the command that shows its run."""
+    """Format a job's fields that apply to it, and the command that shows its run."""
     rows = [(name, value) for name, value in asdict(job).items() if value is not None and value is not False]
+    if job.started is False:
+        rows.append(("started", job.started))
     fields = output.Table((), rows)
     return [fields] if job.run_id is None else [fields, f"For attempts and events, see `fencepost show {job.run_id}`."]

@@ -16,7 +16,9 @@ def register(commands: Commands) -> None:
     description = "Start a new attempt of a finished run. Keeps the scheduled time and idempotency key."
     rerun = add_change(commands, "rerun", description, _rerun)
     add_subject(rerun, Subject.RUN)
-    rerun.add_argument("--succeeded", action="store_true", help="allow rerunning a run that succeeded")
+    rerun.add_argument(
+        "--succeeded", action="store_true", help="allow rerunning work that reported success, even if cancelled"
+    )
     rerun.add_argument(
         "--force", action="store_true", help="allow rerunning a run whose result was restored from a backup"
     )

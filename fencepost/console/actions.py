@@ -94,15 +94,19 @@ async def _load_attest(ctx: PageContext) -> DialogData:
 
 async def _load_cancellable(ctx: PageContext) -> DialogData:
     """Fetch the bulk dialog's data: the IDs of cancellable runs that match the filter, including deliveries."""
-    return await _load_matching_runs(ctx, CANCELLABLE, with_deliveries=True)
+    return await _load_matching_runs(ctx, CANCELLABLE, lambda _: True)
 
 
 async def _load_rerunnable(ctx: PageContext) -> DialogData:
-    """Fetch the bulk dialog's data: the IDs of rerunnable runs that match the filter, except deliveries."""
-    return await _load_matching_runs(ctx, RERUNNABLE, with_deliveries=False)
+    """Fetch the bulk dialog's data: the IDs of matching runs, except deliveries and work that reported success."""
+    return await _load_matching_runs(
+        ctx, RERUNNABLE, lambda run: not run.endpoint and run.reported_result != "succeeded"
+    )
 
 
-async def _load_matching_runs(ctx: PageContext, states: Sequence[str], *, with_deliveries: bool) -> DialogData:
+async def _load_matching_runs(
+    ctx: PageContext, states: Sequence[str], applies_to: Callable[[RunForm], bool]
+) -> DialogData:
     """Fetch a bulk dialog's data: the IDs of up to `MAX_BULK` runs in `states` that match the URL's filter.
 
     They are listed now, so that the action affects exactly the runs that the dialog counted.
@@ -113,7 +117,7 @@ async def _load_matching_runs(ctx: PageContext, states: Sequence[str], *, with_d
         if fetched.value is None:
             return _bulk_dialog_data("run_id", [], more=False, error=fetched.error)
         runs = (row for row in fetched.rows if isinstance(row, RunForm))
-        run_ids += [run.run_id for run in runs if with_deliveries or not run.endpoint]
+        run_ids += [run.run_id for run in runs if applies_to(run)]
         more = more or fetched.next_page is not None
     return _bulk_dialog_data("run_id", run_ids, more=more)
 
@@ -236,8 +240,8 @@ def _cancel_body(form: Form) -> CancelBody:
 
 
 def _rerun_body(form: Form) -> RerunBody:
-    """Build a rerun request from the form's `run_id` and `force`."""
-    return RerunBody(form["run_id"], force=form.get("force") == "true")
+    """Build a rerun request from the form's `run_id`, `succeeded` and `force`."""
+    return RerunBody(form["run_id"], succeeded=form.get("succeeded") == "true", force=form.get("force") == "true")
 
 
 def _redeliver_all_body(form: Form) -> RedeliverBody:

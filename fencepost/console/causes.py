@@ -55,7 +55,7 @@ def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
     for row in sorted(rows, key=last_due, reverse=True):
         if row.reason not in INTENTIONAL:
             groups.setdefault(_group_key(row), []).append(row)
-    return sorted(map(_summarize_cause, groups.values()), key=lambda cause: cause.state != "Failed")
+    return sorted(map(_summarize_cause, groups.values()), key=lambda cause: cause.state == "Skipped")
 
 
 def is_followed_by(cause: Cause, success: AnyRun) -> bool:

@@ -10,6 +10,7 @@ from fencepost.client import health
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
+    describe_cancelled_work,
     duration_s,
     first_due,
     is_manual,
@@ -136,8 +137,15 @@ def _cause_key(row: RunRow) -> tuple[str | None, str | None, str]:
     return row.code, row.blocked_by, row.why
 
 
+def is_interrupted(run: AnyRun) -> bool:
+    """Return whether a timeout or shutdown stopped the run's work, which may or may not have finished."""
+    return (run.state, run.reason) == ("Quiesced", "interrupted")
+
+
 def describe_failure(run: AnyRun) -> str | None:
-    """Return the exit code or HTTP status of a failed run's last attempt, if it has one."""
+    """Return the exit code or HTTP status of a failed run's last attempt, or that it was interrupted."""
+    if is_interrupted(run):
+        return "interrupted; it may or may not have finished"
     if run.state != "Failed" or (attempt := last_attempt(run)) is None:
         return None
     if attempt.exit_code is not None:
@@ -148,6 +156,7 @@ def describe_failure(run: AnyRun) -> str | None:
 def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
     """Build the display row of a run or skipped range, omitting a delay below `LATE_S`."""
     attempt, count = last_attempt(run), occurrence_count(run)
+    is_attested = run.state == "Quiesced" and run.reason is None  # its recorded end is the attestation
     late_s = 0.0 if isinstance(run, RangeForm) else run.late_s or 0.0
     return RunRow(
         at=last_due(run),
@@ -156,7 +165,7 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
         name=schedule_of(run),
         timezone=run.timezone,
         state=run.state,
-        duration_s=None if run.state == "Quiesced" else duration_s(attempt),  # its recorded end is the attestation
+        duration_s=None if is_attested else duration_s(attempt),
         started_at=attempt.started_at if attempt and run.state == "Active" and not attempt.ended_at else None,
         late_s=late_s if late_s >= LATE_S else None,
         worker=(attempt and attempt.worker) or None,
@@ -173,8 +182,8 @@ def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
         yield problem
     if is_manual(run):
         yield "triggered"
-    if failure := describe_failure(run):
-        yield failure
+    if result := describe_failure(run) or describe_cancelled_work(run):
+        yield result
     elif run.state == "Quiesced":
         yield "confirmed stopped; result unknown"
     elif run.reason:

@@ -64,6 +64,9 @@ class JobForm(Struct, frozen=True, kw_only=True):
         at: due time.
         task: null for a webhook.
         endpoint: null for a task.
+        started: whether a Cancelled job's work had started; null if that is unknown, and in other states.
+        reported_result: `succeeded` or `failed`, if a Cancelled job's work reported a result; otherwise null. Work that
+            reported success in any attempt may be complete, so a rerun needs `succeeded`.
         on_unknown: null for a webhook.
     """
 
@@ -82,6 +85,8 @@ class JobForm(Struct, frozen=True, kw_only=True):
     submitted_at: str
     ended_at: str | None
     maybe_delivered: bool = False
+    started: bool | None = None
+    reported_result: str | None = None
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

@@ -74,6 +74,9 @@ class RunFields(Struct, frozen=True, kw_only=True):
         beside: it runs concurrently, without taking the schedule's overlap slot.
         pool: worker pool.
         endpoint: destination of a delivery; null for other runs.
+        started: whether a Cancelled run's work had started; null if that is unknown, and in other states.
+        reported_result: `succeeded` or `failed`, if a Cancelled run's work reported a result; otherwise null. Work that
+            reported success in any attempt may be complete, so a rerun needs `succeeded`.
     """
 
     namespace: str
@@ -91,6 +94,8 @@ class RunFields(Struct, frozen=True, kw_only=True):
     beside: bool
     pool: str
     endpoint: str | None
+    started: bool | None = None
+    reported_result: str | None = None
 
 
 class RunForm(RunFields, frozen=True, kw_only=True):
@@ -273,7 +278,7 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     """Body of POST /v1/rerun.
 
     Attributes:
-        succeeded: rerun it even if it succeeded.
+        succeeded: rerun it even if its work reported success, also after a cancellation.
         despite_evidence: why the job has stopped although the last report shows it alive.
         force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
     """

@@ -8,14 +8,27 @@ from fencepost.runner.authorization import LISTENERS, ROLES
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt, attempt_commands, run
 from fencepost.runner.checkpoint.states.attempt_commands import Denied, Reason
+from fencepost.worker.engine import outcome_table
+from fencepost.worker.engine.outcome_table import Ending
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
     DOCS / "design" / "state-machines.md": ["attempts", "runs"],
     DOCS / "reference" / "authentication.md": ["access"],
+    DOCS / "reference" / "run-states.md": ["outcomes"],
 }
 """The tables of each page."""
 TABLE = re.compile(r"(<!-- printed: (\w+) -->\n).*?(?=<!-- end -->)", re.DOTALL)
+
+ENDINGS = {
+    Ending.COMPLETED: "Reported success, unaffected by the request",
+    Ending.SUCCESS_AFTER_STOP: "Reported success after the request reached it",
+    Ending.FAILED: "Failed or gave up",
+    Ending.NO_RESULT: "Got no complete response",
+    Ending.NOT_STARTED: "Never started",
+    Ending.UNCONFIRMED: "Is not confirmed to have stopped",
+}
 
 State = AttemptState | RunState
 Line = tuple[str, State | None, tuple[str, ...]]
@@ -23,7 +36,7 @@ Line = tuple[str, State | None, tuple[str, ...]]
 
 def regenerate_tables(page: str) -> str:
     """Return a page's text with its marked tables regenerated from the code."""
-    tables = {"attempts": attempts(), "runs": runs(), "access": access()}
+    tables = {"attempts": attempts(), "runs": runs(), "access": access(), "outcomes": outcomes()}
     return TABLE.sub(lambda found: f"{found[1]}\n{tables[found[2]]}\n\n", page)
 
 
@@ -47,6 +60,20 @@ def runs() -> str:
         if (state, to) in run.MOVES
     )
     return _table(("Command", "From", "To"), lines)
+
+
+def outcomes() -> str:
+    """Return the Markdown table of outcomes by ending and stop cause."""
+    rows = (
+        (
+            ENDINGS[row.ending],
+            "all" if set(row.kinds) == set(TARGET_KINDS) else ", ".join(row.kinds),
+            *("" if verdict is None else verdict.value for verdict in row.verdicts),
+        )
+        for row in outcome_table.ROWS
+    )
+    causes = ("No request" if cause is None else cause.value.capitalize() for cause in outcome_table.CAUSES)
+    return _markdown_table(("The work", "Kinds", *causes), rows)
 
 
 def access() -> str:

@@ -17,7 +17,7 @@ from fencepost.console.headline import findings
 from fencepost.console.members import worker_rows
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.pages.page import PageData
-from fencepost.console.run_rows import run_rows
+from fencepost.console.run_rows import is_interrupted, run_rows
 from fencepost.models.cluster import StatusForm
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
@@ -96,12 +96,13 @@ async def _load_stalled_pools(ctx: PageContext, status: StatusForm) -> dict[str,
 
 
 async def _load_failures(ctx: PageContext, since: str) -> PageData:
-    """Fetch failed and skipped runs, grouped by cause, with the last output lines of the first causes."""
-    skipped, failed = await asyncio.gather(
+    """Fetch failed, interrupted and skipped runs, grouped by cause, with the last output lines of the first causes."""
+    skipped, failed, quiesced = await asyncio.gather(
         ctx.read(api.runs(state="Skipped", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
         ctx.read(api.runs(state="Failed", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
+        ctx.read(api.runs(state="Quiesced", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
     )
-    causes = group_by_cause([*skipped.rows, *failed.rows])
+    causes = group_by_cause([*skipped.rows, *failed.rows, *filter(is_interrupted, quiesced.rows)])
     return {
         "skipped": skipped,
         "failed": failed,

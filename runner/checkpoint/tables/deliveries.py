@@ -10,6 +10,7 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import TERMINAL, was_launched
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
+from fencepost.runner.checkpoint.states.stop_result import STOPPED_EARLY
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
@@ -28,7 +29,7 @@ _SCHEDULES: Final = (
 _SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips WHERE schedule_id = ?"
 _LAST_ID: Final = "~"
 _RESTORED: Final = f"SELECT 1 FROM events WHERE {RESTORES} AND at_ms >= ? AND at_ms <= IFNULL(?, at_ms) LIMIT 1"
-_NOT_ACCEPTED: Final = frozenset({"http", "refused"})
+_NOT_ACCEPTED: Final = frozenset({"http", "refused", STOPPED_EARLY})
 """Reasons of failed attempts that the receiver rejected, or that the worker refused to send."""
 
 

@@ -12,6 +12,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.occurrence_lists import schedule_name
 from fencepost.runner.workers.task_fit import TargetProblem
+from fencepost.worker.protocol import INTERRUPTED, POSSIBLY_COMPLETE
 
 _STATES: Final = {
     RunState.PENDING: "is waiting to start",
@@ -23,6 +24,11 @@ _STATES: Final = {
     RunState.CANCELLED: "was cancelled",
     RunState.QUIESCED: "has stopped, with an unknown result",
     RunState.SKIPPED: "was skipped",
+}
+_STATES_BY_REASON: Final[dict[tuple[RunState, str | None], str]] = {
+    (RunState.CANCELLING, UNRESOLVED): "was cancelled, and its stop is not confirmed",
+    (RunState.CANCELLED, POSSIBLY_COMPLETE): "was cancelled, but reported success and may be complete",
+    (RunState.QUIESCED, INTERRUPTED): "was interrupted, and may or may not have finished",
 }
 
 
@@ -85,8 +91,7 @@ def describe_run(run: Run) -> Advice:
     """Describe a run's state as a predicate ("is still running"), with the next command to run."""
     if run.state is RunState.ACTIVE:
         return Advice(_STATES[run.state], "to stop it, run {}", f"fencepost cancel {run.run_id}")
-    is_unresolved = run.state is RunState.CANCELLING and run.reason == UNRESOLVED
-    state = "was cancelled, and its stop is not confirmed" if is_unresolved else _STATES[run.state]
+    state = _STATES_BY_REASON.get((run.state, run.reason), _STATES[run.state])
     return Advice(state, "see {}", f"fencepost show {run.run_id}")
 
 

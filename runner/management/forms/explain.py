@@ -14,6 +14,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
 from fencepost.runner.workers.task_fit import TargetProblem
+from fencepost.worker.protocol import INTERRUPTED
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
@@ -131,6 +132,11 @@ def frozen_waiting_reason(freeze: Freeze) -> WaitingForm:
 
 def _describe_quiesced(attempt: Attempt) -> list[str]:
     """Return sentences on how an attempt's stop was established, its permit, and that its result is unknown."""
+    if attempt.reason == INTERRUPTED:
+        return [
+            f"Attempt {attempt.n} was interrupted by a timeout or shutdown, and may or may not have finished its work.",
+            "It has stopped and is not retried automatically. Check its effects, and rerun it if it was incomplete.",
+        ]
     proof = "its host proved this" if attempt.reason == PROVED_STOPPED else "recovery staff attested to this"
     return [
         f"Attempt {attempt.n} has stopped: {proof}.",

@@ -65,6 +65,7 @@ _EVIDENCE: Final = {
     "http_failed": "HTTP {http_status}, ended {ended_at}[; {message}]",
     "lost": "[{message}]",
     "pools": "{limits:, }",
+    "quiet:interrupted": "ended {ended_at}[; {message}]",
     "stopped": "[exit code {exit_code}, ]ended {ended_at}[; {message}]",
     "stopped:not_consumed": "permit never consumed[; {message}]",
 }
@@ -117,6 +118,8 @@ def describe_report(report: Fact) -> Fact:
     text = loss_reason(report.reason) if report.code == "lost" else fill(_REPORTS.get(report.code, "report"), report)
     if report.code == "accepted" and report.message:
         text = "the worker reported the job's status"
+    if (report.code, report.reason) == ("quiet", "interrupted"):
+        text = "the worker reported that the job was interrupted and has stopped"
     if report.same_ledger is not None:
         text += f" (from {report.worker}/{report.incarnation}{'' if report.same_ledger else ', with another ledger'})"
     return replace(_without_prefix(_with_poll_message(report)), text=text)

@@ -40,7 +40,7 @@ _ADVICE: Final = {
     ),
     "frozen": Advice("the cluster is frozen, so no run can start", "resume with {}", "fencepost unfreeze"),
     "has_dependants": Advice("other schedules depend on this one", "delete them or change their `after` first"),
-    "has_succeeded": Advice("the run succeeded", "to repeat it, pass --succeeded, or --delivered for a webhook"),
+    "has_succeeded": Advice("the run reported success", "to repeat it, pass --succeeded, or --delivered for a webhook"),
     "illegal_move": Advice("the current state does not allow this"),
     "in_shadow": Advice(
         "the schedule is in shadow mode, so another scheduler runs it", "start one run now with {}", "fencepost trigger"

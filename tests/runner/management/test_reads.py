@@ -68,7 +68,7 @@ async def test_runs_have_exactly_the_promised_form() -> None:
             "namespace": "demo", "schedule": "tick", "schedule_id": "id-of-demo-tick", "timezone": "UTC",
             "scheduled_for": "2026-01-01T00:01:00Z", "run_id": "r1",
             "idempotency_key": "04d34c5d2941349d25d3af6a473e891a8a493216cd1c80806a19401452021935", "state": "Succeeded", "reason": None,
-            "caught_up": None, "late_s": 0.0, "beside": False, "pool": "default", "endpoint": None,
+            "caught_up": None, "late_s": 0.0, "beside": False, "pool": "default", "endpoint": None, "started": None, "reported_result": None,
             "attempts": [
                 {
                     "n": 1, "state": "Succeeded", "worker": "w1", "incarnation": "a4", "epoch": 3,
@@ -81,7 +81,7 @@ async def test_runs_have_exactly_the_promised_form() -> None:
             "namespace": "other", "schedule": "tock", "schedule_id": "id-of-other-tock", "timezone": "Europe/Berlin", "scheduled_for": None,
             "triggered_at": "2026-01-01T00:00:30Z", "run_id": "r0x",
             "idempotency_key": "738f1747a0766a873e403887983d75246b15478ecb8615e13aa4fb26e087967c", "state": "Unknown", "reason": None,
-            "caught_up": None, "late_s": None, "beside": False, "pool": "default", "endpoint": None, "attempts": [],
+            "caught_up": None, "late_s": None, "beside": False, "pool": "default", "endpoint": None, "started": None, "reported_result": None, "attempts": [],
         },
         {
             "namespace": "demo", "schedule": "tick", "schedule_id": "id-of-demo-tick", "timezone": "UTC",

@@ -31,6 +31,7 @@ from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
+from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.worker.protocol import TaskTarget
 
 router: Final = Router()
@@ -102,7 +103,7 @@ def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm
     """Describe a one-off job's settings and state, reading its run if it has one."""
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
-    return JobForm(
+    form = JobForm(
         namespace=spec.namespace,
         id=job_id(spec.name),
         state=job.state(run),
@@ -118,4 +119,6 @@ def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm
         on_unknown=None if spec.is_delivery else spec.on_unknown,
         submitted_at=format_timestamp(job.submitted_ms),
         ended_at=None if ended_ms is None else format_timestamp(ended_ms),
+        started=False if job.cancelled_ms is not None else None,
     )
+    return form if run is None else with_cancelled_work(form, db, run)

@@ -67,6 +67,7 @@ from fencepost.runner.management.api.request_kinds import (
 )
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_run
+from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
@@ -177,7 +178,7 @@ def list_runs(
     forms = (
         range_form(row, zones[row.schedule_id])
         if isinstance(row, SkipRange)
-        else run_form(row, attempts[row.run_id], zones[row.schedule_id])
+        else with_cancelled_work(run_form(row, attempts[row.run_id], zones[row.schedule_id]), db, row)
         for row in rows
     )
     return Page(forms, None if last is None else str(RunCursor.of(last)), CHEAP_ROWS_PER_STEP)
@@ -206,7 +207,7 @@ def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, diagnose
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose), zones[run.schedule_id])
-    form = replace(form, maybe_delivered=may_have_been_delivered(db, run))
+    form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
     return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
 
 

@@ -1,0 +1,48 @@
+"""What became of a Cancelled run's work: whether it had started, and the result that it reported."""
+
+import sqlite3
+from typing import Final, Literal, TypeVar
+
+from msgspec.structs import replace
+
+from fencepost.models.jobs import JobForm
+from fencepost.models.runs import RunForm, ShowForm
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
+from fencepost.runner.checkpoint.states.attempt import was_launched
+from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED
+from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER
+from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, reason_if_cancelled
+from fencepost.runner.checkpoint.states.occurrence import predates_restore
+from fencepost.runner.checkpoint.states.stop_result import STOPPED_EARLY
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
+from fencepost.worker.protocol import POSSIBLY_COMPLETE
+
+Form = TypeVar("Form", RunForm, ShowForm, JobForm)
+
+_NEVER_STARTED: Final = frozenset({NOT_STARTED, "refused"})
+
+
+def with_cancelled_work(form: Form, db: sqlite3.Connection, run: Run) -> Form:
+    """Return the form with `started` and `reported_result`, if its run is Cancelled."""
+    if run.state is not RunState.CANCELLED:
+        return form
+    launched = [each for each in queries.attempts(db, run.run_id) if _may_have_started(each)]
+    started: bool | None = any(each.execution_id is not None for each in launched)
+    if not started and (launched or may_have_been_delivered(db, run) or predates_restore(queries.head(db), run)):
+        started = None
+    results = [_reported_result(each) for each in launched]
+    result = "succeeded" if "succeeded" in results else results[-1] if results else None
+    return replace(form, started=started, reported_result=result)
+
+
+def _may_have_started(attempt: Attempt) -> bool:
+    return was_launched(attempt) and (reason_if_cancelled(attempt) or attempt.reason) not in _NEVER_STARTED
+
+
+def _reported_result(attempt: Attempt) -> Literal["succeeded", "failed"] | None:
+    reason = reason_if_cancelled(attempt)
+    if attempt.state is AttemptState.SUCCEEDED or attempt.last_word == SUCCEEDED or reason == POSSIBLY_COMPLETE:
+        return "succeeded"
+    has_failed = attempt.state is AttemptState.FAILED and attempt.reason != NO_ANSWER
+    return "failed" if has_failed or reason == STOPPED_EARLY else None
