@@ -43,7 +43,8 @@ async def successes(monkeypatch):
 def test_the_shared_models_decode_every_success_without_loss(successes):
     for operation, response in successes:
         if operation.answer:
-            model, body = reduce(or_, reversed(operation.answer)), json.loads(response.body)
+            answers = operation.answer if operation.listed else reversed(operation.answer)  # a preview comes first
+            model, body = reduce(or_, answers), json.loads(response.body)
             encoded = msgspec.json.encode(decode(body, list[model] if operation.listed else model))
             assert json.loads(encoded) == body, operation.name
 

@@ -41,3 +41,12 @@ def test_the_drawn_layers_are_the_enforced_ones():
     contract = tomllib.loads((DOCS.parent / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"][0]
     drawing = (DOCS / "design" / "architecture.md").read_text().partition("## Layers")[2].split("```")[1]
     assert ["__main__", *(line.partition("  ")[0] for line in drawing.splitlines()[1:])] == contract["layers"]
+
+
+def test_the_readme_states_the_same_guarantees():
+    readme, page = (
+        path.read_text().partition("\n## Guarantees\n")[2].partition("\n## ")[0]
+        for path in (DOCS.parent / "README.md", DOCS / "design" / "guarantees.md")
+    )
+    stated = re.findall(r"^\d\. \*\*(.*?)\*\*", page, re.MULTILINE)
+    assert re.findall(r"^\d\. (.*)", readme, re.MULTILINE) == stated != []
