@@ -1153,6 +1153,11 @@ components:
         is_known:
           description: the attempt exists in the worker's ledger or on its disk.
           type: boolean
+        loss:
+          description: why the stored output is, or may be, incomplete.
+          type: string
+          maxLength: 1024
+          default: ''
     OutputWanted:
       description: A request for an attempt's output from an offset. Respond once, with an `OutputPiece`.
       type: object

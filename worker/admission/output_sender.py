@@ -3,13 +3,19 @@
 import asyncio
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.protocol import MAX_PIECE_BYTES, VERSION, OutputPiece, Outputs, OutputWanted
+from fencepost.worker.ledger.row import LedgerRow, RowState
+from fencepost.worker.protocol import LARGEST, MAX_PIECE_BYTES, VERSION, OutputPiece, Outputs, OutputWanted
+from fencepost.worker.protocol.kinds import TARGET_KINDS
+
+_MAX_LOSS_CHARS: Final = 500
+_KINDS_WITH_OUTPUT: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.has_exit_code)
 
 _log = get_logger("worker.output")
 
@@ -25,7 +31,7 @@ class OutputSender:
         incarnation: Incarnation,
         refresh: Callable[[Key], Awaitable[str]] | None = None,
     ) -> None:
-        """`refresh` downloads the latest stdout of an attempt that runs elsewhere."""
+        """`refresh` downloads the latest stdout of an attempt that runs elsewhere, and returns any loss."""
         self._refresh = refresh
         self._ledger = ledger
         self._engine = engine
@@ -37,13 +43,15 @@ class OutputSender:
 
         Chunks of attempts in `live` are marked as possibly growing.
         """
+        losses: dict[Key, str] = {}
         if self._refresh is not None:
             keys = {(each.run_id, each.attempt) for each in wanted if each.stream == "out"}
-            await asyncio.gather(*map(self._refresh, keys))
+            losses = dict(zip(keys, await asyncio.gather(*map(self._refresh, keys)), strict=True))
         chunks = []
         for each in wanted:
+            key = (each.run_id, each.attempt)
             try:
-                chunks.append(self._read_chunk(each, may_grow=(each.run_id, each.attempt) in live))
+                chunks.append(self._read_chunk(each, losses.get(key, ""), may_grow=key in live))
             except OSError as fault:  # left unanswered, because an empty chunk would mean that the output ends here
                 _log.warning("output_unreadable", run_id=each.run_id, attempt=each.attempt, why=str(fault))
         if not chunks:
@@ -54,10 +62,33 @@ class OutputSender:
         except RequestFailed as fault:
             _log.debug("request_failed", why=str(fault))
 
-    def _read_chunk(self, wanted: OutputWanted, *, may_grow: bool) -> OutputPiece:
-        """Read the requested output as base64, noting whether this worker knows the attempt at all."""
-        offset, data = self._engine.read_output(
-            wanted.run_id, wanted.attempt, wanted.stream, wanted.offset, MAX_PIECE_BYTES, back=wanted.back
+    def _read_chunk(self, wanted: OutputWanted, download_loss: str, *, may_grow: bool) -> OutputPiece:
+        """Read the requested output as base64, noting any loss and whether this worker knows the attempt at all."""
+        key = (wanted.run_id, wanted.attempt)
+        row = self._ledger.row(*key)
+        outcome = None if row is None else row.outcome
+        loss = download_loss or (self._engine.output_loss(*key) if outcome is None else outcome.output_loss)
+        try:
+            offset, data = self._engine.read_output(
+                *key, wanted.stream, wanted.offset, MAX_PIECE_BYTES, back=wanted.back
+            )
+        except OSError:
+            if not loss:
+                raise
+            offset, data = 0 if wanted.back else wanted.offset, b""  # a directory that it cannot write or read
+        if row is not None and not may_grow:
+            loss = loss or self._later_loss(wanted, row)
+        is_known = bool(data) or row is not None
+        return OutputPiece(
+            wanted.id, offset, b64encode(data).decode("ascii"), may_grow, is_known, loss[:_MAX_LOSS_CHARS]
         )
-        is_known = bool(data) or self._ledger.row(wanted.run_id, wanted.attempt) is not None
-        return OutputPiece(wanted.id, offset, b64encode(data).decode("ascii"), may_grow, is_known)
+
+    def _later_loss(self, wanted: OutputWanted, row: LedgerRow) -> str:
+        """Return why the files of an attempt that is no longer running are, or may be, shorter than its stream."""
+        if row.outcome is None:
+            is_unknown = row.state is RowState.LOST and row.kind in _KINDS_WITH_OUTPUT
+            return "the worker lost track of the attempt, so output may be missing" if is_unknown else ""
+        size = row.outcome.output_sizes[wanted.stream == "err"]
+        start, last = self._engine.read_output(wanted.run_id, wanted.attempt, wanted.stream, LARGEST, 1, back=True)
+        missing = size - start - len(last)
+        return f"{missing} bytes of std{wanted.stream} are no longer on the worker's disk" if missing > 0 else ""

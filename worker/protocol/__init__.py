@@ -400,6 +400,7 @@ class OutputPiece(Struct, frozen=True):
         data: as base64, of at most `MAX_PIECE_BYTES`.
         may_grow: the attempt may still write.
         is_known: the attempt exists in the worker's ledger or on its disk.
+        loss: why the stored output is, or may be, incomplete.
     """
 
     id: Id
@@ -407,6 +408,7 @@ class OutputPiece(Struct, frozen=True):
     data: Annotated[str, Meta(max_length=(MAX_PIECE_BYTES + 2) // 3 * 4)]
     may_grow: bool
     is_known: bool
+    loss: Text = ""
 
 
 class Outputs(Struct, frozen=True):
