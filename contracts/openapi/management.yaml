@@ -5439,6 +5439,7 @@ components:
       - next
       - data
       - may_grow
+      - loss
       properties:
         run_id:
           type: string
@@ -5462,6 +5463,12 @@ components:
         may_grow:
           description: the attempt may write more; if false, an empty chunk marks the end.
           type: boolean
+        loss:
+          description: why the stored output is, or may be, incomplete. Empty output then does not mean that none
+            was written.
+          type:
+          - string
+          - 'null'
     Param:
       description: A value that a manual trigger may set.
       type: object

@@ -71,7 +71,9 @@ def wait_for_run(run_id: str, shell: Shell, sleep: Callable[[float], None], earl
             break
         sleep(POLL_S)
     last = run.attempts[-1] if run.attempts else None
-    is_complete = _has_output(streams) and not open_streams
+    if loss := _describe_loss(streams):
+        shell.warn(cell(loss))
+    is_complete = _has_output(streams) and not open_streams and not loss
     if last and last.tail and not is_complete:  # a launch error, a task's exception or an endpoint's response
         shell.write_error("\n".join(map(cell, last.tail.splitlines())))
     detail = f", {code}" if last and (code := _result_code(last)) else ""
@@ -182,21 +184,18 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
     except (Forbidden, NoResponse, Unauthenticated):
         raise
     except Failure:
-        _show_stored_tail(attempt)
+        _show_stored_tail(attempt, run := _fetch_run(attempt))
+        _show_log_url(shell, run)
         raise
     return _print_buffered_output(arguments, attempt, streams)
 
 
-def _show_stored_tail(attempt: "_Attempt") -> None:
-    """Fetch the run and print the attempt's stored failure output and any log link on standard error."""
-    run = _fetch_run(attempt)
-    if run is None:
-        return
-    failed = [each for each in run.attempts if each.tail and attempt.n in {None, each.n}]
+def _show_stored_tail(attempt: "_Attempt", run: ShowForm | None) -> None:
+    """Print the attempt's failure output that the cluster stores, if any, on standard error."""
+    failed = [each for each in run.attempts if each.tail and attempt.n in {None, each.n}] if run is not None else []
     if failed:
         attempt.shell.warn(f"full output is unavailable; stored failure tail of attempt {failed[-1].n}:")
         attempt.shell.write_error(escape_controls(failed[-1].tail))
-    _show_log_url(attempt.shell, run)
 
 
 def _fetch_run(attempt: "_Attempt") -> ShowForm | None:
@@ -238,6 +237,7 @@ class _Stream:
     pipe: Callable[[bytes], None] | None
     offset: int = 0
     may_grow: bool = True
+    loss: str | None = None
     buffer: bytes = b""
 
     def fetch(self) -> bool:
@@ -254,7 +254,7 @@ class _Stream:
         if chunk.offset > self.offset:
             self.buffer += f"\n[fencepost: {chunk.offset - self.offset} bytes were not kept]\n".encode()
         self.buffer += data
-        self.offset, self.may_grow = chunk.next, chunk.may_grow
+        self.offset, self.may_grow, self.loss = chunk.next, chunk.may_grow, chunk.loss
         attempt.n, attempt.worker = chunk.attempt, chunk.worker
         return bool(data)
 
@@ -304,6 +304,11 @@ def _has_output(streams: Sequence[_Stream]) -> bool:
     return any(each.offset for each in streams)
 
 
+def _describe_loss(streams: Sequence[_Stream]) -> str:
+    """Return why the output that was read is, or may be, incomplete; empty if it is whole."""
+    return "; ".join(dict.fromkeys(each.loss for each in streams if each.loss))
+
+
 def _latest_started_run(shell: Shell, schedule: str) -> str:
     """Return the ID of a schedule's or job's latest run with a permit; raises Failure if no recent run has one."""
     for run in shell.client.read(api.runs(schedule=schedule_or_job_name(schedule), limit=SEARCHED_RUNS)).value:
@@ -316,15 +321,18 @@ def _latest_started_run(shell: Shell, schedule: str) -> str:
 
 def _print_buffered_output(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) -> Exit:
     """Print the buffered output, or why there is none, and any log link; with --json, print one object."""
-    may_grow = any(each.may_grow for each in streams)
+    may_grow, loss = any(each.may_grow for each in streams), _describe_loss(streams)
     if arguments.json:
         form = {"run_id": attempt.run_id, "attempt": attempt.n, "worker": attempt.worker}
         texts = {each.name: each.buffer.decode(errors="replace") for each in streams}
-        return attempt.shell.show_local(arguments, form | {"may_grow": may_grow} | texts, "")
+        return attempt.shell.show_local(arguments, form | {"may_grow": may_grow, "loss": loss or None} | texts, "")
     for each in streams:
         each.show_rest()
     run = _fetch_run(attempt)
-    if not _has_output(streams):
+    if loss:
+        attempt.shell.warn(f"attempt {attempt.n}: {cell(loss)}")
+        _show_stored_tail(attempt, run)
+    elif not _has_output(streams):
         where = f" to its {STREAMS[streams[0].name]}" if len(streams) == 1 else ""
         nothing = f"wrote nothing{where}{' yet' if may_grow else ''}"
         attempt.shell.warn(f"attempt {attempt.n} {_not_started_reason(attempt, run) or nothing}")

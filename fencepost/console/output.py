@@ -36,6 +36,7 @@ class Excerpt:
         next: byte offset at which to continue.
         unfinished: the start of the next line.
         lost_bytes: adjacent bytes that the worker discarded.
+        loss: why the output is, or may be, incomplete.
     """
 
     start: int
@@ -44,6 +45,7 @@ class Excerpt:
     unfinished: str = ""
     lost_bytes: int = 0
     may_grow: bool = False
+    loss: str | None = None
 
 
 def read_backward(chunk: OutputForm, before: int, max_lines: int) -> Excerpt:
@@ -62,6 +64,7 @@ def read_backward(chunk: OutputForm, before: int, max_lines: int) -> Excerpt:
         unfinished=_decode_line(rest),
         lost_bytes=0 if before == END else before - offset - len(data),
         may_grow=chunk.may_grow,
+        loss=chunk.loss,
     )
 
 
@@ -76,13 +79,14 @@ def read_forward(chunk: OutputForm, offset: int) -> Excerpt:
         unfinished=_decode_line(rest),
         lost_bytes=chunk.offset - offset,
         may_grow=chunk.may_grow or bool(data),  # only an empty chunk marks the end
+        loss=chunk.loss,
     )
 
 
 async def download(ctx: PageContext) -> AsyncIterator[bytes]:
     """Fetch and yield all retained output of the run, attempt and stream in the page's URL, as raw bytes.
 
-    Gaps get a marker line. Raises Failure if a chunk is unavailable.
+    Gaps and any loss get a marker line. Raises Failure if a chunk is unavailable.
     """
     offset = 0
     while True:
@@ -94,6 +98,8 @@ async def download(ctx: PageContext) -> AsyncIterator[bytes]:
             yield f"\n[fencepost: {chunk.offset - offset} bytes were not kept]\n".encode()
         data = b64decode(chunk.data)
         if not data:
+            if chunk.loss:
+                yield f"\n[fencepost: {chunk.loss}]\n".encode()
             return
         yield data
         offset = chunk.next

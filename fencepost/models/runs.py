@@ -256,6 +256,7 @@ class OutputForm(Struct, frozen=True, kw_only=True):
         next: offset of the next chunk.
         data: base64.
         may_grow: the attempt may write more; if false, an empty chunk marks the end.
+        loss: why the stored output is, or may be, incomplete. Empty output then does not mean that none was written.
     """
 
     run_id: str
@@ -266,6 +267,7 @@ class OutputForm(Struct, frozen=True, kw_only=True):
     next: int
     data: str
     may_grow: bool
+    loss: str | None = None
 
 
 class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,5 +1,6 @@
 """A command's output is readable through any voter, during and after its run."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -27,3 +28,29 @@ def test_output_is_readable_during_and_after_a_run_while_its_worker_is_up(tmp_pa
         assert (away.returncode, away.stdout) == (1, "")
         assert "did not respond" in away.stderr or "out of contact" in away.stderr
         assert f"output/*/{run_id}.1/" in away.stderr
+
+
+def test_lost_output_is_never_reported_as_nothing_written(tmp_path):
+    def trigger(name):
+        done = cluster.call("trigger", f"test/{name}", "--wait")
+        assert done.returncode == 0
+        return done.stderr
+
+    with running_cluster(tmp_path, voters=1) as cluster:
+        for name, script in (("pay", "echo paid"), ("quiet", "true")):
+            cluster.apply(command_schedule(name, script, every="365d"))
+        trigger("pay")
+        assert cluster.call("logs", "test/pay").stderr == ""
+        (output,) = tmp_path.glob("**/output")
+        shutil.rmtree(output)
+        assert "5 bytes of stdout are no longer on the worker's disk" in cluster.call("logs", "test/pay").stderr
+
+        output.symlink_to(output)  # not even root can read or write it
+        loss = "output could not be stored on the worker"
+        assert loss in trigger("pay")
+        assert cluster.call("logs", "test/pay").stderr.startswith(f"fencepost: attempt 1: {loss}")
+        assert b"output_not_stored" in cluster.log("worker").read_bytes()
+
+        output.unlink()
+        trigger("quiet")
+        assert cluster.call("logs", "test/quiet").stderr == "fencepost: attempt 1 wrote nothing\n"

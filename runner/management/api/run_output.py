@@ -68,6 +68,7 @@ async def fetch_output(node: Member, owner: Owner, request: OutputRequest, princ
         next=chunk.offset + len(b64decode(chunk.data)),
         data=chunk.data,
         may_grow=chunk.may_grow,
+        loss=chunk.loss or None,
     )
     return json_reply(form)
 

@@ -24,8 +24,8 @@ from tests.support.scripted_voter import (
 )
 
 
-def piece(data: bytes, offset: int = 0, *, may_grow: bool = False, attempt: int = 2) -> object:
-    form = {"run_id": "r1", "attempt": attempt, "worker": "w1", "stream": "out", "offset": offset}
+def piece(data: bytes, offset: int = 0, *, may_grow: bool = False, attempt: int = 2, **more) -> object:
+    form = {**more, "run_id": "r1", "attempt": attempt, "worker": "w1", "stream": "out", "offset": offset}
     return responds_json(
         200, form | {"next": offset + len(data), "data": b64encode(data).decode(), "may_grow": may_grow}
     )
@@ -63,7 +63,17 @@ def test_json_output_names_each_stream(tmp_path: Path, capsys: pytest.CaptureFix
     with ScriptedVoter(piece(b"starting\n"), piece(b"", 9), piece(b"")) as voter:
         assert main(["logs", "r1", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     whole = {"run_id": "r1", "attempt": 2, "worker": "w1", "may_grow": False, "stdout": "starting\n", "stderr": ""}
-    assert json.loads(capsys.readouterr().out) == whole
+    assert json.loads(capsys.readouterr().out) == whole | {"loss": None}
+
+
+@pytest.mark.parametrize("stored", [b"", b"begun\n"])
+def test_lost_output_is_reported_once_with_the_stored_tail(tmp_path, capsys, stored):
+    loss = "output could not be stored on the worker: No space left on device"
+    script = [piece(stored, loss=loss)] * bool(stored) + [piece(b"", len(stored), loss=loss), piece(b"", loss=loss)]
+    with ScriptedVoter(*script, responds(ShowForm, {"attempts": [{"n": 2, "tail": "declined"}]})) as voter:
+        assert main(["logs", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    tail = "fencepost: full output is unavailable; stored failure tail of attempt 2:\ndeclined\n"
+    assert capsys.readouterr() == (stored.decode(), f"fencepost: attempt 2: {loss}\n{tail}")
 
 
 def test_follow_prints_complete_lines_and_stops_with_the_command(

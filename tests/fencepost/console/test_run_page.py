@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from html import unescape
 
 import pytest
+from msgspec.structs import replace
 
 from fencepost.client.decoding import decode
 from fencepost.console.actions import ACTIONS
@@ -161,6 +162,24 @@ async def test_the_last_lines_come_first_and_earlier_ones_on_demand(scenario: in
         async with site.http.get(f"{site.url}runs/{run_id}/raw?attempt=3&stream=out") as answer:
             assert await answer.read() == WROTE
             assert answer.headers["Content-Disposition"] == f'attachment; filename="{run_id}-3-out.txt"'
+
+
+@pytest.mark.parametrize("may_grow", [False, True])
+@pytest.mark.parametrize("stored", [b"", b"begun\n"])
+async def test_lost_output_is_not_shown_as_no_output(scenario, monkeypatch, stored, may_grow):
+    async def read_lost_output(*args, **options):
+        return replace(await read_output(*args, **options), loss="the disk is <full>", may_grow=may_grow)
+
+    voters, run_id = incident.voters(scenario.db), scenario.runs["failed"]
+    voters[0].owner.written[run_id, "out"] = stored
+    read_output = type(voters[0].owner).read_output
+    monkeypatch.setattr(type(voters[0].owner), "read_output", read_lost_output)
+    async with console(voters) as site:
+        await site.sign_in()
+        text = await site.get(f"runs/{run_id}/output?stream=out&attempt=3")
+        assert (text.count("Incomplete: the disk is &lt;full&gt;."), "No output" in text) == (1, False)
+        async with site.http.get(f"{site.url}runs/{run_id}/raw?attempt=3&stream=out") as answer:
+            assert await answer.read() == stored + b"\n[fencepost: the disk is <full>]\n"
 
 
 async def test_live_output_keeps_its_own_attempt_label() -> None:
