@@ -70,7 +70,6 @@ def _field_lines(result: Result[Struct]) -> Iterator[str]:
 
 
 def _describe_item(item: object) -> str:
-    """Return a short phrase for one list item in the result of a change."""
     match item:
         case AppliedSchedule():
             text = f"{item.namespace}/{item.name} {item.outcome}"
@@ -90,7 +89,6 @@ def _describe_item(item: object) -> str:
 
 
 def is_skipped(value: object) -> TypeGuard[Triggered]:
-    """Return whether a response reports a triggered run that the overlap policy skipped."""
     return isinstance(value, Triggered) and value.state == "Skipped"
 
 

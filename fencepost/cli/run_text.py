@@ -207,7 +207,6 @@ def _quoted_block(title: str, text: str) -> list[Part]:
 
 
 def _describe_retry_policy(retry: RetryBody) -> str:
-    """Describe the attempt limit and, if it allows retries, the backoff and exit codes."""
     if retry.attempts == 1:
         return "1 attempt"
     attempts = f"{retry.attempts} attempts" if retry.attempts else "until the deadline"

@@ -124,7 +124,6 @@ def deliveries(rows: Sequence[DeliveryOrRange]) -> Page:
 
 
 def _delivery_notes(row: DeliveryOrRange) -> Iterator[str]:
-    """Yield the last response or reason, and the number of occurrences if there are several."""
     if response := row.last_answer or row.reason:
         yield response
     if row.count > 1:

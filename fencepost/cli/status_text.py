@@ -39,7 +39,6 @@ def status(view: StatusForm) -> Page:
 
 
 def headline(view: StatusForm) -> list[Part]:
-    """Format the owner, the quorum and all problems."""
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
     problems: list[Part] = [Bad(f"- {each.message}") for each in (*cluster_problems(view), *job_problems(view))]
@@ -56,7 +55,6 @@ def _voting_cell(voter: VoterForm) -> str | None:
 
 
 def _version_warnings(view: StatusForm) -> Iterator[Warn]:
-    """Yield warnings about an unfinished upgrade and about differing tzdata versions."""
     if upgraded := [voter.name for voter in view.voters if (voter.version or 0) > view.cluster_version]:
         yield Warn(
             f"Upgrade in progress; upgraded: {', '.join(upgraded)}. New features become available once all voters are"

@@ -26,7 +26,6 @@ def render_page(page: Page, local: bool) -> str:  # noqa: FBT001 -- as `Draw` sa
 
 
 def is_terminal() -> bool:
-    """Return whether both standard input and output are terminals."""
     return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout))
 
 

@@ -81,7 +81,6 @@ class Terminal:
         return "\n".join(lines)
 
     def _to_ansi(self, lines: Iterable[Text]) -> str:
-        """Join lines, with the color codes that the console supports."""
         with self.console.capture() as capture:
             for line in lines:
                 self.console.print(line, soft_wrap=True, highlight=False)

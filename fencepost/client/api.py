@@ -63,15 +63,12 @@ def apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Change[Appli
 
 
 def preview_apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Read[PreviewForm]:
-    """Build the dry-run request for the changes that `apply` would make."""
     return Read(APPLY.path, PreviewForm, {"force": force, "dry_run": True}, msgspec.json.encode(body))
 
 
 def preview_backfill(body: BackfillBody) -> Read[BackfillForm]:
-    """Build the dry-run request for the runs that `backfill` would create."""
     return Read(BACKFILL_SCHEDULE.path, BackfillForm, body=msgspec.json.encode(replace(body, dry_run=True)))
 
 
 def preview_redelivery(body: RedeliverBody) -> Read[RedeliveryForm]:
-    """Build the dry-run request for the deliveries that `redeliver` would send."""
     return Read(REDELIVER.path, RedeliveryForm, body=msgspec.json.encode(replace(body, dry_run=True)))

@@ -66,7 +66,6 @@ def _decode_struct(data: dict[str, object], model: type[Struct]) -> Struct:
 
 
 def _union_members(model: object) -> list[Any]:
-    """Return a union's member types except UnsetType, or `[model]` if it is not a union."""
     if get_origin(model) in {Union, UnionType}:
         return [member for member in get_args(model) if member is not UnsetType]
     return [model]

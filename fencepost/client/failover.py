@@ -215,7 +215,6 @@ def _try_each_voter(voters: Sequence[str], call: Change[T], key: str) -> Steps[R
 
 
 def _unreachable_message(voters: Sequence[str], advice: str) -> str:
-    """Return the error text for when no voter accepts a connection: their URLs and what to check."""
     return f"cannot connect to any voter at {', '.join(voters)}; {advice}"
 
 

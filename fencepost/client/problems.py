@@ -98,7 +98,6 @@ def _rejected_disks(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _unreachable_voters(status: StatusForm) -> Iterator[HealthProblem]:
-    """Yield one problem that names all disconnected voters, if any, and the effect on the quorum."""
     names = ", ".join(voter.name for voter in status.voters if not voter.connected)
     if not names:
         return
@@ -114,7 +113,6 @@ def _unreachable_voters(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _certificate_problems(status: StatusForm) -> Iterator[HealthProblem]:
-    """Yield a problem for each certificate that has expired or expires soon."""
     for holder, days in status.certificates.items():
         if days >= health.CERTIFICATE_WARNING_DAYS:
             continue

@@ -249,7 +249,6 @@ def _connect(
     connection.sock.settimeout(READ_TIMEOUT_S if sink is None else DOWNLOAD_TIMEOUT_S)
 
     def exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
-        """Send one request and close the connection."""
         with closing(connection):
             return send_request(connection, config.token, Request(url, method, target, headers, body), sink)
 

@@ -107,7 +107,6 @@ class _RootParser(Parser):
     """The top-level parser; argparse itself can only list commands in one block."""
 
     def format_help(self) -> str:
-        """Return the commands by task, each with a one-line summary."""
         summaries = {each.prog.split()[-1]: summary(each.description or "") for each in self.commands}
         groups = [
             "\n".join([f"{title}:", *(f"  {name:<13}{summaries[name]}" for name in names)])

@@ -88,7 +88,6 @@ def _statement_argument(text: str) -> str:
 
 
 def _parse_row(text: str) -> tuple[str, int, int]:
-    """Parse RUN:ATTEMPT:ROW_REVISION."""
     run_id, *numbers = text_argument(text).split(":")
     if not run_id or len(numbers) != len(_ROW_NUMBERS):
         raise argparse.ArgumentTypeError("expected a run, an attempt and a row revision, such as RUN:1:42")
@@ -232,6 +231,5 @@ def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[
 
 
 def _describe_attempt(row: UnknownForm) -> str:
-    """Return one line with the attempt's number, run, schedule and state, and since when."""
     since = f" since {row.since}" if row.since is not None else ""
     return f"attempt {row.attempt} of run {row.run_id} ({row.namespace}/{row.schedule}), {row.state}{since}"

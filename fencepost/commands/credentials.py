@@ -214,7 +214,6 @@ def _confirm_if_busy(name: str, shell: Shell) -> None:
 
 
 def _credentials_table(credentials: Sequence[CredentialForm]) -> Page:
-    """Return the credentials table, preceded by a warning for each contested invitation."""
     contested = [
         Bad(f"A second host presented the invitation of {each.name}. Verify that the first one was yours.")
         for each in credentials

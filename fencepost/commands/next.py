@@ -63,7 +63,6 @@ def _list_next_occurrences(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
-    """Print the next occurrences of a cron expression, without contacting the cluster."""
     timing = parse_timing(
         arguments.schedule,
         arguments.tz or "UTC",

@@ -44,7 +44,6 @@ def print_schema(_: Namespace) -> Exit:
 
 
 def format_report(report: Report, *, json: bool) -> str:
-    """Return the report as JSON, or as a plain table of each schedule's next occurrence."""
     if json:
         return as_json(msgspec.to_builtins(report))
     rows = [

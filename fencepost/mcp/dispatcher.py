@@ -138,5 +138,4 @@ def _attestation_proposal(show_result: ToolResult, n: object, recovery_hint: str
 
 
 def _with_untrusted_marked(result: ToolResult) -> ToolResult:
-    """Return the result with the untrusted strings in its `answer` and `problem` marked."""
     return result | {name: mark_untrusted(result[name]) for name in ("answer", "problem") if name in result}

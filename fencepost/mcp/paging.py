@@ -68,7 +68,6 @@ def split_json(value: Any, limit: int = MAX_CHARS) -> Iterator[Any]:  # noqa: AN
 
 
 def json_size(value: object) -> int:
-    """Return the length of a value's JSON."""
     return len(json.dumps(value, ensure_ascii=False))
 
 

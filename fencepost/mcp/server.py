@@ -93,7 +93,6 @@ def create_server(dispatcher: Dispatcher) -> Server[Any]:
     limiter = anyio.CapacityLimiter(MAX_CONCURRENT_CALLS)
 
     async def list_tools(_: ServerRequestContext[Any], __: PaginatedRequestParams | None) -> ListToolsResult:
-        """Return all of the dispatcher's tool definitions, without paging."""
         return ListToolsResult(tools=dispatcher.definitions)
 
     async def call_tool(_: ServerRequestContext[Any], params: CallToolRequestParams) -> CallToolResult:
@@ -131,7 +130,6 @@ async def _read_resource(_: ServerRequestContext[Any], params: ReadResourceReque
 
 
 async def _serve(server: Server[Any]) -> None:
-    """Serve MCP on standard input and output until the input closes."""
     async with stdio_server() as (incoming, outgoing), anyio.create_task_group() as group:
         forwarded, messages = anyio.create_memory_object_stream[SessionMessage | Exception]()
 

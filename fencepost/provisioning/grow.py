@@ -180,7 +180,6 @@ def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, P
 
 
 def _config_texts(growth: GrownConfig, files: Iterable[TomlFile]) -> dict[str, str]:
-    """Return the text of each new or changed configuration file, by file name."""
     texts = {f"{name}.toml": growth.voter_text(name) for name in growth.placements if name != growth.node.name}
     for file in files:
         if file is growth.file:

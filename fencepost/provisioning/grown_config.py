@@ -97,7 +97,6 @@ class GrownConfig:
         return file.with_lines({("management_urls",): f"management_urls = {json.dumps(urls)}"})
 
     def _admission_urls(self) -> str:
-        """Return every voter's admission URLs as a TOML array."""
         return json.dumps([self._url(url, name) for url in self.node.admission_urls for name in self.placements])
 
     def _url(self, url: str, name: str) -> str:

@@ -127,7 +127,6 @@ def _populate_folder(draft: Path, invitation: Invitation, seed: str) -> None:
 
 
 def _config_text(invitation: Invitation) -> str:
-    """Return the TOML configuration of the invited worker or client."""
     credential = f"credential = {json.dumps(str(_token_path(invitation)))}"
     if invitation.role != "worker":
         tls = f'tls = {{ ca = "{CA}" }}\n' if invitation.role == APP and invitation.ca is not None else ""
@@ -159,10 +158,8 @@ def _sha256_hex(value: str) -> str:
 
 
 def _token_path(invitation: Invitation) -> Path:
-    """Return the token file's path, relative to the joined folder."""
     return Path("credentials", f"{invitation.name}.token")
 
 
 def _seed_path(invitation: Invitation) -> Path:
-    """Return the seed file's path, relative to the joined folder."""
     return Path("credentials", f"{invitation.name}.seed")

@@ -125,7 +125,6 @@ def _convert_payload(row: Row, digests: TargetDigests) -> Row:
 
 
 def _convert_schedule(row: Row) -> Row:
-    """Return the `spec` column of a legacy schedule row in the current format."""
     return {"spec": _encode(msgspec.convert(convert_spec(msgspec.json.decode(row["spec"], type=Row)), ScheduleSpec))}
 
 

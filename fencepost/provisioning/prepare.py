@@ -35,7 +35,6 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
     )
 
     def populate(draft: Path) -> None:
-        """Create the voter's files in `draft` and sync the directory."""
         create_disk(draft, identity)
         sync_folder(draft)
 
@@ -51,7 +50,6 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
 
 
 def next_steps(config: NodeConfig, path: Path, disk_id: str) -> str:
-    """Return the instructions for adding a prepared folder to the cluster."""
     return "\n".join(
         [
             f"prepared {config.data_dir}: disk {disk_id}, which the cluster has not accepted as {config.name} yet",

@@ -314,7 +314,6 @@ def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Even
 
 
 def next_steps(restored: Restored) -> str:
-    """Return the summary and instructions printed after `restore`."""
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
     jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled after the backup"
     if not restored.frozen:

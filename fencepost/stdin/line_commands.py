@@ -186,7 +186,6 @@ def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = N
 
 
 def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
-    """Parse a line such as `{"command": "cancel", "run": "R"}`; see `parse_line`."""
     try:
         members = msgspec.json.decode(raw, type=dict[str, object])
         members = members if aliases is None else aliases.translate_json(members)

@@ -66,7 +66,6 @@ class StandardInput:
             _log.info("standard input ended; the runner keeps running")
 
     async def _serve_lines(self) -> None:
-        """Execute and answer input lines one at a time until end of input or shutdown."""
         splitter = LineSplitter()
         while chunk := await self._streams.read():
             for line in splitter.feed(chunk):
@@ -120,5 +119,4 @@ class StandardInput:
 
 
 def _warn_output_blocked(line: Line, response: LineResponse) -> None:
-    """Log that standard output is not being read, with the line number and idempotency key."""
     _log.warning("standard output is not being read; the next command waits", line=line.number, key=response.key)

@@ -82,7 +82,6 @@ def list_events(
 
 
 def _schedules_by_run(db: sqlite3.Connection, events: Iterable[Event]) -> Mapping[str, tuple[str, str]]:
-    """Map the ID of each run in `events` to its namespace and schedule name."""
     return queries.schedule_names_by_run(db, {event.run_id for event in events if event.run_id is not None})
 
 

@@ -39,7 +39,6 @@ router: Final = Router()
 
 @router.post(SUBMIT_JOB)
 def post_job(request: Request) -> ParsedRequest:
-    """Validate a submission and return the change that creates or finds its job."""
     decode_query(request, NoQuery)
     body = parameters.decode_body(request, JobBody, partial(decode_any_spelling, struct=JobBody))
     require_access(request.principal, body.namespace)
@@ -100,7 +99,6 @@ def list_jobs(
 
 
 def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:
-    """Describe a one-off job's settings and state, reading its run if it has one."""
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
     form = JobForm(

@@ -69,7 +69,6 @@ def get_upcoming(request: Request, query: UpcomingQuery) -> ParsedRequest:
     until_ms = time_ms(query.until)
 
     async def answer(voter: Voter) -> Read:
-        """Ask the owner which schedules are due soonest, and return the read that describes them."""
         last_ms = MAX_TIMESTAMP_MS if until_ms is None else until_ms
         soonest = voter.owner.upcoming(last_ms, query.limit, request.principal.namespaces)
         return Read(
@@ -91,7 +90,6 @@ def get_why(request: Request, query: WhyQuery) -> ParsedRequest:
 
 @router.post(BACKFILL_SCHEDULE, preview=BackfillForm)
 def post_backfill(request: Request) -> ParsedRequest:
-    """Parse a request to backfill a schedule's past occurrences, or to preview that."""
     return backfill.parse(namespaced_body(request, BackfillBody), request.principal)
 
 

@@ -99,7 +99,6 @@ def list_attestable(
 
 
 def _format_cursor(attempt: Attempt) -> str:
-    """Return the paging cursor that continues after this attempt."""
     return "/".join(map(str, (attempt.worker, attempt.incarnation, attempt.run_id, attempt.n)))
 
 

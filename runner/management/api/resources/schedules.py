@@ -89,7 +89,6 @@ def post_apply(request: Request) -> ParsedRequest:
 
 @router.post(TRIGGER_SCHEDULE)
 def post_trigger(request: Request) -> ParsedRequest:
-    """Parse a request to start a manual run of a schedule."""
     body = namespaced_body(request, ManualBody)
     beside = body.overlap == "allow"
     return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, beside, body.params or UNSET))
@@ -97,7 +96,6 @@ def post_trigger(request: Request) -> ParsedRequest:
 
 @router.post(DISABLE_SCHEDULE, precondition=protect_global_rules)
 def post_disable(request: Request) -> ParsedRequest:
-    """Parse a request to pause a schedule, indefinitely or until a given time."""
     body = namespaced_body(request, DisableBody)
     until_ms = UNSET if body.until is None else parameters.parse_timestamp(body.until, "until")
     return Change(
@@ -169,7 +167,6 @@ def _recent_states(db: sqlite3.Connection, row: Schedule, limit: int) -> list[st
 
 
 def count_schedules(db: sqlite3.Connection, principal: Principal, match: str) -> CountForm:
-    """Count all, disabled and unhealthy matching schedules."""
     return CountForm(*schedule_lists.count(db, principal.namespaces, match))
 
 
@@ -204,6 +201,5 @@ def export_definition(db: sqlite3.Connection, principal: Principal, full_name: t
 
 
 def _is_missing_or_deleted(db: sqlite3.Connection, full_name: tuple[str, str]) -> bool:
-    """Return whether no live schedule or notification rule has this (namespace, name)."""
     schedule = queries.schedule_named(db, *full_name)
     return schedule is None or schedule.deleted_ms is not None

@@ -92,7 +92,6 @@ def list_endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[st
 
 
 def list_rules(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
-    """Return notification rules, ordered by namespace and name."""
     found = list(schedule_lists.page(db, namespaces=principal.namespaces, after=after, limit=limit, rules=True))
     rows = [_rule_form(db, row) for row in found]
     return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)
@@ -106,6 +105,5 @@ def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> l
 
 
 def _rule_form(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
-    """Describe a notification rule, with its endpoint's health and its waiting notifications."""
     endpoint = queries.endpoint(db, row.spec.namespace, row.spec.endpoint) if row.spec.endpoint else None
     return notify_form(row, endpoint, *count_pending_notifications(db, row.schedule_id))
