@@ -39,6 +39,16 @@ async def test_status_names_a_full_pool_with_unknown_runs(lost, running, message
     assert [each.partition(" Resolve")[0] for each in problems] == ([] if message is None else [expected])
 
 
+async def test_a_notification_is_not_shown_as_waiting_for_a_full_pool():
+    owner = await launch_jobs(2)
+    rule = {"namespace": "shop", "name": "on-call", "on": ["unknown"], "command": {"argv": ["page"]}}
+    await change(owner, "/v1/apply", {"notify": [rule]}, 50)
+    notification = await change(owner, "/v1/trigger", {"namespace": "shop", "name": "on-call"}, 51)
+    job = await change(owner, "/v1/jobs", JOB | {"id": "waits"}, 52)
+    shown = [decoded(await owner.ask("GET", f"/v1/runs/{decoded(each)['run_id']}")) for each in (notification, job)]
+    assert [each["waiting"]["code"] for each in shown] == ["no_worker", "pool_full"]
+
+
 async def test_a_tenant_sees_only_a_full_pool_that_its_runs_wait_for():
     owner = await launch_jobs(2)
     assert await pool_problems(owner, principal=TENANT) == []
