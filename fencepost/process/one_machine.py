@@ -4,6 +4,7 @@ After `fencepost grow`, they run every voter whose configuration is still in the
 """
 
 import concurrent.futures
+import http.client
 import math
 import secrets
 import signal
@@ -21,7 +22,7 @@ from urllib.parse import urlsplit
 
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.cluster.storage.disk_identity import require_disk
-from fencepost.config.client_file import load_client
+from fencepost.config.client_file import ClientConfig, load_client
 from fencepost.config.console_file import load_console
 from fencepost.config.files import load_node
 from fencepost.config.layout import (
@@ -37,7 +38,6 @@ from fencepost.config.layout import (
 from fencepost.errors import Exit, Failure
 from fencepost.process.daemon_thread import DaemonThread
 from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
-from fencepost.process.sign_in_link import fetch_sign_in_link
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.provisioning import init
 from fencepost.provisioning.requirements import require_sqlite
@@ -47,6 +47,9 @@ BASE_PORTS: Final = range(20_000, 30_000, 10)
 POLL_S: Final = 0.3
 READY_S: Final = 30.0
 CONNECT_TIMEOUT_S: Final = 2.0
+LINK_TRIES: Final = 50
+LINK_RETRY_S: Final = 0.2
+LINK_TIMEOUT_S: Final = 5.0
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
@@ -100,7 +103,7 @@ def run(
                 deadline_s = math.inf
         supervise_during(follower.apply_if_changed)
         console = f"http://{load_console(folder / 'console.toml').listen}/"
-        link = supervise_during(partial(fetch_sign_in_link, console, operator, sleep)) if live else None
+        link = supervise_during(partial(_fetch_sign_in_link, console, operator, sleep)) if live else None
         write(f"console: {link or console}{'' if link is None else ' (single-use sign-in link)'}")
         while not stopping.is_set():
             supervise_during(follower.apply_if_changed)
@@ -233,3 +236,23 @@ def _supervise_processes(
     finally:
         for each in reversed(started):  # the worker first: the voter must receive its final reports
             each.stop()
+
+
+def _fetch_sign_in_link(console: str, config: ClientConfig, sleep: Callable[[float], None]) -> str | None:
+    """Return a single-use URL that signs in with the client's credential; None if the console provides none.
+
+    Waits about 10 s for the console and a voter to start.
+    """
+    for _ in range(LINK_TRIES):
+        connection = http.client.HTTPConnection(urlsplit(console).netloc, timeout=LINK_TIMEOUT_S)
+        try:
+            connection.request("POST", "/link", headers={"Authorization": f"Bearer {config.token.decode('ascii')}"})
+            response = connection.getresponse()
+            if response.status != http.client.SERVICE_UNAVAILABLE:
+                return console + response.read().decode() if response.status == http.client.OK else None
+            sleep(LINK_RETRY_S)
+        except (OSError, http.client.HTTPException):
+            sleep(LINK_RETRY_S)
+        finally:
+            connection.close()
+    return None
